@@ -132,10 +132,10 @@ pub async fn run(
         tracing::info!(redis = %address, "Redis clients are served");
         tokio::spawn(redis::serve(listener, callers.http().clone()));
     }
-    let served = if door.needs_tokens() {
-        "callers must show a token"
-    } else {
-        "no tokens are configured, so only this machine is served"
+    let served = match (door.needs_tokens(), config.peer.listen.ip().is_loopback()) {
+        (true, _) => "callers must show a token",
+        (false, true) => "no tokens are configured, so only this machine is served",
+        (false, false) => "no tokens are configured, so HTTP is on loopback; the peer port is not",
     };
     tracing::info!(
         node = config.node.id, dc = config.node.dc, http = %config.http.listen, peer = %config.peer.listen, data_dir = %config.node.data_dir.display(),
@@ -150,6 +150,9 @@ pub async fn run(
             "tokens travel in the clear: set http.tls_certificate and http.tls_key, unless a gateway in front of this node speaks TLS"
         );
     }
+    if let Some(warning) = open_peer_port(&config) {
+        tracing::warn!("{warning}");
+    }
     let draining = node.clone();
     let shutdown = async move {
         told_to_stop.await;
@@ -163,6 +166,18 @@ pub async fn run(
     served.map_err(|source| ServeError::System {
         doing: "serve HTTP",
         source,
+    })
+}
+
+/// What to tell operators where other machines can reach the peer port and need no certificate.
+pub fn open_peer_port(config: &NodeConfig) -> Option<String> {
+    let address = config.peer.listen;
+    (!address.ip().is_loopback() && config.peer_tls().is_none()).then(|| {
+        format!(
+            "the peer port {address} is open to the network without TLS: whoever reaches it can \
+             act as a node, without a token; set peer.tls_certificate, peer.tls_key and \
+             peer.tls_authority, or let a firewall admit only the other nodes"
+        )
     })
 }
 

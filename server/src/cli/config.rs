@@ -189,6 +189,9 @@ fn history(answer: &Answer, out: &mut Output) -> Result<(), Failure> {
 fn check(args: &CheckArgs, out: &mut Output) -> Result<(), Failure> {
     let effective = Effective::load(Some(&args.file), [], &[]).map_err(|error| unusable(&error))?;
     serve::check_files(&effective.config).map_err(|error| Failure::Usage(error.to_string()))?;
+    if let Some(warning) = serve::open_peer_port(&effective.config) {
+        super::tell(format_args!("warning: {warning}"));
+    }
     if out.is_json() {
         let report = json!({"file": args.file.display().to_string(), "ok": true, "config": effective.config});
         return out.json(&report.to_string());

@@ -7,7 +7,6 @@ use clap::Args;
 use qiang_raft::Begin;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
-use tracing_subscriber::EnvFilter;
 
 use super::Failure;
 use super::config::unusable;
@@ -158,8 +157,10 @@ fn print(effective: &Effective, out: &mut Output) -> Result<(), Failure> {
 
 /// The log for people, on stderr.
 fn start_log(config: &NodeConfig) {
-    let filter =
-        EnvFilter::try_new(&config.log.level).expect("the level was checked with the settings");
+    let filter = config
+        .log
+        .filter()
+        .expect("the level was checked with the settings");
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr);

@@ -4,9 +4,10 @@ use std::fmt::Display;
 use std::path::PathBuf;
 
 use qiang_engine::routing::Sharing;
+use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 
-use super::NodeConfig;
 use super::effective::{Effective, Error};
+use super::{LogSection, NodeConfig};
 
 /// Shortest election timeout, in milliseconds: heartbeats every beat, which a
 /// slow sync still leaves room for.
@@ -110,8 +111,8 @@ impl Effective {
         if let Some((key, value)) = not_zero.into_iter().find(|(_, value)| *value == 0) {
             return Err(wrong(key, &value, at_least_one));
         }
-        if let Err(error) = tracing_subscriber::EnvFilter::try_new(&log.level) {
-            return Err(wrong("log.level", &quoted(&log.level), &error.to_string()));
+        if let Err(error) = log.filter() {
+            return Err(wrong("log.level", &quoted(&log.level), &error));
         }
         Ok(())
     }
@@ -164,6 +165,32 @@ impl Effective {
             origin: self.source(key),
             detail: detail.to_owned(),
         }
+    }
+}
+
+impl LogSection {
+    /// What is told. Of modules for which no level is given, errors are.
+    ///
+    /// # Errors
+    /// A word that is no level: `EnvFilter` would take it for a module, and silence all others.
+    pub fn filter(&self) -> Result<EnvFilter, String> {
+        let mut parts = vec!["error"];
+        for part in self
+            .level
+            .split(',')
+            .map(str::trim)
+            .filter(|part| !part.is_empty())
+        {
+            let level = part.rsplit('=').next().unwrap_or(part);
+            if level.is_empty() || level.parse::<LevelFilter>().is_err() {
+                return Err(format!(
+                    "{level:?} is no level: write error, warn, info, debug, trace or off, and \
+                     MODULE=LEVEL for a single module"
+                ));
+            }
+            parts.push(part);
+        }
+        EnvFilter::try_new(parts.join(",")).map_err(|error| error.to_string())
     }
 }
 

@@ -174,7 +174,7 @@ section! {
 section! {
     /// The log for people, on standard error; not to be confused with the flows.
     LogSection {
-        /// Least level told: error, warn, info, debug; and of single modules.
+        /// Least level told: error, warn, info, debug, trace or off; MODULE=LEVEL for one module.
         /// Raft tells every vote at info.
         level: String = "info,openraft=error".to_owned(),
         /// "text", or "json" with one object a line.

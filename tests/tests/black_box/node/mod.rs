@@ -5,4 +5,5 @@ mod config;
 mod data_directory;
 mod durability;
 mod full_disk;
+mod log;
 mod old_logs;

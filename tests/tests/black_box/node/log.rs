@@ -1,0 +1,71 @@
+//! What a node tells its operator: no setting silences errors by mistake, and an open port is named.
+
+use qiang_tests::{Authority, Node, Run, binary, run, wait_until};
+use std::process::Command;
+use std::time::Duration;
+
+#[track_caller]
+fn check(settings: &str) -> Run {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, settings).expect("room for it");
+    run(Command::new(binary())
+        .args(["config", "check"])
+        .arg(file.path()))
+}
+
+#[test]
+fn levels_are_words_that_are_checked() {
+    let level = |level| check(&format!("log.level = {level:?}"));
+    for wrong in [
+        "warning",
+        "fatal",
+        "info,openraft=warning",
+        "info;debug",
+        "openraft=",
+    ] {
+        level(wrong).fails_naming(2, &["log.level", "is no level", "error, warn, info"]);
+    }
+    for right in [
+        "warn",
+        "INFO",
+        "off",
+        "info, openraft=error",
+        "qiang_raft=debug",
+    ] {
+        level(right).ok();
+    }
+}
+
+#[test]
+fn errors_are_told_where_only_another_module_has_a_level() {
+    let tokens = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&tokens, "a".repeat(32)).expect("room for it");
+    let node = Node::builder()
+        .env("QIANG_LOG__LEVEL", "openraft=off")
+        .env(
+            "QIANG_HTTP__ADMIN_TOKENS",
+            &format!("@{}", tokens.path().display()),
+        )
+        .start();
+    drop(tokens);
+    node.hang_up();
+    wait_until(Duration::from_mins(1), "the missing file is told", || {
+        node.log().contains("ERROR").then_some(()).ok_or(node.log())
+    });
+}
+
+#[test]
+fn a_check_warns_of_a_peer_port_on_a_network_without_tls() {
+    let open = "[peer]\nlisten = '192.0.2.1:7500'\n";
+    check(open).fails_naming(0, &["192.0.2.1:7500", "without TLS"]);
+    let authority = Authority::new();
+    let files = [
+        ("certificate", "node.pem"),
+        ("key", "node.key"),
+        ("authority", "authority.pem"),
+    ];
+    let tls = files.map(|(key, file)| format!("tls_{key} = '{}'\n", authority.file(file)));
+    for safe in [String::new(), open.to_owned() + &tls.concat()] {
+        assert_eq!(check(&safe).stderr, "");
+    }
+}
