@@ -2,7 +2,7 @@
 //!
 //! Each part uses only those after it: [`cli`], what people type; [`serve`], which puts a node
 //! together; `redis` and [`http`], what callers reach; [`metrics`]; [`service`], what a node does
-//! for its callers; [`settings`].
+//! for its callers; `sheets`, which reads and writes spreadsheets; [`settings`].
 
 // These macros panic when nobody reads on; `cli::Output` and `cli::tell` do not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -14,3 +14,4 @@ mod redis;
 pub mod serve;
 pub mod service;
 pub mod settings;
+mod sheets;

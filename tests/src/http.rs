@@ -76,6 +76,16 @@ impl Client {
         )
     }
 
+    /// `POST` of a file.
+    #[track_caller]
+    pub fn post_bytes(&self, path: &str, body: &[u8]) -> Answer {
+        sent(
+            self.try_send("POST", path, "application/octet-stream", Some(body)),
+            "POST",
+            path,
+        )
+    }
+
     /// `PATCH` of a JSON body; a panic where no answer comes.
     #[track_caller]
     pub fn patch(&self, path: &str, body: &Value) -> Answer {
@@ -134,8 +144,9 @@ impl Client {
         method: &str,
         path: &str,
         media: &str,
-        body: Option<String>,
+        body: Option<impl Into<Vec<u8>>>,
     ) -> Result<Answer, ureq::Error> {
+        let body: Option<Vec<u8>> = body.map(Into::into);
         let mut request = Request::builder()
             .method(method)
             .uri(format!("http://{}{path}", self.address));
@@ -144,7 +155,9 @@ impl Client {
         }
         let asked = format!(
             "{method} {path} {}",
-            shortened(body.as_deref().unwrap_or_default())
+            shortened(&String::from_utf8_lossy(
+                body.as_deref().unwrap_or_default()
+            ))
         );
         let mut response = match body {
             Some(body) => self

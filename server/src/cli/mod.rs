@@ -109,7 +109,7 @@ struct Global {
         default_value_t = Format::Table
     )]
     output: Format,
-    /// Do not ask before what cannot be taken back
+    /// Do not ask before what cannot be taken back, or looks like a mistake
     #[arg(long, global = true)]
     yes: bool,
 }
@@ -183,6 +183,14 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         output,
         yes,
     } = cli.global;
+    let is_list = matches!(
+        cli.command,
+        Command::Promo(promo::PromoCommand::List(_)) | Command::Order(order::OrderCommand::List(_))
+    );
+    if output == Format::Csv && !is_list {
+        let only = "-o csv is for `qiang promo list` and `qiang order list`";
+        return Err(Failure::Usage(only.to_owned()));
+    }
     let ask = Ask { yes };
     let mut out = Output::stdout(output);
     let client = || Client::new(&server, token.as_ref(), ca.as_deref());

@@ -8,6 +8,7 @@ use super::Failure;
 use super::client::{Answer, Client};
 use super::output::{Output, cell};
 use super::values::{KeptArg, TimeArg, in_url, with_query};
+use crate::sheets::write::Table;
 
 /// What to do with an order.
 #[derive(Debug, Subcommand)]
@@ -18,6 +19,7 @@ pub(crate) enum OrderCommand {
     Get(OrderArgs),
     /// List orders: those that are held first, by the end of their time to pay
     #[command(after_help = "Example:\n  qiang order list --pin alice\n  \
+        qiang order list --promotion A -o csv > orders.csv\n  \
         qiang order list --promotion A --state held --pay-before +5m\n\n\
         Without --state, orders that are paid or given back follow in no particular sequence.")]
     List(ListArgs),
@@ -190,6 +192,10 @@ async fn list(args: &ListArgs, client: &Client, out: &mut Output) -> Result<(), 
     }
     if out.is_json() {
         return out.json(&json!({"orders": orders, "next": next}).to_string());
+    }
+    if out.is_csv() {
+        let only = args.promotion.as_ref().map(ToString::to_string);
+        return out.csv(&Table::Orders(only), &orders);
     }
     let row = |order: &Value| {
         let items = order["items"].as_array().into_iter().flatten();

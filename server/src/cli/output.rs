@@ -11,13 +11,16 @@ use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde_json::Value;
 
 use super::Failure;
+use crate::sheets::write;
 
-/// How data is printed: columns for people, or the server's JSON, indented on a terminal.
+/// How data is printed: columns for people; the server's JSON, indented on a terminal; or, of the
+/// lists of promotions and orders, CSV for spreadsheets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     // Plain comments: clap would spread documentation over every command's help.
     Table,
     Json,
+    Csv,
 }
 
 /// Spaces between columns.
@@ -55,6 +58,23 @@ impl Output {
     /// Whether JSON was asked for.
     pub(crate) fn is_json(&self) -> bool {
         self.format == Format::Json
+    }
+
+    /// Whether CSV was asked for.
+    pub(crate) fn is_csv(&self) -> bool {
+        self.format == Format::Csv
+    }
+
+    /// Prints promotions or orders for a spreadsheet, with times in this machine's zone.
+    pub(crate) fn csv(&mut self, table: &write::Table, listed: &[Value]) -> Result<(), Failure> {
+        let mut csv = table.head(write::Language::English);
+        csv.extend(table.rows(listed, &jiff::tz::TimeZone::system()));
+        if !self.out.is_terminal() {
+            return self.bytes(&csv);
+        }
+        let text = String::from_utf8_lossy(&csv);
+        text.lines()
+            .try_for_each(|line| self.text(&printable(line)))
     }
 
     /// Prints JSON as it came; indented where a person reads it.

@@ -3,14 +3,17 @@
 //! Invariant: what the node would refuse for its form is refused here
 //! already, with the same words for ids.
 
-use std::io::{BufRead, IsTerminal, Write};
+use std::io::{BufRead, IsTerminal, Read, Write};
 use std::str::FromStr;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp, Zoned};
 use qiang_engine::PromotionId;
 use serde_json::{Value, json};
 
 use super::Failure;
+use crate::sheets::cell::time::{moment, written};
+use crate::sheets::file::decode;
 
 /// Units of a promotion, written `A:2`, or `A` for one. Ids may have colons: the last one counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,16 +86,26 @@ impl TimeArg {
     }
 
     fn parse(text: &str, now: Timestamp) -> Result<Self, String> {
-        let wrong = |error: jiff::Error| {
-            format!("{error}; write 2026-06-18T00:00:00Z, or +10m for ten minutes from now")
+        let parsed = match text.strip_prefix('+') {
+            Some(later) => later
+                .parse()
+                .and_then(|later: SignedDuration| now.checked_add(later)),
+            None => text.parse(),
         };
-        match text.strip_prefix('+') {
-            Some(later) => {
-                let later: SignedDuration = later.parse().map_err(wrong)?;
-                now.checked_add(later).map(Self).map_err(wrong)
-            }
-            None => text.parse().map(Self).map_err(wrong),
-        }
+        parsed.map(Self).map_err(|_| Self::advice(text))
+    }
+
+    /// What to write instead, with the offset that this machine has at that time.
+    fn advice(text: &str) -> String {
+        let zone = TimeZone::system();
+        let Ok(Some(meant)) = moment(text, Some(&zone)) else {
+            let example = Zoned::now().strftime("%FT20:00:00%:z").to_string();
+            return format!("write a time such as {example}, or +10m for ten minutes from now");
+        };
+        let meant = written(meant, &zone);
+        format!(
+            "a time needs the offset of its time zone, as in RFC 3339: for this machine's write {meant}"
+        )
     }
 }
 
@@ -140,6 +153,15 @@ pub(crate) struct Ask {
 }
 
 impl Ask {
+    /// Whether somebody sits at a terminal and has not said `--yes`. A script reads or writes
+    /// elsewhere.
+    pub(crate) fn has_person(self) -> bool {
+        !self.yes
+            && std::io::stdin().is_terminal()
+            && std::io::stdout().is_terminal()
+            && std::io::stderr().is_terminal()
+    }
+
     /// Asks, unless the answer is given already. Without a terminal nobody can be asked.
     pub(crate) fn confirm(self, question: &str) -> Result<(), Failure> {
         if self.yes {
@@ -197,15 +219,16 @@ pub(crate) fn with_query(path: &str, parameters: &[(&str, Option<String>)]) -> S
 
 /// Reads a JSON document from a file, or from stdin for `-`.
 pub(crate) fn read_json(path: &std::path::Path) -> Result<Value, Failure> {
-    let (name, text) = if path.as_os_str() == "-" {
-        (
-            "stdin".to_owned(),
-            std::io::read_to_string(std::io::stdin()),
-        )
+    let (name, bytes) = if path.as_os_str() == "-" {
+        let mut bytes = Vec::new();
+        let read = std::io::stdin().read_to_end(&mut bytes);
+        ("stdin".to_owned(), read.map(|_| bytes))
     } else {
-        (path.display().to_string(), std::fs::read_to_string(path))
+        (path.display().to_string(), std::fs::read(path))
     };
-    let text = text.map_err(|error| Failure::Usage(format!("cannot read {name}: {error}")))?;
+    let bytes = bytes.map_err(|error| Failure::Usage(format!("cannot read {name}: {error}")))?;
+    let text =
+        decode(&bytes).map_err(|_| Failure::Usage(format!("{name} is not JSON, nor any text")))?;
     serde_json::from_str(&text)
         .map_err(|error| Failure::Usage(format!("{name} is not JSON: {error}")))
 }

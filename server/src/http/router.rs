@@ -10,8 +10,8 @@ use super::reply::response::Outcome;
 use super::request::Asked;
 use super::request::route::{IMPORT, Route};
 use super::routes::{
-    Http, cluster, config, console, events, flows, grabs, health, import, openapi, orders,
-    promotions,
+    Http, cluster, config, console, downloads, events, flows, grabs, health, import, openapi,
+    orders, promotions, sheets,
 };
 
 /// Answers a request whose route has its method.
@@ -30,6 +30,9 @@ pub(super) async fn answer(http: &Http, route: Route<'_>, asked: Asked<'_>) -> O
         Route::Order(id) => orders::get(http, id, query).await,
         Route::OrderConfirm(id) => orders::confirm(http, id, query, body).await,
         Route::OrderCancel(id) => orders::cancel(http, id, query, body).await,
+        Route::OrdersCsv => downloads::orders(http, query).await,
+        Route::PromotionsCsv => downloads::promotions(http, query).await,
+        Route::SheetPreview => sheets::preview(http, query, body).await,
         Route::Promotions if method == Method::POST => promotions::create(http, query, body).await,
         Route::Promotions => promotions::list(http, query).await,
         Route::Promotion(IMPORT) if method == Method::POST => {

@@ -7,4 +7,5 @@ mod http;
 mod node;
 mod redis;
 mod sale;
+mod sheets;
 mod sink;

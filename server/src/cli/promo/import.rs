@@ -1,270 +1,304 @@
-//! `qiang promo import`: promotions from a file, a line of JSON each.
+//! `qiang promo import`: promotions from a spreadsheet, or from JSON.
 //!
-//! Invariant: a file of any length is sent in parts that a node takes, with no more than one of
-//! them in memory; every line that is not blank has its result, under its number in the file; and
-//! the whole file is imported, whether or not anybody reads the results to their end.
+//! Invariant: of a spreadsheet nothing is created before all rows are looked at and shown, nor,
+//! without `--skip-bad`, while one is refused. Lines of JSON stand each for itself.
 
+use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
-use std::path::{Path, PathBuf};
+use std::io::{self, BufReader, Read};
+use std::path::PathBuf;
 
 use clap::Args;
-use serde::Deserialize;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use serde_json::{Value, json};
 
-use super::super::Failure;
-use super::super::client::Client;
-use super::super::output::{Output, printable, tell};
-use super::super::values::with_query;
-use crate::http::{IMPORT_BYTES_MAX, IMPORT_LINES_MAX};
+use super::lines::{self, LineResult, Tally};
+use super::shown::{prices, when};
+use crate::cli::output::{Output, cell, printable, tell};
+use crate::cli::values::Ask;
+use crate::cli::{Client, Failure};
+use crate::sheets::cell::{money, time};
+use crate::sheets::file::{Bounds, has_json_lines};
+use crate::sheets::warnings::Warning;
+use crate::sheets::{self, Content, Error, Options, Outcome, Row, Sheet};
+
+/// Bytes of a file that is read as a whole. Only lines of JSON can be longer.
+const FILE_BYTES_MAX: usize = 64 << 20;
+
+/// All rows are in memory for the preview.
+const BOUNDS: Bounds = Bounds {
+    rows: 100_000,
+    bytes: 256 << 20,
+};
 
 /// What to import.
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// The promotions, one a line, each as `POST /v1/promotions` takes it; - for stdin
+    /// XLSX or CSV with a promotion a row, or JSON as `POST /v1/promotions` takes it; - for stdin
     file: PathBuf,
-    /// Only say what would become of each line, and change nothing
+    /// The zone of times that name none: Asia/Shanghai, or +08:00
+    #[arg(long, value_name = "ZONE", value_parser = time::zone, allow_hyphen_values = true)]
+    time_zone: Option<TimeZone>,
+    /// The currency of prices that name none; without it CNY
+    #[arg(long, value_name = "CODE", value_parser = money::currency)]
+    currency: Option<String>,
+    /// Which sheet of a workbook, where several have promotions
+    #[arg(long, value_name = "NAME")]
+    sheet: Option<String>,
+    /// Create the good rows though others are refused, and exit with 0
+    #[arg(long)]
+    skip_bad: bool,
+    /// Only say what would become of each row, and change nothing
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Imports a file, part by part.
+/// Imports a file of any kind.
 pub(super) async fn run(
     args: &ImportArgs,
+    ask: Ask,
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    let mut parts = Parts::of(open(&args.file)?);
-    let mut tally = Tally::default();
+    let unreadable = |error| Failure::Usage(format!("cannot read {}: {error}", args.name()));
+    let (start, rest) = args.open().map_err(unreadable)?;
     out.outlive_reader();
+    let tally = if start.len() > FILE_BYTES_MAX {
+        if !has_json_lines(&start) {
+            let size = format!("more than {} MiB", FILE_BYTES_MAX >> 20);
+            return Err(args.refusal(&Error::TooLarge(size)));
+        }
+        let whole = BufReader::new(start.as_slice().chain(rest));
+        lines::import(whole, args.dry_run, client, out).await?
+    } else {
+        match sheets::read(&start, &args.options()) {
+            Ok(Content::Sheet(sheet)) => import_sheet(sheet, args, ask, client, out).await?,
+            Ok(Content::Lines(text)) => {
+                if ask.has_person() && !args.dry_run {
+                    ask_about_lines(&text, ask)?;
+                }
+                lines::import(text.as_slice(), args.dry_run, client, out).await?
+            }
+            Err(error @ Error::Empty) => {
+                tell(format_args!("{}: {error}", args.name()));
+                Tally::default()
+            }
+            Err(error) => return Err(args.refusal(&error)),
+        }
+    };
+    tally.end(args.dry_run, args.skip_bad)
+}
+
+impl ImportArgs {
+    fn is_stdin(&self) -> bool {
+        self.file.as_os_str() == "-"
+    }
+
+    fn name(&self) -> String {
+        if self.is_stdin() {
+            "stdin".to_owned()
+        } else {
+            self.file.display().to_string()
+        }
+    }
+
+    /// The file up to a byte more than [`FILE_BYTES_MAX`], and the rest of it.
+    fn open(&self) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
+        let mut file: Box<dyn Read> = if self.is_stdin() {
+            Box::new(io::stdin())
+        } else {
+            Box::new(File::open(&self.file)?)
+        };
+        let mut start = Vec::new();
+        file.by_ref()
+            .take(FILE_BYTES_MAX as u64 + 1)
+            .read_to_end(&mut start)?;
+        Ok((start, file))
+    }
+
+    fn options(&self) -> Options {
+        Options {
+            time_zone: self.time_zone.clone(),
+            currency: self.currency.clone(),
+            sheet: self.sheet.clone(),
+            bounds: BOUNDS,
+        }
+    }
+
+    fn refusal(&self, error: &Error) -> Failure {
+        let advice = match error {
+            Error::ZoneNeeded { .. } => {
+                let now = jiff::Zoned::now();
+                let offset = now.strftime("%:z").to_string();
+                let own = now.time_zone().iana_name().unwrap_or(&offset);
+                format!(": add --time-zone {own} if this machine's is meant")
+            }
+            Error::SeveralSheets(_) => "; name one with --sheet".to_owned(),
+            _ => String::new(),
+        };
+        Failure::Usage(printable(&format!(
+            "cannot import {}: {error}{advice}",
+            self.name()
+        )))
+    }
+}
+
+async fn import_sheet(
+    mut sheet: Sheet,
+    args: &ImportArgs,
+    ask: Ask,
+    client: &Client,
+    out: &mut Output,
+) -> Result<Tally, Failure> {
+    let mut tally = send(&mut sheet.rows, true, client).await?;
     if !out.is_json() {
-        out.text(&columns(["LINE", "OUTCOME", "PROMOTION", "DETAIL"]))?;
+        let zone = args.time_zone.clone().unwrap_or_else(TimeZone::system);
+        print_table(&sheet.rows, &zone, out)?;
     }
-    while let Some(part) = parts.next()? {
-        let parameters = [
-            ("first_line", Some(part.first_line.to_string())),
-            ("dry_run", args.dry_run.then(|| "true".to_owned())),
-        ];
-        let path = with_query("/v1/promotions/import", &parameters);
-        let answer = client.post_lines(&path, part.text).await?;
-        if out.is_json() {
-            out.bytes(&answer.body)?;
+    if !sheet.ignored.is_empty() {
+        let ignored = sheet
+            .ignored
+            .iter()
+            .map(|column| format!("{} ({})", column.heading, column.cell));
+        tell(printable(&format!(
+            "columns that are not read: {}",
+            ignored.collect::<Vec<_>>().join(", ")
+        )));
+    }
+    let is_held_back = tally.failed > 0 || tally.refused > 0 && !args.skip_bad;
+    if !args.dry_run && is_held_back {
+        if tally.refused > 0 && !args.skip_bad {
+            tell("nothing is created: correct the rows that are refused, or add --skip-bad");
         }
-        for text in answer.text()?.lines() {
-            let result = LineResult::parse(text, client)?;
-            if !out.is_json() {
-                out.text(&result.row())?;
+        tally.created = 0;
+    } else if !args.dry_run && tally.created > 0 {
+        if ask.has_person() {
+            ask.confirm(&format!(
+                "Create {} of {}?",
+                tally.created,
+                sheet.rows.len()
+            ))?;
+        }
+        tally = send(&mut sheet.rows, false, client).await?;
+    }
+    if out.is_json() {
+        sheet
+            .rows
+            .iter()
+            .try_for_each(|row| out.json_line(&json!(row).to_string()))?;
+    }
+    Ok(tally)
+}
+
+/// Sends the valid rows, and notes in each what the node says. The tally is of all rows.
+async fn send(rows: &mut [Row], dry_run: bool, client: &Client) -> Result<Tally, Failure> {
+    let count = |outcome| rows.iter().filter(|row| row.outcome == outcome).count() as u64;
+    let (there_already, refused) = (count(Outcome::Exists), count(Outcome::Refused));
+    let valid: Vec<&mut Row> = rows
+        .iter_mut()
+        .filter(|row| row.outcome == Outcome::Valid)
+        .collect();
+    let promotions = valid.iter().filter_map(|row| row.promotion.as_ref());
+    let text = promotions
+        .map(Value::to_string)
+        .collect::<Vec<_>>()
+        .join("\n");
+    let mut valid = valid.into_iter();
+    let note = |result: &LineResult, _: &str| {
+        let surplus =
+            || Failure::Server(format!("{} sent more results than rows", client.server()));
+        let row = valid.next().ok_or_else(surplus)?;
+        match result.outcome.as_deref() {
+            Some("valid") => row.warn(Timestamp::now()),
+            Some("exists") => row.outcome = Outcome::Exists,
+            Some(_) => row.outcome = Outcome::Created,
+            None => {
+                let detail = result.detail.as_deref().unwrap_or_default();
+                row.refuse(result.code.as_deref().unwrap_or_default(), detail);
+                // The preview has shown it as valid.
+                if !dry_run {
+                    tell(format_args!("row {}: {}", row.number, printable(detail)));
+                }
             }
-            tally.count(&result, text);
+        }
+        Ok(())
+    };
+    let mut tally = lines::send(text.as_bytes(), dry_run, client, note).await?;
+    tally.there_already += there_already;
+    tally.refused += refused;
+    Ok(tally)
+}
+
+/// The rows, and below them what is wrong with which.
+fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Result<(), Failure> {
+    let cells = |row: &Row| {
+        let promotion = row.promotion.as_ref().unwrap_or(&Value::Null);
+        let end = time::time_of(&promotion["ends_at"]).map(|at| time::written(at, zone));
+        vec![
+            row.number.to_string(),
+            cell(&json!(row.outcome)),
+            cell(&json!(row.promotion_id)),
+            cell(&promotion["quantity"]),
+            cell(&promotion["limits"]["per_pin"]),
+            prices(&promotion["price"]),
+            when(&promotion["starts_at"], zone),
+            cell(&json!(end)),
+            cell(&promotion["title"]),
+        ]
+    };
+    let columns = [
+        ">ROW",
+        "OUTCOME",
+        "PROMOTION",
+        ">QUANTITY",
+        ">PER PERSON",
+        "PRICE",
+        "STARTS",
+        "ENDS",
+        "TITLE",
+    ];
+    out.table(&columns, &rows.iter().map(cells).collect::<Vec<_>>())?;
+    for Row {
+        number, warnings, ..
+    } in rows.iter().filter(|row| !row.warnings.is_empty())
+    {
+        let words: Vec<&str> = warnings.iter().map(|warning| warning.words()).collect();
+        out.text(&format!(
+            "row {number}, warning: it {}",
+            words.join(", and ")
+        ))?;
+    }
+    for row in rows {
+        for problem in &row.problems {
+            out.text(&format!(
+                "row {}, refused: {}",
+                row.number,
+                printable(&problem.detail)
+            ))?;
         }
     }
-    tally.end(args.dry_run)
+    Ok(())
 }
 
-fn open(path: &Path) -> Result<Box<dyn BufRead>, Failure> {
-    if path.as_os_str() == "-" {
-        return Ok(Box::new(BufReader::new(io::stdin())));
-    }
-    let file = File::open(path)
-        .map_err(|error| Failure::Usage(format!("cannot read {}: {error}", path.display())))?;
-    Ok(Box::new(BufReader::new(file)))
-}
-
-/// A file in parts that a node takes.
-struct Parts<R> {
-    reader: R,
-    /// The number of the next line to be read.
-    line: u64,
-    /// A line that did not fit into the part before.
-    kept: Vec<u8>,
-}
-
-/// Whole lines of a file.
-#[derive(Debug, PartialEq, Eq)]
-struct Part {
-    first_line: u64,
-    text: Vec<u8>,
-}
-
-impl<R: BufRead> Parts<R> {
-    fn of(reader: R) -> Self {
-        Parts {
-            reader,
-            line: 1,
-            kept: Vec::new(),
+/// Lines of JSON have no preview, so a person is asked only if something looks wrong.
+fn ask_about_lines(text: &[u8], ask: Ask) -> Result<(), Failure> {
+    let mut counts: BTreeMap<Warning, usize> = BTreeMap::new();
+    let lines = text.split(|byte| *byte == b'\n');
+    for promotion in lines.filter_map(|line| serde_json::from_slice(line).ok()) {
+        for warning in Warning::all_of(&promotion, Timestamp::now()) {
+            *counts.entry(warning).or_default() += 1;
         }
     }
-
-    fn next(&mut self) -> Result<Option<Part>, Failure> {
-        let mut text = std::mem::take(&mut self.kept);
-        let mut lines = u64::from(!text.is_empty());
-        let first_line = self.line - lines;
-        while lines < IMPORT_LINES_MAX as u64 {
-            let line = self.read_line()?;
-            if line.is_empty() {
-                break;
-            }
-            self.line += 1;
-            if text.len() + line.len() > IMPORT_BYTES_MAX {
-                self.kept = line;
-                break;
-            }
-            text.extend_from_slice(&line);
-            lines += 1;
-        }
-        Ok((lines > 0).then_some(Part { first_line, text }))
+    for (warning, count) in &counts {
+        tell(format_args!(
+            "warning, {count} ×: a promotion {}",
+            warning.words()
+        ));
     }
-
-    /// The next line with its end; empty where there is none.
-    fn read_line(&mut self) -> Result<Vec<u8>, Failure> {
-        let mut line = Vec::new();
-        let most = IMPORT_BYTES_MAX as u64 + 1;
-        let read = self.reader.by_ref().take(most).read_until(b'\n', &mut line);
-        read.map_err(|error| Failure::Usage(format!("cannot read line {}: {error}", self.line)))?;
-        if line.len() > IMPORT_BYTES_MAX {
-            let number = self.line;
-            return Err(Failure::Usage(format!(
-                "line {number} is longer than any promotion: write one promotion a line"
-            )));
-        }
-        Ok(line)
-    }
-}
-
-/// What became of one line.
-#[derive(Debug, Deserialize)]
-struct LineResult {
-    line: u64,
-    status: u16,
-    promotion_id: Option<String>,
-    outcome: Option<String>,
-    code: Option<String>,
-    detail: Option<String>,
-}
-
-impl LineResult {
-    fn parse(text: &str, client: &Client) -> Result<Self, Failure> {
-        serde_json::from_str(text).map_err(|error| {
-            let server = client.server();
-            Failure::Server(format!(
-                "{server} sent a result that cannot be read: {error}"
-            ))
-        })
-    }
-
-    fn row(&self) -> String {
-        let text = |text: Option<&str>| printable(text.unwrap_or("-"));
-        let outcome = text(self.outcome.as_deref().or(self.code.as_deref()));
-        let promotion = text(self.promotion_id.as_deref());
-        let detail = text(self.detail.as_deref());
-        columns([&self.line.to_string(), &outcome, &promotion, &detail])
-    }
-}
-
-/// A row of the table. Its columns have fixed widths: a part is printed before the next is known.
-fn columns([line, outcome, promotion, detail]: [&str; 4]) -> String {
-    format!("{line:>7}   {outcome:<16}   {promotion:<20}   {detail}")
-}
-
-/// How many lines came to what.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Tally {
-    created: u64,
-    there_already: u64,
-    refused: u64,
-    /// Refused for the state that the server is in: once more may do.
-    failed: u64,
-}
-
-impl Tally {
-    fn count(&mut self, result: &LineResult, text: &str) {
-        let count = match result.outcome.as_deref() {
-            Some("exists") => &mut self.there_already,
-            Some(_) => &mut self.created,
-            None => match Failure::from_problem(result.status, text.as_bytes()) {
-                Failure::Server(_) => &mut self.failed,
-                _ => &mut self.refused,
-            },
-        };
-        *count += 1;
-    }
-
-    fn end(&self, dry_run: bool) -> Result<(), Failure> {
-        let Tally {
-            created,
-            there_already,
-            refused,
-            failed,
-        } = self;
-        let would = if dry_run { "would be " } else { "" };
-        let mut told =
-            format!("{created} {would}created, {there_already} there already, {refused} refused");
-        if *failed > 0 {
-            told = format!("{told}, {failed} not answered for: import the same file again");
-        }
-        match (refused, failed) {
-            (0, 0) => {
-                tell(&told);
-                Ok(())
-            }
-            (0, _) => Err(Failure::Server(told)),
-            _ => Err(Failure::Refused(told)),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::{Value, json};
-
-    fn parts_of(text: &str) -> Vec<Part> {
-        let mut parts = Parts::of(text.as_bytes());
-        std::iter::from_fn(|| parts.next().unwrap()).collect()
-    }
-
-    #[test]
-    fn parts_hold_whole_lines_and_are_as_large_as_a_node_takes() {
-        let line = "x".repeat(IMPORT_BYTES_MAX / 4) + "\n";
-        let parts = parts_of(&line.repeat(7));
-        let shape = |part: &Part| (part.first_line, part.text.len() / line.len());
-        assert_eq!(
-            parts.iter().map(shape).collect::<Vec<_>>(),
-            [(1, 3), (4, 3), (7, 1)]
-        );
-        let short = parts_of(&"\n".repeat(IMPORT_LINES_MAX + 1));
-        let first_lines: Vec<u64> = short.iter().map(|part| part.first_line).collect();
-        assert_eq!(first_lines, [1, IMPORT_LINES_MAX as u64 + 1]);
-        let exact = "x".repeat(IMPORT_BYTES_MAX);
-        assert_eq!(parts_of(&exact).len(), 1);
-        assert_eq!(parts_of(""), []);
-    }
-
-    #[test]
-    fn a_line_longer_than_any_part_is_wrong_use_and_named() {
-        let text = "{}\n".to_owned() + &"x".repeat(IMPORT_BYTES_MAX + 1);
-        let failure = Parts::of(text.as_bytes()).next().unwrap_err();
-        assert!(
-            matches!(&failure, Failure::Usage(told) if told.starts_with("line 2 ")),
-            "{failure}"
-        );
-    }
-
-    #[test]
-    fn the_exit_code_tells_a_refused_line_from_a_server_that_could_not() {
-        let code = |results: &[Value]| {
-            let mut tally = Tally::default();
-            for result in results {
-                let text = result.to_string();
-                tally.count(&serde_json::from_str(&text).unwrap(), &text);
-            }
-            tally.end(false).map_err(|failure| failure.exit_code())
-        };
-        let created = json!({"line": 1, "status": 201, "outcome": "created"});
-        let exists = json!({"line": 2, "status": 200, "outcome": "exists"});
-        let other = json!({"line": 3, "status": 409, "code": "promotion_exists"});
-        let away = json!({"line": 4, "status": 503, "code": "unavailable"});
-        assert_eq!(code(&[created.clone(), exists]), Ok(()));
-        assert_eq!(code(&[created.clone(), away.clone()]), Err(5));
-        assert_eq!(code(&[created, other, away]), Err(1));
+    if counts.is_empty() {
+        Ok(())
+    } else {
+        ask.confirm("Go ahead?")
     }
 }

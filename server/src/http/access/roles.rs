@@ -30,10 +30,13 @@ fn needed(route: Route<'_>, method: &Method) -> Option<Role> {
         Route::Grabs
         | Route::GrabsBatch
         | Route::Orders
+        | Route::OrdersCsv
         | Route::Order(_)
         | Route::OrderConfirm(_)
         | Route::OrderCancel(_) => Some(Role::Client),
         Route::Promotions
+        | Route::PromotionsCsv
+        | Route::SheetPreview
         | Route::Promotion(_)
         | Route::PromotionStop(_)
         | Route::PromotionResume(_)
@@ -172,6 +175,9 @@ mod tests {
             ("GET", "/metrics", 200),
             ("POST", "/v1/promotions", 403),
             ("PATCH", "/v1/promotions/A", 403),
+            ("POST", "/v1/sheets/preview", 403),
+            ("GET", "/v1/promotions.csv", 200),
+            ("GET", "/v1/orders.csv", 200),
             ("DELETE", "/v1/promotions/A", 403),
             ("POST", "/v1/promotions/A/stop", 403),
             ("POST", "/v1/promotions/A/resume", 403),

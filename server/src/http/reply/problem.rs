@@ -31,6 +31,7 @@ struct Parts {
     oldest: Option<String>,
     history: Option<String>,
     shards: Vec<ShardProblem>,
+    sheets: Vec<String>,
     retry_after_s: Option<u64>,
     allow: Option<&'static str>,
     close: bool,
@@ -67,6 +68,7 @@ impl Problem {
             oldest: None,
             history: None,
             shards: Vec::new(),
+            sheets: Vec::new(),
             retry_after_s: None,
             allow: None,
             close: false,
@@ -243,6 +245,12 @@ impl Problem {
         self
     }
 
+    /// With the sheets of a workbook, of which one is to be named.
+    pub(crate) fn with_sheets(mut self, names: Vec<String>) -> Self {
+        self.0.sheets = names;
+        self
+    }
+
     /// With the order that it rests on.
     pub(super) fn with_order(mut self, order: Box<Order>) -> Self {
         self.0.order = Some(order);
@@ -342,6 +350,9 @@ impl Problem {
         }
         if !parts.shards.is_empty() {
             write_member("shards", &parts.shards, out);
+        }
+        if !parts.sheets.is_empty() {
+            write_member("sheets", &parts.sheets, out);
         }
         out.push(b'}');
     }

@@ -82,7 +82,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         }
         Code::OrderMismatch => {
             let detail = "the order of this id has another pin, other promotions or other quantities; \
-                          PATCH gives a part of it back";
+                          to give a part of it back, change the order";
             Problem::new(422, "order_mismatch", "Other content", detail)
         }
         Code::OrderReturned => {
@@ -131,7 +131,9 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             Problem::new(409, "order_confirmed", "Order confirmed", detail)
         }
         Code::PromotionExists => {
-            let detail = about("one of this id exists with other content: change it with PATCH");
+            let detail = about(
+                "one of this id exists with other content: change that one, or take another id",
+            );
             Problem::new(409, "promotion_exists", "Promotion exists", detail)
         }
         Code::InsufficientRemaining { remaining } => {

@@ -21,9 +21,7 @@ use super::query::check_in_path;
 use crate::http::reply::problem::Problem;
 use crate::service::import::Offer;
 use crate::settings::cluster_config::ATTEMPTS_MAX;
-
-/// Most minor units of a price: what every JSON reader holds exactly, 2⁵³ − 1.
-const CENTS_MAX: u64 = (1 << 53) - 1;
+use crate::sheets::cell::money::CENTS_MAX;
 
 /// The highest version of a promotion that every JSON reader holds exactly.
 const VERSION_MAX: u64 = CENTS_MAX;

@@ -13,6 +13,7 @@ use crate::http::reply::response::{Media, Outcome, Reply};
 use crate::http::request::promotion_body::parse_create;
 use crate::http::request::query::Query;
 use crate::service::import::{Imported, Offer};
+use crate::sheets::file::BYTE_ORDER_MARK;
 
 /// Most lines of one import (the public contract): as many as a batch has grabs. A result is
 /// longer than the shortest line.
@@ -79,9 +80,18 @@ struct Lines {
     parsed: Vec<(u64, Result<(), Problem>)>,
 }
 
+/// The lines that are not blank, each with its place from 0.
+pub(super) fn numbered_lines(body: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
+    let lines = body.split(|byte| *byte == b'\n');
+    // Files that were joined have a mark where each began.
+    let lines = lines.map(|line| line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line));
+    (0..)
+        .zip(lines)
+        .filter(|(_, line)| !line.trim_ascii().is_empty())
+}
+
 fn parse_lines(body: &[u8]) -> Result<Lines, Problem> {
-    let lines = (0..).zip(body.split(|byte| *byte == b'\n'));
-    let mut lines = lines.filter(|(_, line)| !line.trim_ascii().is_empty());
+    let mut lines = numbered_lines(body);
     let (mut offers, mut parsed) = (Vec::new(), Vec::new());
     for (at, line) in lines.by_ref().take(LINES_MAX) {
         parsed.push((at, parse_offer(line).map(|offer| offers.push(offer))));
@@ -93,7 +103,7 @@ fn parse_lines(body: &[u8]) -> Result<Lines, Problem> {
     Ok(Lines { offers, parsed })
 }
 
-fn parse_offer(line: &[u8]) -> Result<Offer, Problem> {
+pub(super) fn parse_offer(line: &[u8]) -> Result<Offer, Problem> {
     parse_create(line).map_err(|problem| match serde_json::from_slice::<IgnoredAny>(line) {
         Ok(_) => problem,
         // It would tell a line of its own, which is always the first.
@@ -109,7 +119,7 @@ fn parse_offer(line: &[u8]) -> Result<Offer, Problem> {
     })
 }
 
-/// Appends the result of one line. Ids need no escapes, by their alphabet.
+/// Appends the result of one line.
 fn write_result(line: u64, result: &Result<(&PromotionId, Imported), Problem>, out: &mut Vec<u8>) {
     out.extend_from_slice(format!("{{\"line\":{line},").as_bytes());
     match result {
@@ -119,9 +129,9 @@ fn write_result(line: u64, result: &Result<(&PromotionId, Imported), Problem>, o
                 Imported::Exists => (200, "exists"),
                 Imported::Valid => (200, "valid"),
             };
-            let members = format!(
-                "\"status\":{status},\"promotion_id\":\"{id}\",\"outcome\":\"{outcome}\"}}"
-            );
+            let id = serde_json::json!(id);
+            let members =
+                format!("\"status\":{status},\"promotion_id\":{id},\"outcome\":\"{outcome}\"}}");
             out.extend_from_slice(members.as_bytes());
         }
         Err(problem) => problem.write_members(out),

@@ -3,6 +3,7 @@
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod console;
+pub(crate) mod downloads;
 pub(crate) mod events;
 pub(crate) mod flows;
 pub(crate) mod grabs;
@@ -12,6 +13,7 @@ mod merge_patch;
 pub(crate) mod openapi;
 pub(crate) mod orders;
 pub(crate) mod promotions;
+pub(crate) mod sheets;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -99,11 +99,7 @@ struct OrdersShape<'a> {
 /// Lists orders.
 pub(crate) async fn list(http: &Http, query: Option<&str>) -> Outcome {
     let (filter, after, limit) = parse_list(query)?;
-    let listed = http.service.list_orders(filter, after, limit).await;
-    let (orders, next) = listed.map_err(|refusal| match refusal {
-        ListRefusal::Refused(refusal) => refusal.into(),
-        ListRefusal::Moved => Problem::orders_moved(),
-    })?;
+    let (orders, next) = http.service.list_orders(filter, after, limit).await?;
     let shape = OrdersShape {
         orders: orders.iter().map(OrderShape::from).collect(),
         next: next.map(|next| next.to_string()),
@@ -111,8 +107,17 @@ pub(crate) async fn list(http: &Http, query: Option<&str>) -> Outcome {
     Ok(Reply::json(200, &shape))
 }
 
-fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Option<Cursor>, usize), Problem> {
-    let mut query = Query::parse(query)?;
+impl From<ListRefusal> for Problem {
+    fn from(refusal: ListRefusal) -> Self {
+        match refusal {
+            ListRefusal::Refused(refusal) => refusal.into(),
+            ListRefusal::Moved => Problem::orders_moved(),
+        }
+    }
+}
+
+/// Takes what says which orders are listed.
+pub(super) fn take_filter(query: &mut Query) -> Result<OrderFilter, Problem> {
     let state = |name: String| {
         let mut known = OrderStage::ALL.into_iter();
         let known = known.find(|known| known.as_str() == name);
@@ -122,16 +127,21 @@ fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Option<Cursor>, usize
     let time = |text: String| {
         parse_time(&text).map_err(|error| Problem::invalid("pay_before", &error.clone()))
     };
-    let cursor = |text: String| {
-        let wrong = |()| Problem::invalid("after", "is not the `next` of a page");
-        text.parse().map_err(wrong)
-    };
-    let filter = OrderFilter {
+    Ok(OrderFilter {
         promotion_id: query.take_id("promotion_id")?,
         pin: query.take_id("pin")?,
         state: query.take("state").map(state).transpose()?,
         pay_before: query.take("pay_before").map(time).transpose()?,
+    })
+}
+
+fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Option<Cursor>, usize), Problem> {
+    let mut query = Query::parse(query)?;
+    let cursor = |text: String| {
+        let wrong = |()| Problem::invalid("after", "is not the `next` of a page");
+        text.parse().map_err(wrong)
     };
+    let filter = take_filter(&mut query)?;
     let after = query.take("after").map(cursor).transpose()?;
     let limit = query.take_number("limit", 1, LIST_MAX, LIST_DEFAULT)?;
     query.finish()?;

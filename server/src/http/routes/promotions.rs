@@ -261,17 +261,19 @@ fn parse_get(id: &str, query: Option<&str>) -> Result<(PromotionId, Consistency)
     Ok((promotion_id, consistency))
 }
 
+/// Takes the state whose promotions are listed.
+pub(super) fn take_state(query: &mut Query) -> Result<Option<PromotionState>, Problem> {
+    let state = |text: String| {
+        let known = STATES.into_iter().find(|state| state.as_str() == text);
+        let states = STATES.map(PromotionState::as_str).join(", ");
+        known.ok_or_else(|| Problem::invalid("state", &format!("{text:?} is none of {states}")))
+    };
+    query.take("state").map(state).transpose()
+}
+
 fn parse_list(query: Option<&str>) -> Result<ListQuery, Problem> {
     let mut query = Query::parse(query)?;
-    let state = match query.take("state") {
-        None => None,
-        Some(text) => {
-            let known = STATES.into_iter().find(|state| state.as_str() == text);
-            let states = STATES.map(PromotionState::as_str).join(", ");
-            let wrong = || Problem::invalid("state", &format!("{text:?} is none of {states}"));
-            Some(known.ok_or_else(wrong)?)
-        }
-    };
+    let state = take_state(&mut query)?;
     let after = query.take_id("after")?;
     let limit = query.take_number("limit", 1, LIST_MAX, LIST_DEFAULT)?;
     query.finish()?;

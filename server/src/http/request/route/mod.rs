@@ -21,6 +21,9 @@ pub(crate) enum Route<'a> {
     Order(&'a str),
     OrderConfirm(&'a str),
     OrderCancel(&'a str),
+    OrdersCsv,
+    PromotionsCsv,
+    SheetPreview,
     Promotions,
     Promotion(&'a str),
     PromotionStop(&'a str),
@@ -47,6 +50,9 @@ impl<'a> Route<'a> {
             "/v1/grabs" => Route::Grabs,
             "/v1/grabs/batch" => Route::GrabsBatch,
             "/v1/orders" => Route::Orders,
+            "/v1/orders.csv" => Route::OrdersCsv,
+            "/v1/promotions.csv" => Route::PromotionsCsv,
+            "/v1/sheets/preview" => Route::SheetPreview,
             "/v1/promotions" => Route::Promotions,
             "/v1/flows" => Route::Flows,
             "/v1/events" => Route::Events,
@@ -99,6 +105,9 @@ impl<'a> Route<'a> {
             Route::Order(_) => "order",
             Route::OrderConfirm(_) => "order_confirm",
             Route::OrderCancel(_) => "order_cancel",
+            Route::OrdersCsv => "orders_csv",
+            Route::PromotionsCsv => "promotions_csv",
+            Route::SheetPreview => "sheet_preview",
             Route::Promotions => "promotions",
             Route::Promotion(IMPORT) => "promotions_import",
             Route::Promotion(_) => "promotion",
@@ -127,6 +136,7 @@ impl<'a> Route<'a> {
             | Route::GrabsBatch
             | Route::OrderConfirm(_)
             | Route::OrderCancel(_)
+            | Route::SheetPreview
             | Route::PromotionStop(_)
             | Route::PromotionResume(_)
             | Route::PromotionCallOff(_)
@@ -138,6 +148,8 @@ impl<'a> Route<'a> {
             Route::Cluster(cluster) => cluster.allow(),
             Route::Order(_) => "GET, HEAD, PATCH",
             Route::Orders
+            | Route::OrdersCsv
+            | Route::PromotionsCsv
             | Route::Flows
             | Route::Events
             | Route::ConfigHistory

@@ -1,0 +1,257 @@
+//! Promotions on their way to a node, a line of JSON each, and what becomes of them.
+//!
+//! Invariant: a file of any length is sent in parts that a node takes, with no more than one of
+//! them in memory; every line that is not blank has its result, under its number in the file; and
+//! the whole file is imported, whether or not anybody reads the results to their end.
+
+use std::io::{BufRead, Read};
+
+use serde::Deserialize;
+
+use super::super::Failure;
+use super::super::client::Client;
+use super::super::output::{Output, printable, tell};
+use super::super::values::with_query;
+use crate::http::{IMPORT_BYTES_MAX, IMPORT_LINES_MAX};
+
+/// Imports the lines, and prints the result of each.
+pub(super) async fn import(
+    lines: impl BufRead,
+    dry_run: bool,
+    client: &Client,
+    out: &mut Output,
+) -> Result<Tally, Failure> {
+    if out.is_json() {
+        return send(lines, dry_run, client, |_, text| out.json_line(text)).await;
+    }
+    out.text(&columns(["LINE", "OUTCOME", "PROMOTION", "DETAIL"]))?;
+    send(lines, dry_run, client, |result, _| out.text(&result.row())).await
+}
+
+/// Sends the lines part by part. `each` gets every result, with the text that it was read from.
+pub(super) async fn send(
+    lines: impl BufRead,
+    dry_run: bool,
+    client: &Client,
+    mut each: impl FnMut(&LineResult, &str) -> Result<(), Failure>,
+) -> Result<Tally, Failure> {
+    let mut parts = Parts::of(lines);
+    let mut tally = Tally::default();
+    while let Some(part) = parts.next()? {
+        let parameters = [
+            ("first_line", Some(part.first_line.to_string())),
+            ("dry_run", dry_run.then(|| "true".to_owned())),
+        ];
+        let path = with_query("/v1/promotions/import", &parameters);
+        let answer = client.post_lines(&path, part.text).await?;
+        for text in answer.text()?.lines() {
+            let result = LineResult::parse(text, client)?;
+            each(&result, text)?;
+            tally.count(&result, text);
+        }
+    }
+    Ok(tally)
+}
+
+/// A file in parts that a node takes.
+struct Parts<R> {
+    reader: R,
+    /// The number of the next line to be read.
+    line: u64,
+    /// A line that did not fit into the part before.
+    kept: Vec<u8>,
+}
+
+/// Whole lines of a file.
+#[derive(Debug, PartialEq, Eq)]
+struct Part {
+    first_line: u64,
+    text: Vec<u8>,
+}
+
+impl<R: BufRead> Parts<R> {
+    fn of(reader: R) -> Self {
+        Parts {
+            reader,
+            line: 1,
+            kept: Vec::new(),
+        }
+    }
+
+    fn next(&mut self) -> Result<Option<Part>, Failure> {
+        let mut text = std::mem::take(&mut self.kept);
+        let mut lines = u64::from(!text.is_empty());
+        let first_line = self.line - lines;
+        while lines < IMPORT_LINES_MAX as u64 {
+            let line = self.read_line()?;
+            if line.is_empty() {
+                break;
+            }
+            self.line += 1;
+            if text.len() + line.len() > IMPORT_BYTES_MAX {
+                self.kept = line;
+                break;
+            }
+            text.extend_from_slice(&line);
+            lines += 1;
+        }
+        Ok((lines > 0).then_some(Part { first_line, text }))
+    }
+
+    /// The next line with its end; empty where there is none.
+    fn read_line(&mut self) -> Result<Vec<u8>, Failure> {
+        let mut line = Vec::new();
+        let most = IMPORT_BYTES_MAX as u64 + 1;
+        let read = self.reader.by_ref().take(most).read_until(b'\n', &mut line);
+        read.map_err(|error| Failure::Usage(format!("cannot read line {}: {error}", self.line)))?;
+        if line.len() > IMPORT_BYTES_MAX {
+            let number = self.line;
+            return Err(Failure::Usage(format!(
+                "line {number} is longer than any promotion: write one promotion a line"
+            )));
+        }
+        Ok(line)
+    }
+}
+
+/// What became of one line.
+#[derive(Debug, Deserialize)]
+pub(super) struct LineResult {
+    line: u64,
+    status: u16,
+    promotion_id: Option<String>,
+    pub(super) outcome: Option<String>,
+    pub(super) code: Option<String>,
+    pub(super) detail: Option<String>,
+}
+
+impl LineResult {
+    fn parse(text: &str, client: &Client) -> Result<Self, Failure> {
+        serde_json::from_str(text).map_err(|error| {
+            let server = client.server();
+            Failure::Server(format!(
+                "{server} sent a result that cannot be read: {error}"
+            ))
+        })
+    }
+
+    fn row(&self) -> String {
+        let text = |text: Option<&str>| printable(text.unwrap_or("-"));
+        let outcome = text(self.outcome.as_deref().or(self.code.as_deref()));
+        let promotion = text(self.promotion_id.as_deref());
+        let detail = text(self.detail.as_deref());
+        columns([&self.line.to_string(), &outcome, &promotion, &detail])
+    }
+}
+
+/// A row of the table. Its columns have fixed widths: a part is printed before the next is known.
+fn columns([line, outcome, promotion, detail]: [&str; 4]) -> String {
+    format!("{line:>7}   {outcome:<16}   {promotion:<20}   {detail}")
+}
+
+/// How many lines came to what.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Tally {
+    pub(super) created: u64,
+    pub(super) there_already: u64,
+    pub(super) refused: u64,
+    /// Refused for the state that the server is in: once more may do.
+    pub(super) failed: u64,
+}
+
+impl Tally {
+    fn count(&mut self, result: &LineResult, text: &str) {
+        let count = match result.outcome.as_deref() {
+            Some("exists") => &mut self.there_already,
+            Some(_) => &mut self.created,
+            None => match Failure::from_problem(result.status, text.as_bytes()) {
+                Failure::Server(_) => &mut self.failed,
+                _ => &mut self.refused,
+            },
+        };
+        *count += 1;
+    }
+
+    /// Tells the sums. With `skip_bad`, what is refused is no failure.
+    pub(super) fn end(&self, dry_run: bool, skip_bad: bool) -> Result<(), Failure> {
+        let Tally {
+            created,
+            there_already,
+            refused,
+            failed,
+        } = self;
+        let would = if dry_run { "would be " } else { "" };
+        let mut told =
+            format!("{created} {would}created, {there_already} there already, {refused} refused");
+        if *failed > 0 {
+            told = format!("{told}, {failed} not answered for: import the same file again");
+        }
+        match (*refused > 0 && !skip_bad, failed) {
+            (false, 0) => {
+                tell(&told);
+                Ok(())
+            }
+            (false, _) => Err(Failure::Server(told)),
+            _ => Err(Failure::Refused(told)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn parts_of(text: &str) -> Vec<Part> {
+        let mut parts = Parts::of(text.as_bytes());
+        std::iter::from_fn(|| parts.next().unwrap()).collect()
+    }
+
+    #[test]
+    fn parts_hold_whole_lines_and_are_as_large_as_a_node_takes() {
+        let line = "x".repeat(IMPORT_BYTES_MAX / 4) + "\n";
+        let parts = parts_of(&line.repeat(7));
+        let shape = |part: &Part| (part.first_line, part.text.len() / line.len());
+        assert_eq!(
+            parts.iter().map(shape).collect::<Vec<_>>(),
+            [(1, 3), (4, 3), (7, 1)]
+        );
+        let short = parts_of(&"\n".repeat(IMPORT_LINES_MAX + 1));
+        let first_lines: Vec<u64> = short.iter().map(|part| part.first_line).collect();
+        assert_eq!(first_lines, [1, IMPORT_LINES_MAX as u64 + 1]);
+        let exact = "x".repeat(IMPORT_BYTES_MAX);
+        assert_eq!(parts_of(&exact).len(), 1);
+        assert_eq!(parts_of(""), []);
+    }
+
+    #[test]
+    fn a_line_longer_than_any_part_is_wrong_use_and_named() {
+        let text = "{}\n".to_owned() + &"x".repeat(IMPORT_BYTES_MAX + 1);
+        let failure = Parts::of(text.as_bytes()).next().unwrap_err();
+        assert!(
+            matches!(&failure, Failure::Usage(told) if told.starts_with("line 2 ")),
+            "{failure}"
+        );
+    }
+
+    #[test]
+    fn the_exit_code_tells_a_refused_line_from_a_server_that_could_not() {
+        let code = |results: &[Value]| {
+            let mut tally = Tally::default();
+            for result in results {
+                let text = result.to_string();
+                tally.count(&serde_json::from_str(&text).unwrap(), &text);
+            }
+            tally
+                .end(false, false)
+                .map_err(|failure| failure.exit_code())
+        };
+        let created = json!({"line": 1, "status": 201, "outcome": "created"});
+        let exists = json!({"line": 2, "status": 200, "outcome": "exists"});
+        let other = json!({"line": 3, "status": 409, "code": "promotion_exists"});
+        let away = json!({"line": 4, "status": 503, "code": "unavailable"});
+        assert_eq!(code(&[created.clone(), exists]), Ok(()));
+        assert_eq!(code(&[created.clone(), away.clone()]), Err(5));
+        assert_eq!(code(&[created, other, away]), Err(1));
+    }
+}

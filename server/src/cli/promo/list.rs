@@ -1,0 +1,157 @@
+//! `qiang promo list`: all promotions or one day's, as a table, JSON or CSV.
+//!
+//! Invariant: `--limit` counts what is printed, after choosing and sorting.
+
+use clap::{Args, ValueEnum};
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, Zoned};
+use qiang_engine::PromotionId;
+use serde_json::{Value, json};
+
+use super::shown::{money, when};
+use crate::cli::output::{Output, cell};
+use crate::cli::{Client, Failure, with_query};
+use crate::sheets::cell::time::time_of;
+use crate::sheets::write::Table;
+
+/// Promotions in one page of a list, at most.
+const PAGE_MAX: usize = 1000;
+
+/// What to list.
+#[derive(Debug, Args)]
+pub(crate) struct ListArgs {
+    /// Only promotions in this state
+    #[arg(long, value_parser = ["scheduled", "active", "sold_out", "stopped", "ended", "deleted"])]
+    state: Option<String>,
+    /// Only promotions that run on this day here, by their start: today, tomorrow or 2027-11-11
+    #[arg(long, value_parser = parse_day)]
+    day: Option<Date>,
+    /// Their order; without it by id
+    #[arg(long, value_enum, value_name = "BY")]
+    sort: Option<Sort>,
+    /// Only promotions after this one, in the order of their ids
+    #[arg(long, value_name = "PROMOTION_ID")]
+    after: Option<PromotionId>,
+    /// At most so many; without it, all
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Sort {
+    Id,
+    Start,
+}
+
+fn parse_day(text: &str) -> Result<Date, &'static str> {
+    let day = match text {
+        "today" => Ok(Zoned::now().date()),
+        "tomorrow" => Zoned::now().date().tomorrow(),
+        _ => text.parse(),
+    };
+    day.map_err(|_| "write today, tomorrow, or a day such as 2027-11-11")
+}
+
+pub(super) async fn run(args: &ListArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
+    let zone = TimeZone::system();
+    let limit = args.limit.map_or(usize::MAX, |limit| limit as usize);
+    let by_start = args
+        .sort
+        .map_or(args.day.is_some(), |sort| sort == Sort::Start);
+    let needs_all = by_start || args.day.is_some();
+    let (mut promotions, next) =
+        fetch(args, if needs_all { usize::MAX } else { limit }, client).await?;
+    if let Some(day) = args.day {
+        promotions.retain(|promotion| runs_on(promotion, day, &zone));
+    }
+    if by_start {
+        promotions.sort_by_cached_key(start_of);
+    }
+    promotions.truncate(limit);
+    if out.is_json() {
+        return out.json(&json!({"promotions": promotions, "next": next}).to_string());
+    }
+    if out.is_csv() {
+        return out.csv(&Table::Promotions, &promotions);
+    }
+    let columns = [
+        "PROMOTION",
+        "STATE",
+        ">ORIGINAL",
+        ">REMAINING",
+        ">GRANTED",
+        ">CONFIRMED",
+        ">RETURNED",
+        ">PRICE",
+        ">SHARD",
+        "STARTS",
+        "TITLE",
+    ];
+    let rows: Vec<_> = promotions
+        .iter()
+        .map(|promotion| row(promotion, &zone))
+        .collect();
+    out.table(&columns, &rows)
+}
+
+/// Page by page, into one list; and where that would go on.
+async fn fetch(
+    args: &ListArgs,
+    limit: usize,
+    client: &Client,
+) -> Result<(Vec<Value>, Option<String>), Failure> {
+    let mut promotions: Vec<Value> = Vec::new();
+    let mut next = args.after.as_ref().map(ToString::to_string);
+    loop {
+        let parameters = [
+            ("state", args.state.clone()),
+            ("after", next),
+            (
+                "limit",
+                Some(PAGE_MAX.min(limit - promotions.len()).to_string()),
+            ),
+        ];
+        let page = with_query("/v1/promotions", &parameters);
+        let mut page = client.get(&page).await?.json()?;
+        if let Some(more) = page["promotions"].as_array_mut() {
+            promotions.append(more);
+        }
+        next = page["next"].as_str().map(str::to_owned);
+        if next.is_none() || promotions.len() >= limit {
+            return Ok((promotions, next));
+        }
+    }
+}
+
+/// One without a start began when it was created.
+fn start_of(promotion: &Value) -> Option<Timestamp> {
+    time_of(&promotion["starts_at"]).or_else(|| time_of(&promotion["created_at"]))
+}
+
+fn runs_on(promotion: &Value, day: Date, zone: &TimeZone) -> bool {
+    promotion["state"] != "deleted"
+        && start_of(promotion).is_none_or(|start| zone.to_datetime(start).date() <= day)
+        && time_of(&promotion["ends_at"])
+            .is_none_or(|end| zone.to_datetime(end) > day.at(0, 0, 0, 0))
+}
+
+fn row(promotion: &Value, zone: &TimeZone) -> Vec<String> {
+    let plain = [
+        "promotion_id",
+        "state",
+        "original",
+        "remaining",
+        "granted",
+        "confirmed",
+        "returned",
+    ];
+    let mut row = plain.map(|member| cell(&promotion[member])).to_vec();
+    row.extend([
+        money(&promotion["current_price_cents"], &promotion["price"]),
+        cell(&promotion["shard"]),
+        when(&promotion["starts_at"], zone),
+        cell(&promotion["title"]),
+    ]);
+    row
+}

@@ -1,0 +1,159 @@
+//! A promotion for people: prices as money, times in their own zone with how far away they are, and
+//! the question before a likely mistake.
+//!
+//! Invariant: nothing here changes what `-o json` prints, and no script is asked.
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use serde_json::{Value, json};
+
+use crate::cli::Failure;
+use crate::cli::output::{Output, cell, tell};
+use crate::cli::values::Ask;
+use crate::sheets::cell::money::amount;
+use crate::sheets::cell::time::{time_of, written};
+use crate::sheets::warnings::Warning;
+
+/// The members of a promotion in the order they are read.
+const MEMBERS: [&str; 26] = [
+    "promotion_id",
+    "title",
+    "state",
+    "original",
+    "remaining",
+    "granted",
+    "confirmed",
+    "returned",
+    "attempts",
+    "starts_at",
+    "ends_at",
+    "limits",
+    "rate",
+    "payment_timeout_ms",
+    "channels",
+    "price",
+    "price_state",
+    "current_price",
+    "kind",
+    "sku_ids",
+    "quantity",
+    "added",
+    "held",
+    "created_at",
+    "shard",
+    "version",
+];
+
+/// Prints a promotion, one member a line.
+pub(super) fn print(mut promotion: Value, out: &mut Output) -> Result<(), Failure> {
+    let zone = TimeZone::system();
+    let price = promotion["price"].clone();
+    if let Some(members) = promotion.as_object_mut() {
+        for name in ["starts_at", "ends_at", "created_at"] {
+            members
+                .entry(name)
+                .and_modify(|time| *time = json!(when(time, &zone)));
+        }
+        let current = members.remove("current_price_cents").unwrap_or_default();
+        members.insert("current_price".to_owned(), json!(money(&current, &price)));
+        if !price.is_null() {
+            let [original, sale] =
+                ["original_cents", "promotion_cents"].map(|name| money(&price[name], &price));
+            members.insert(
+                "price".to_owned(),
+                json!({"original": original, "promotion": sale}),
+            );
+        }
+    }
+    out.members(&promotion, &MEMBERS)
+}
+
+/// `4999.00 CNY` of minor units in the currency of `price`.
+pub(super) fn money(cents: &Value, price: &Value) -> String {
+    let currency = cell(&price["currency"]);
+    let shown = |cents| format!("{} {currency}", amount(cents, &currency));
+    cents.as_u64().map_or_else(|| cell(cents), shown)
+}
+
+/// `2027-11-11T00:00:00+08:00 (in 3 d 4 h)`.
+pub(super) fn when(time: &Value, zone: &TimeZone) -> String {
+    let shown = |at: Timestamp| {
+        let away = distance(at.as_second() - Timestamp::now().as_second());
+        format!("{} ({away})", written(at, zone))
+    };
+    time_of(time).map_or_else(|| cell(time), shown)
+}
+
+fn distance(seconds: i64) -> String {
+    let length = match seconds.unsigned_abs() {
+        0 => return "now".to_owned(),
+        all @ ..60 => format!("{all} s"),
+        all @ ..3600 => format!("{} min", all / 60),
+        all @ ..86_400 => format!("{} h {} min", all / 3600, all / 60 % 60),
+        all => format!("{} d {} h", all / 86_400, all / 3600 % 24),
+    };
+    if seconds > 0 {
+        format!("in {length}")
+    } else {
+        format!("{length} ago")
+    }
+}
+
+/// Asks a person about what looks wrong with a promotion, unless that was so `before` a change.
+pub(super) fn ask_about(
+    promotion: &Value,
+    before: Option<&Value>,
+    ask: Ask,
+) -> Result<(), Failure> {
+    let now = Timestamp::now();
+    let mut warnings = Warning::all_of(promotion, now);
+    let mut is_dearer = false;
+    if let Some(before) = before {
+        let known = Warning::all_of(before, now);
+        // A change that ends a sale has a question of its own.
+        warnings.retain(|warning| !known.contains(warning) && *warning != Warning::AlreadyOver);
+        let cents = |of: &Value| of["price"]["promotion_cents"].as_u64();
+        is_dearer = cents(before).is_some() && cents(promotion) > cents(before);
+    }
+    let mut doubts: Vec<&str> = warnings.into_iter().map(Warning::words).collect();
+    doubts.extend(is_dearer.then_some("costs more than before"));
+    if doubts.is_empty() || !ask.has_person() {
+        return Ok(());
+    }
+    let (start, price) = (&promotion["starts_at"], &promotion["price"]);
+    if !start.is_null() {
+        tell(format_args!("start: {}", when(start, &TimeZone::system())));
+    }
+    if !price.is_null() {
+        tell(format_args!("price: {}", prices(price)));
+    }
+    let id = cell(&promotion["promotion_id"]);
+    ask.confirm(&format!(
+        "Promotion {id} {}. Go ahead?",
+        doubts.join(", and ")
+    ))
+}
+
+/// `4499.00 CNY, else 4999.00 CNY`.
+pub(super) fn prices(price: &Value) -> String {
+    if price.is_null() {
+        return cell(price);
+    }
+    let [sale, original] =
+        ["promotion_cents", "original_cents"].map(|name| money(&price[name], price));
+    format!("{sale}, else {original}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_distance_has_its_two_largest_units() {
+        let told = [0, 59, -60, 3660, -97_200].map(distance);
+        assert_eq!(
+            told,
+            ["now", "in 59 s", "1 min ago", "in 1 h 1 min", "1 d 3 h ago"]
+        );
+    }
+}

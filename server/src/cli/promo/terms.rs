@@ -1,0 +1,374 @@
+//! The flags of `qiang promo create` and `update`, and the bodies that they come to.
+//!
+//! Invariant: only what was given is sent, or, with `--like`, what the other promotion has.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args};
+use qiang_engine::PromotionId;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use crate::cli::grab::ChannelArg;
+use crate::cli::values::{LimitArg, TimeArg, read_json};
+use crate::cli::{Failure, tell};
+use crate::sheets::cell::time::time_of;
+use crate::sheets::cell::{COMMAS, money, sku_ids};
+
+/// Terms that can be set at creation and changed later.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("prices").multiple(true)
+    .args(["price", "original_price", "promotion_cents"]))]
+pub(super) struct TermsArgs {
+    /// What people call it
+    #[arg(long)]
+    title: Option<String>,
+    /// Grabs are refused from this time on: RFC 3339, or +2h from now
+    #[arg(long, value_name = "TIME")]
+    pub(super) ends_at: Option<TimeArg>,
+    /// Attempts taken in one window
+    #[arg(long, value_name = "COUNT", requires = "rate_window_ms")]
+    rate_attempts: Option<u64>,
+    /// Length of the window in milliseconds
+    #[arg(long, value_name = "MS", requires = "rate_attempts")]
+    rate_window_ms: Option<u64>,
+    /// How long an order is held for payment, in milliseconds
+    #[arg(long, value_name = "MS")]
+    payment_timeout_ms: Option<u64>,
+    /// Where it is sold
+    #[arg(long, value_enum, value_delimiter = ',')]
+    channels: Vec<ChannelArg>,
+    /// Price while the promotion is active, such as 39.90
+    #[arg(
+        long,
+        value_name = "AMOUNT",
+        alias = "promotion-price",
+        conflicts_with = "promotion_cents"
+    )]
+    price: Option<String>,
+    /// Price outside the promotion
+    #[arg(long, value_name = "AMOUNT", conflicts_with = "original_cents")]
+    original_price: Option<String>,
+    /// As --original-price, in minor units
+    #[arg(long, value_name = "CENTS", requires_all = ["promotion_cents", "currency"])]
+    #[arg(value_parser = clap::value_parser!(u64).range(..=money::CENTS_MAX))]
+    original_cents: Option<u64>,
+    /// As --price, in minor units
+    #[arg(long, value_name = "CENTS", requires_all = ["original_cents", "currency"])]
+    #[arg(value_parser = clap::value_parser!(u64).range(..=money::CENTS_MAX))]
+    promotion_cents: Option<u64>,
+    /// ISO 4217 code of the prices; without it the promotion's own, or CNY
+    #[arg(long, value_name = "CODE", requires = "prices")]
+    currency: Option<String>,
+}
+
+/// What `--file` says itself: every other argument of `promo create`. (`exclusive` would refuse
+/// the common options as well, even those from the environment.)
+const IN_THE_FILE: [&str; 23] = [
+    "promotion",
+    "quantity",
+    "per_order",
+    "per_pin",
+    "per_ip",
+    "unpaid_per_pin",
+    "ipv6_prefix",
+    "kind",
+    "skus",
+    "sku_list",
+    "like",
+    "price",
+    "original_price",
+    "starts_at",
+    "title",
+    "ends_at",
+    "rate_attempts",
+    "rate_window_ms",
+    "payment_timeout_ms",
+    "channels",
+    "original_cents",
+    "promotion_cents",
+    "currency",
+];
+
+/// A new promotion.
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    /// The promotion
+    #[arg(value_name = "PROMOTION_ID", required_unless_present = "file")]
+    promotion: Option<PromotionId>,
+    /// Units offered
+    #[arg(long, value_name = "UNITS", required_unless_present_any = ["file", "like"])]
+    quantity: Option<u64>,
+    /// Duplicate this promotion, but for what other flags say; its end moves with its start
+    #[arg(long, value_name = "PROMOTION_ID")]
+    pub(super) like: Option<PromotionId>,
+    /// Units in one order; without it, not limited by it
+    #[arg(long, value_name = "UNITS")]
+    per_order: Option<u32>,
+    /// Units over all live orders of one pin
+    #[arg(long, value_name = "UNITS")]
+    per_pin: Option<u32>,
+    /// Units over all live orders from one ip
+    #[arg(long, value_name = "UNITS")]
+    per_ip: Option<u32>,
+    /// Orders that one pin may let run out unpaid before it gets no more
+    #[arg(long, value_name = "ORDERS")]
+    unpaid_per_pin: Option<u32>,
+    /// Leading bits that IPv6 addresses of one household have in common, 1 to 128; 64 is usual
+    #[arg(long, value_name = "BITS")]
+    ipv6_prefix: Option<u32>,
+    /// The shop's own kind number
+    #[arg(long)]
+    kind: Option<u32>,
+    /// What is sold
+    #[arg(long = "sku", value_name = "SKU_ID")]
+    skus: Vec<String>,
+    /// The same for several, with commas of any kind between them
+    #[arg(long = "skus", value_name = "SKU_IDS", conflicts_with = "skus")]
+    sku_list: Option<String>,
+    /// Grabs are refused before this time: RFC 3339, or +10m from now
+    #[arg(long, value_name = "TIME")]
+    starts_at: Option<TimeArg>,
+    #[command(flatten)]
+    terms: TermsArgs,
+    /// The whole promotion as JSON, as `POST /v1/promotions` takes it; - for stdin
+    #[arg(long, value_name = "FILE", conflicts_with_all = IN_THE_FILE)]
+    file: Option<PathBuf>,
+}
+
+/// A change of a promotion.
+#[derive(Debug, Args)]
+pub(crate) struct UpdateArgs {
+    /// The promotion
+    #[arg(value_name = "PROMOTION_ID")]
+    pub(super) promotion: PromotionId,
+    /// Units added; negative to take units away, at most what remains
+    #[arg(long, value_name = "UNITS", allow_negative_numbers = true)]
+    add_quantity: Option<i64>,
+    /// Units in one order, or none
+    #[arg(long, value_name = "UNITS")]
+    per_order: Option<LimitArg>,
+    /// Units over all live orders of one pin, or none
+    #[arg(long, value_name = "UNITS")]
+    per_pin: Option<LimitArg>,
+    /// Units over all live orders from one ip, or none
+    #[arg(long, value_name = "UNITS")]
+    per_ip: Option<LimitArg>,
+    /// Orders that one pin may let run out unpaid before it gets no more, or none
+    #[arg(long, value_name = "ORDERS")]
+    unpaid_per_pin: Option<LimitArg>,
+    /// Leading bits that IPv6 addresses of one household have in common, or none
+    #[arg(long, value_name = "BITS")]
+    ipv6_prefix: Option<LimitArg>,
+    /// When it starts, as long as it has not: RFC 3339, or +10m from now
+    #[arg(long, value_name = "TIME")]
+    starts_at: Option<TimeArg>,
+    /// It goes on without an end
+    #[arg(long, conflicts_with = "ends_at")]
+    no_end: bool,
+    /// Change it only if this is its version: made again, the change is refused
+    #[arg(long, value_name = "VERSION")]
+    expected_version: Option<u64>,
+    #[command(flatten)]
+    pub(super) terms: TermsArgs,
+}
+
+impl TermsArgs {
+    /// Whether a price is given as money, whose currency may be that of the promotion.
+    pub(super) fn has_amounts(&self) -> bool {
+        self.price.is_some() || self.original_price.is_some()
+    }
+
+    /// What is given of the price. Half of it is enough where a promotion has one `before`.
+    fn price(&self, before: &Value) -> Result<Option<Value>, Failure> {
+        if !self.has_amounts() {
+            let both = self.original_cents.zip(self.promotion_cents);
+            return Ok(both.map(|(original, sale)| {
+                json!({"original_cents": original, "promotion_cents": sale, "currency": self.currency})
+            }));
+        }
+        let currency = self.currency.as_deref().or(before["currency"].as_str());
+        let currency = money::currency(currency.unwrap_or(money::CURRENCY_DEFAULT));
+        let currency = currency.map_err(|fault| Failure::Usage(format!("--currency: {fault}")))?;
+        let mut price = json!({"currency": currency});
+        for (flag, member, amount) in [
+            ("--price", "promotion_cents", &self.price),
+            ("--original-price", "original_cents", &self.original_price),
+        ] {
+            if let Some(amount) = amount {
+                let wrong = |fault| Failure::Usage(format!("{flag} {amount}: {fault}"));
+                price[member] = json!(money::cents(amount, "", &currency).map_err(wrong)?);
+            } else if before["currency"] != currency {
+                return Err(Failure::Usage(format!(
+                    "a promotion has both prices or none: add {flag}"
+                )));
+            }
+        }
+        Ok(Some(price))
+    }
+
+    fn put(&self, body: &mut Map<String, Value>, before: &Value) -> Result<(), Failure> {
+        let mut set = |name: &str, value: Option<Value>| {
+            if let Some(value) = value {
+                body.insert(name.to_owned(), value);
+            }
+        };
+        set("title", self.title.as_ref().map(|title| json!(title)));
+        set("ends_at", self.ends_at.map(TimeArg::to_json));
+        set(
+            "payment_timeout_ms",
+            self.payment_timeout_ms.map(|ms| json!(ms)),
+        );
+        let channels: Vec<&str> = self
+            .channels
+            .iter()
+            .map(|channel| channel.as_str())
+            .collect();
+        set("channels", (!channels.is_empty()).then(|| json!(channels)));
+        let rate = self.rate_attempts.zip(self.rate_window_ms);
+        set(
+            "rate",
+            rate.map(|(attempts, window_ms)| json!({"window_ms": window_ms, "attempts": attempts})),
+        );
+        set("price", self.price(&before["price"])?);
+        Ok(())
+    }
+}
+
+impl CreateArgs {
+    /// `model` is the promotion of `--like`, or null.
+    pub(super) fn body(&self, model: &Value) -> Result<Value, Failure> {
+        if let Some(file) = &self.file {
+            return read_json(file);
+        }
+        let mut body = Map::new();
+        self.terms.put(&mut body, model)?;
+        let mut set = |name: &str, value: Option<Value>| {
+            if let Some(value) = value {
+                body.insert(name.to_owned(), value);
+            }
+        };
+        set(
+            "promotion_id",
+            self.promotion.as_ref().map(|id| json!(id.as_str())),
+        );
+        set("quantity", self.quantity.map(|quantity| json!(quantity)));
+        set("kind", self.kind.map(|kind| json!(kind)));
+        let skus = self.sku_ids()?;
+        set("sku_ids", (!skus.is_empty()).then(|| json!(skus)));
+        set("starts_at", self.starts_at.map(TimeArg::to_json));
+        let limits = limits([
+            ("per_order", self.per_order),
+            ("per_pin", self.per_pin),
+            ("per_ip", self.per_ip),
+            ("unpaid_per_pin", self.unpaid_per_pin),
+            ("ipv6_prefix", self.ipv6_prefix),
+        ]);
+        set(
+            "limits",
+            (!limits.is_empty()).then_some(Value::Object(limits)),
+        );
+        let body = Value::Object(body);
+        Ok(merged(duplicate(model, &body["starts_at"]), &body))
+    }
+
+    fn sku_ids(&self) -> Result<Vec<String>, Failure> {
+        if let Some(list) = &self.sku_list {
+            return sku_ids(list).map_err(|fault| Failure::Usage(format!("--skus: {fault}")));
+        }
+        for sku in self.skus.iter().filter(|sku| sku.contains(COMMAS)) {
+            tell(format_args!(
+                "warning: --sku {sku:?} is one SKU; --skus takes several"
+            ));
+        }
+        Ok(self.skus.clone())
+    }
+}
+
+/// The terms of `model`, with which it lasts as long from a new `start`.
+fn duplicate(model: &Value, start: &Value) -> Value {
+    const TERMS: [&str; 11] = [
+        "quantity",
+        "kind",
+        "title",
+        "sku_ids",
+        "starts_at",
+        "ends_at",
+        "limits",
+        "rate",
+        "payment_timeout_ms",
+        "channels",
+        "price",
+    ];
+    let terms = TERMS
+        .into_iter()
+        .filter_map(|name| Some((name, model.get(name)?.clone())));
+    let mut copy: Value = terms.collect();
+    let began = time_of(&model["starts_at"]).or_else(|| time_of(&model["created_at"]));
+    if let (Some(start), Some(began), Some(end)) =
+        (time_of(start), began, time_of(&model["ends_at"]))
+        && let Ok(end) = start.checked_add(end.duration_since(began))
+    {
+        copy["ends_at"] = json!(format!("{end:.3}"));
+    }
+    copy
+}
+
+/// `base` with what `change` names, member by member.
+pub(super) fn merged(mut base: Value, change: &Value) -> Value {
+    let (true, Some(members)) = (base.is_object(), change.as_object()) else {
+        return change.clone();
+    };
+    for (name, value) in members {
+        base[name] = merged(base[name].take(), value);
+    }
+    base
+}
+
+/// The limits that are set.
+fn limits<T: Serialize>(given: [(&str, Option<T>); 5]) -> Map<String, Value> {
+    let set = given
+        .into_iter()
+        .filter_map(|(name, limit)| Some((name.to_owned(), json!(limit?))));
+    set.collect()
+}
+
+impl UpdateArgs {
+    /// What is named. The node merges it, so that the other limits stay.
+    pub(super) fn body(&self, before: &Value) -> Result<Value, Failure> {
+        let mut body = Map::new();
+        self.terms.put(&mut body, before)?;
+        if let Some(units) = self.add_quantity {
+            body.insert("add_quantity".to_owned(), json!(units));
+        }
+        if let Some(starts_at) = self.starts_at {
+            body.insert("starts_at".to_owned(), starts_at.to_json());
+        }
+        if self.no_end {
+            body.insert("ends_at".to_owned(), Value::Null);
+        }
+        let units = |limit: Option<LimitArg>| limit.map(LimitArg::units);
+        let limits = limits([
+            ("per_order", units(self.per_order)),
+            ("per_pin", units(self.per_pin)),
+            ("per_ip", units(self.per_ip)),
+            ("unpaid_per_pin", units(self.unpaid_per_pin)),
+            ("ipv6_prefix", units(self.ipv6_prefix)),
+        ]);
+        if !limits.is_empty() {
+            body.insert("limits".to_owned(), Value::Object(limits));
+        }
+        if body.is_empty() {
+            let help = "nothing to change: name at least one of the flags that `qiang promo update --help` lists";
+            return Err(Failure::Usage(help.to_owned()));
+        }
+        if let Some(version) = self.expected_version {
+            body.insert("expected_version".to_owned(), json!(version));
+        }
+        Ok(Value::Object(body))
+    }
+}
+
+#[cfg(test)]
+#[path = "terms_tests.rs"]
+mod tests;

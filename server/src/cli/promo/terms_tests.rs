@@ -1,0 +1,101 @@
+//! Flags come to the bodies that the API takes.
+
+use super::*;
+use crate::cli::promo::PromoCommand;
+use clap::{CommandFactory, Parser};
+
+#[derive(Debug, Parser)]
+struct Line {
+    #[command(subcommand)]
+    command: PromoCommand,
+}
+
+fn created(arguments: &[&str]) -> Value {
+    let line = Line::try_parse_from([&["promo", "create"], arguments].concat()).unwrap();
+    let PromoCommand::Create(args) = line.command else {
+        panic!("{line:?}")
+    };
+    args.body(&Value::Null).unwrap()
+}
+
+#[test]
+fn only_what_was_given_is_sent() {
+    assert_eq!(
+        created(&["A", "--quantity", "3"]),
+        json!({"promotion_id": "A", "quantity": 3})
+    );
+    let body = created(&[
+        "A",
+        "--quantity",
+        "3",
+        "--per-pin",
+        "2",
+        "--sku",
+        "1",
+        "--sku",
+        "2",
+        "--channels",
+        "app,web",
+        "--rate-attempts",
+        "5",
+        "--rate-window-ms",
+        "1000",
+        "--starts-at",
+        "2026-06-18T00:00:00Z",
+        "--original-cents",
+        "2",
+        "--promotion-cents",
+        "1",
+        "--currency",
+        "CNY",
+    ]);
+    let expected = json!({
+        "promotion_id": "A", "quantity": 3, "limits": {"per_pin": 2}, "sku_ids": ["1", "2"],
+        "channels": ["app", "web"], "rate": {"window_ms": 1000, "attempts": 5},
+        "starts_at": "2026-06-18T00:00:00.000Z",
+        "price": {"original_cents": 2, "promotion_cents": 1, "currency": "CNY"}
+    });
+    assert_eq!(body, expected);
+}
+
+#[test]
+fn a_file_says_all_that_the_other_arguments_could() {
+    let mut line = Line::command();
+    line.build();
+    let create = line.find_subcommand("create").unwrap();
+    let mut others: Vec<_> = create.get_arguments().map(clap::Arg::get_id).collect();
+    others.retain(|id| !["file", "help"].contains(&id.as_str()));
+    let file = create.get_arguments().find(|arg| arg.get_id() == "file");
+    let refused = create.get_arg_conflicts_with(file.unwrap());
+    for other in others {
+        assert!(refused.iter().any(|arg| arg.get_id() == other), "{other}");
+    }
+}
+
+#[test]
+fn half_a_rate_or_half_a_price_is_wrong_use() {
+    for half in [
+        &["--rate-attempts", "5"][..],
+        &["--original-cents", "2"],
+        &["--currency", "CNY"],
+    ] {
+        let line = [&["promo", "create", "A", "--quantity", "3"], half].concat();
+        assert!(Line::try_parse_from(&line).is_err(), "{line:?}");
+    }
+}
+
+#[test]
+fn a_change_names_only_what_was_given() {
+    let line = "promo update A --per-order none --per-ip 9 --expected-version 4";
+    let line = Line::try_parse_from(line.split(' ')).unwrap();
+    let PromoCommand::Update(args) = line.command else {
+        panic!("{line:?}")
+    };
+    let expected = json!({"limits": {"per_order": null, "per_ip": 9}, "expected_version": 4});
+    assert_eq!(args.body(&Value::Null).unwrap(), expected);
+    let line = Line::try_parse_from(["promo", "update", "A", "--no-end"]).unwrap();
+    let PromoCommand::Update(args) = line.command else {
+        panic!("{line:?}")
+    };
+    assert_eq!(args.body(&Value::Null).unwrap(), json!({"ends_at": null}));
+}

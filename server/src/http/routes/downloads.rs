@@ -1,0 +1,106 @@
+//! `GET /v1/promotions.csv` and `GET /v1/orders.csv`: whole lists, for spreadsheets.
+//!
+//! Invariant: a list is fetched page by page as it is read. One that cannot be finished breaks
+//! off, so that nobody takes a part of it for the whole.
+
+use std::io::{self, Write};
+
+use jiff::tz::TimeZone;
+use qiang_engine::PromotionId;
+use qiang_engine::command::OrderFilter;
+use qiang_engine::promotion::PromotionState;
+use serde_json::{Value, json};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+
+use super::sheets::take_zone;
+use super::{Http, orders, promotions};
+use crate::http::reply::order_view::OrderShape;
+use crate::http::reply::problem::Problem;
+use crate::http::reply::promotion_view::PromotionShape;
+use crate::http::reply::response::{Media, Outcome, Reply};
+use crate::http::reply::streamed::stream;
+use crate::http::request::query::Query;
+use crate::service::Service;
+use crate::service::order_list::Cursor;
+use crate::sheets::write::{Language, Table};
+
+/// Promotions or orders that are fetched at a time.
+const PAGE: usize = 256;
+
+/// Downloads at a time: each has a thread.
+static DOWNLOADS: Semaphore = Semaphore::const_new(4);
+
+/// A list, and where it goes on.
+enum Rest {
+    Promotions(Option<PromotionState>, Option<PromotionId>),
+    Orders(OrderFilter, Option<Cursor>),
+}
+
+/// All promotions, or those in one state.
+pub(crate) async fn promotions(http: &Http, query: Option<&str>) -> Outcome {
+    let mut query = Query::parse(query)?;
+    let all = Rest::Promotions(promotions::take_state(&mut query)?, None);
+    download(http, query, Table::Promotions, all).await
+}
+
+/// All orders that a filter finds.
+pub(crate) async fn orders(http: &Http, query: Option<&str>) -> Outcome {
+    let mut query = Query::parse(query)?;
+    let filter = orders::take_filter(&mut query)?;
+    let table = Table::Orders(filter.promotion_id.as_ref().map(ToString::to_string));
+    download(http, query, table, Rest::Orders(filter, None)).await
+}
+
+async fn download(http: &Http, mut query: Query, table: Table, all: Rest) -> Outcome {
+    let zone = take_zone(&mut query)?.unwrap_or(TimeZone::UTC);
+    let language = match query.take("language").as_deref() {
+        None | Some("en") => Language::English,
+        Some("zh") => Language::Chinese,
+        Some(_) => return Err(Problem::invalid("language", "is neither en nor zh")),
+    };
+    query.finish()?;
+    let busy = |_| Problem::overloaded("other lists are being downloaded; try again");
+    let place = DOWNLOADS.try_acquire().map_err(busy)?;
+    let (service, runtime) = (http.service.clone(), Handle::current());
+    // Before the answer begins, a refusal can still be told.
+    let (mut page, mut rest) = all.next_page(&service).await?;
+    let body = stream(move |out| {
+        let _place = place;
+        out.write_all(&table.head(language))?;
+        loop {
+            out.write_all(&table.rows(&page, &zone))?;
+            let Some(more) = rest else { return Ok(()) };
+            let next = runtime.block_on(more.next_page(&service));
+            (page, rest) = next.map_err(|problem| io::Error::other(problem.detail()))?;
+        }
+    });
+    Ok(Reply::streamed(200, Media::Csv, body))
+}
+
+impl Rest {
+    async fn next_page(self, service: &Service) -> Result<(Vec<Value>, Option<Rest>), Problem> {
+        match self {
+            Rest::Promotions(state, after) => {
+                let views = service.list_promotions(state, after, PAGE).await?;
+                let now = service.now();
+                let page = views
+                    .iter()
+                    .map(|view| json!(PromotionShape::new(view, now)));
+                let last = views.get(PAGE - 1).map(|view| view.promotion.id.clone());
+                Ok((
+                    page.collect(),
+                    last.map(|id| Rest::Promotions(state, Some(id))),
+                ))
+            }
+            Rest::Orders(filter, after) => {
+                let (orders, next) = service.list_orders(filter.clone(), after, PAGE).await?;
+                let page = orders.iter().map(|order| json!(OrderShape::from(order)));
+                Ok((
+                    page.collect(),
+                    next.map(|next| Rest::Orders(filter, Some(next))),
+                ))
+            }
+        }
+    }
+}

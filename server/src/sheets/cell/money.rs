@@ -1,0 +1,115 @@
+//! Money as people write it, `¥4,999.00`, and as the API has it, 499900 minor units of CNY.
+//!
+//! Invariant: an amount is never rounded, nor taken for one of another currency than it names.
+
+use super::number::{check_clear, split_factor, split_unit, times};
+use super::{Fault, is_among, plain};
+
+/// The currency of prices for which nobody names one.
+pub(crate) const CURRENCY_DEFAULT: &str = "CNY";
+
+/// Most minor units of a price: what every JSON reader holds exactly, 2⁵³ − 1.
+pub(crate) const CENTS_MAX: u64 = (1 << 53) - 1;
+
+/// Signs and words for currencies, and which they may stand for: the first unless another is named.
+/// `$` alone says none.
+const SIGNS: [(&str, &str); 9] = [
+    ("¥", "CNY|JPY"),
+    ("元", "CNY|HKD|TWD|MOP"),
+    ("rmb|yuan|人民币", "CNY"),
+    ("€|欧元", "EUR"),
+    ("£|英镑", "GBP"),
+    ("円|日元", "JPY"),
+    ("hk$|港币|港元", "HKD"),
+    ("us$|美元", "USD"),
+    ("$", "|USD|AUD|CAD|HKD|MXN|NZD|SGD|TWD"),
+];
+
+/// Digits behind the point, by ISO 4217.
+fn decimals(currency: &str) -> u32 {
+    let without = "BIF|CLP|DJF|GNF|ISK|JPY|KMF|KRW|PYG|RWF|UGX|VND|VUV|XAF|XOF|XPF";
+    match currency {
+        "BHD" | "IQD" | "JOD" | "KWD" | "LYD" | "OMR" | "TND" => 3,
+        _ if is_among(currency, without) => 0,
+        _ => 2,
+    }
+}
+
+/// `4999.00` of 499900 minor units.
+pub(crate) fn amount(cents: u64, currency: &str) -> String {
+    let one = 10_u64.pow(decimals(currency));
+    match decimals(currency) as usize {
+        0 => cents.to_string(),
+        width => format!("{}.{:0width$}", cents / one, cents % one),
+    }
+}
+
+/// The currencies that a sign or a code may stand for, with `|` between them.
+fn meanings(sign: &str) -> Option<String> {
+    let known = SIGNS.iter().find(|(signs, _)| is_among(sign, signs));
+    let is_code = sign.len() == 3 && sign.bytes().all(|byte| byte.is_ascii_lowercase());
+    let known = known.map(|(_, currencies)| (*currencies).to_owned());
+    known.or_else(|| is_code.then(|| sign.to_ascii_uppercase()))
+}
+
+/// The code of a currency, from that or its name.
+pub(crate) fn currency(cell: &str) -> Result<String, Fault> {
+    let meanings = meanings(&plain(cell)).unwrap_or_default();
+    let first = meanings.split('|').next().filter(|code| !code.is_empty());
+    let unclear = || Fault::new("unclear_currency", "is no code of a currency, such as CNY");
+    first.map(str::to_owned).ok_or_else(unclear)
+}
+
+/// What stands before the number, the number, and what follows it.
+fn parts(text: &str) -> (&str, &str, &str) {
+    let start = text
+        .find(|c: char| c.is_ascii_digit() || c == '-')
+        .unwrap_or(0);
+    let (number, after) = split_unit(&text[start..]);
+    (text[..start].trim(), number, after)
+}
+
+/// The currency that an amount names, or the `note` of its heading.
+pub(crate) fn currency_in(cell: &str, note: &str) -> Option<String> {
+    let text = plain(cell);
+    let (before, number, after) = parts(&text);
+    let mut signs = [note, after, before]
+        .into_iter()
+        .filter(|_| !number.is_empty());
+    signs.find_map(|sign| currency(sign).ok())
+}
+
+/// Minor units of `currency`, in a column whose heading has this `note`.
+pub(crate) fn cents(cell: &str, note: &str, currency: &str) -> Result<u64, Fault> {
+    let wrong = || {
+        let example = amount(499_900, currency);
+        Fault::new(
+            "not_money",
+            format!("is no amount of {currency}, such as {example}"),
+        )
+    };
+    let text = plain(cell);
+    let (before, number, after) = parts(&text);
+    let (factor, after) = split_factor(after, note);
+    let signs = [before, after].into_iter().filter(|sign| !sign.is_empty());
+    let named: Vec<String> = signs
+        .map(meanings)
+        .collect::<Option<_>>()
+        .ok_or_else(wrong)?;
+    let in_cents = named.is_empty() && is_among(note, "分|cent|cents");
+    let decimals = if in_cents { 0 } else { decimals(currency) };
+    check_clear(number, if decimals == 3 { ',' } else { '.' })?;
+    let cents = times(number, factor * 10_u64.pow(decimals)).ok_or_else(wrong)?;
+    if !named
+        .iter()
+        .chain(&meanings(note))
+        .all(|meant| is_among(currency, meant))
+    {
+        let what = format!("is not in {currency}: say which currency it is in, such as USD");
+        return Err(Fault::new("unclear_currency", what));
+    }
+    let cents = u64::try_from(cents)
+        .ok()
+        .filter(|cents| *cents <= CENTS_MAX);
+    cents.ok_or_else(|| Fault::new("out_of_range", "is below zero, or more than any price"))
+}

@@ -1,0 +1,187 @@
+//! Promotions and orders as CSV for spreadsheets, from the JSON that the API shows.
+//!
+//! Invariant: no cell is a formula, and a table of promotions is read back with all their terms.
+
+use csv::{Terminator, WriterBuilder};
+use jiff::tz::TimeZone;
+use serde_json::Value;
+
+use super::cell::time::{time_of, written};
+use super::cell::{guarded, money, sku_ids};
+use super::file::BYTE_ORDER_MARK;
+
+use Form::{List, Money, Plain, Time};
+
+/// How a value is written.
+#[derive(Debug, Clone, Copy)]
+enum Form {
+    Plain,
+    Time,
+    List,
+    /// With the place of its currency.
+    Money(&'static str),
+}
+
+/// The English heading, the Chinese one, the place of the value, and its form.
+type Column = (&'static str, &'static str, &'static str, Form);
+
+#[rustfmt::skip]
+const PROMOTIONS: &[Column] = &[
+    ("promotion_id", "活动编号", "/promotion_id", Plain),
+    ("title", "标题", "/title", Plain),
+    ("quantity", "数量", "/quantity", Plain),
+    ("starts_at", "开始时间", "/starts_at", Time),
+    ("ends_at", "结束时间", "/ends_at", Time),
+    ("per_pin", "每人限购", "/limits/per_pin", Plain),
+    ("per_order", "每单限购", "/limits/per_order", Plain),
+    ("per_ip", "每IP限购", "/limits/per_ip", Plain),
+    ("original_price", "原价", "/price/original_cents", Money("/price/currency")),
+    ("promotion_price", "活动价", "/price/promotion_cents", Money("/price/currency")),
+    ("currency", "币种", "/price/currency", Plain),
+    ("sku_ids", "SKU", "/sku_ids", List),
+    ("channels", "渠道", "/channels", List),
+    ("payment_timeout_ms", "支付时限（毫秒）", "/payment_timeout_ms", Plain),
+    ("unpaid_per_pin", "未支付次数上限", "/limits/unpaid_per_pin", Plain),
+    ("ipv6_prefix", "IPv6前缀", "/limits/ipv6_prefix", Plain),
+    ("rate_attempts", "限流次数", "/rate/attempts", Plain),
+    ("rate_window_ms", "限流窗口（毫秒）", "/rate/window_ms", Plain),
+    ("kind", "类型编号", "/kind", Plain),
+    ("state", "状态", "/state", Plain),
+    ("added", "追加数", "/added", Plain),
+    ("remaining", "剩余数", "/remaining", Plain),
+    ("held", "待支付", "/held", Plain),
+    ("confirmed", "已支付", "/confirmed", Plain),
+    ("returned", "已退回", "/returned", Plain),
+];
+
+const ORDERS: &[Column] = &[
+    ("order_id", "订单号", "/order_id", Plain),
+    ("state", "状态", "/state", Plain),
+    ("pin", "账号", "/pin", Plain),
+    ("promotion_id", "活动编号", "/item/promotion_id", Plain),
+    ("quantity", "购买数量", "/item/quantity", Plain),
+    (
+        "price",
+        "单价",
+        "/item/price_cents",
+        Money("/item/currency"),
+    ),
+    ("currency", "币种", "/item/currency", Plain),
+    ("ip", "IP", "/ip", Plain),
+    ("channel", "渠道", "/channel", Plain),
+    ("granted_at", "抢到时间", "/granted_at", Time),
+    ("pay_by", "支付截止时间", "/pay_by", Time),
+    ("closed_at", "完成时间", "/closed_at", Time),
+    ("reason", "退回原因", "/reason", Plain),
+];
+
+/// The language of headings.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Language {
+    English,
+    Chinese,
+}
+
+/// What a table lists.
+#[derive(Debug)]
+pub(crate) enum Table {
+    Promotions,
+    /// A row for each item; only for those of this promotion where one is named.
+    Orders(Option<String>),
+}
+
+impl Table {
+    /// What the file begins with.
+    pub(crate) fn head(&self, language: Language) -> Vec<u8> {
+        let headings = self
+            .columns()
+            .iter()
+            .map(|(english, chinese, ..)| match language {
+                Language::English => (*english).to_owned(),
+                Language::Chinese => (*chinese).to_owned(),
+            });
+        [BYTE_ORDER_MARK, &lines([headings.collect()])].concat()
+    }
+
+    /// The rows of some promotions or orders.
+    pub(crate) fn rows(&self, listed: &[Value], zone: &TimeZone) -> Vec<u8> {
+        let row = |of: &Value| {
+            self.columns()
+                .iter()
+                .map(|column| cell(of, column, zone))
+                .collect()
+        };
+        match self {
+            Table::Promotions => lines(listed.iter().map(row)),
+            Table::Orders(only) => {
+                let items = listed
+                    .iter()
+                    .flat_map(|order| by_item(order, only.as_deref()));
+                lines(items.map(|item| row(&item)))
+            }
+        }
+    }
+
+    fn columns(&self) -> &'static [Column] {
+        match self {
+            Table::Promotions => PROMOTIONS,
+            Table::Orders(_) => ORDERS,
+        }
+    }
+}
+
+/// The order once with each of its items as `item`; as it is where it has none.
+fn by_item(order: &Value, only: Option<&str>) -> Vec<Value> {
+    let items = order["items"].as_array().into_iter().flatten();
+    let items = items.filter(|item| only.is_none_or(|id| item["promotion_id"] == id));
+    let with = |item: &Value| {
+        let mut order = order.clone();
+        order["item"] = item.clone();
+        order
+    };
+    let rows: Vec<Value> = items.map(with).collect();
+    if rows.is_empty() {
+        vec![order.clone()]
+    } else {
+        rows
+    }
+}
+
+fn cell(of: &Value, (_, _, place, form): &Column, zone: &TimeZone) -> String {
+    let value = of.pointer(place).unwrap_or(&Value::Null);
+    let text = match form {
+        Plain if value.is_number() => Some(value.to_string()),
+        Plain => value.as_str().map(guarded),
+        Time => time_of(value).map(|at| written(at, zone)),
+        Money(currency) => {
+            let currency = of.pointer(currency).and_then(Value::as_str);
+            value
+                .as_u64()
+                .zip(currency)
+                .map(|(cents, currency)| money::amount(cents, currency))
+        }
+        List => value.as_array().map(|items| {
+            let items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
+            let list = guarded(&items.join(", "));
+            let is_read_back = sku_ids(&list).is_ok_and(|read| read == items);
+            if is_read_back {
+                list
+            } else {
+                value.to_string()
+            }
+        }),
+    };
+    text.unwrap_or_default()
+}
+
+fn lines(rows: impl IntoIterator<Item = Vec<String>>) -> Vec<u8> {
+    let mut writer = WriterBuilder::new()
+        .terminator(Terminator::CRLF)
+        .from_writer(Vec::new());
+    for row in rows {
+        writer
+            .write_record(row)
+            .expect("memory takes every byte, and all rows are as long");
+    }
+    writer.into_inner().expect("memory takes every byte")
+}

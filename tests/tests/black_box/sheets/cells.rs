@@ -1,0 +1,219 @@
+//! What people write into cells is read as they mean it, or refused with the name of the cell.
+
+use qiang_tests::Node;
+use serde_json::{Value, json};
+
+use super::{MIDNIGHT, preview, rows};
+
+/// Puts each of the cells, which have `|` between them, below the heading. It must come to the
+/// value at `place` in the promotion, or be refused with that code.
+#[track_caller]
+fn check(node: &Node, heading: &str, place: &str, cases: &[(&str, Value)]) {
+    let other = if place.starts_with("/price") { "1" } else { "" };
+    for (cells, expected) in cases {
+        for cell in cells.split('|') {
+            let quoted = cell.replace('"', "\"\"");
+            let file = format!("活动编号,数量,{heading},活动价\nA,1,\"{quoted}\",{other}");
+            let read = match rows(&preview(node, file))[0][1].take() {
+                Value::String(problem) => json!(problem.strip_prefix("C2 ").expect("the cell")),
+                promotion => promotion.pointer(place).cloned().unwrap_or_default(),
+            };
+            assert_eq!(read, *expected, "{heading}: {cell:?}");
+        }
+    }
+}
+
+#[test]
+fn counts_and_lengths_of_time() {
+    let node = Node::start();
+    let counts = [
+        (
+            "1200|1,200| 1 200 |1\u{a0}200|１，２００|1200.0|1,200.00|1.200,00",
+            json!(1200),
+        ),
+        ("1.2E+03|0.12万|1.2千件|1200件|1200 pcs", json!(1200)),
+        ("|不限|无|-|None", Value::Null),
+        ("1.200|1.000", json!("unclear_number")),
+        (
+            "1.5|1,2|1,20,0|about 5|5 kg|NaN|n/a|5%|1-2|1e99|一百",
+            json!("not_a_number"),
+        ),
+        ("0|-1|2147483649", json!("out_of_range")),
+        ("#N/A|#DIV/0!", json!("error_cell")),
+    ];
+    check(&node, "每人限购", "/limits/per_pin", &counts);
+    check(
+        &node,
+        "每人限购（万件）",
+        "/limits/per_pin",
+        &[("2|2万", json!(20_000))],
+    );
+    let lengths = [
+        ("15分钟|15 min|900s|0.25h", json!(900_000)),
+        ("15|soon", json!("not_a_duration")),
+        ("31天", json!("out_of_range")),
+    ];
+    check(&node, "支付时限", "/payment_timeout_ms", &lengths);
+    for heading in ["支付时限（分钟）", "Minutes to pay"] {
+        check(
+            &node,
+            heading,
+            "/payment_timeout_ms",
+            &[("15", json!(900_000))],
+        );
+    }
+}
+
+#[test]
+fn money() {
+    let node = Node::start();
+    let amounts = [
+        (
+            "4999.9|4,999.90|¥4,999.90|￥ 4999.9|4999.9元|RMB 4999.9|4.999,90 €",
+            json!(499_990),
+        ),
+        ("19.99|19,99|1,999 JPY|1.999 KWD", json!(1999)),
+        ("4.999", json!("unclear_number")),
+        ("0.001|free|NaN|8折|5.5 JPY|.5", json!("not_money")),
+        ("-1|1e20", json!("out_of_range")),
+        ("$5", json!("unclear_currency")),
+        ("", json!("missing")),
+    ];
+    check(&node, "原价", "/price/original_cents", &amounts);
+    check(
+        &node,
+        "原价",
+        "/price/currency",
+        &[("5|¥5", json!("CNY")), ("€5", json!("EUR"))],
+    );
+    let dollars = [("5|$5", json!("USD")), ("€5", json!("unclear_currency"))];
+    check(&node, "List price (USD)", "/price/currency", &dollars);
+    for heading in ["原价（分）", "price.original_cents"] {
+        check(
+            &node,
+            heading,
+            "/price/original_cents",
+            &[("1999", json!(1999))],
+        );
+    }
+}
+
+#[test]
+fn times() {
+    let node = Node::start();
+    let evening = json!("2127-11-30T12:30:00.000Z");
+    let times = [
+        (
+            "2127/11/11 0:00|2127-11-11|2127.11.11 00:00:00|21271111|11/11/2127",
+            json!(MIDNIGHT),
+        ),
+        (
+            "2127年11月11日0点|2127-11-10 24:00|11 Nov 2127 12:00 AM",
+            json!(MIDNIGHT),
+        ),
+        (
+            "2127-11-10T16:00:00Z|2127-11-10 21:30+0530|2127-11-10T11:00-05:00",
+            json!(MIDNIGHT),
+        ),
+        (
+            "2127/11/30 20：30|2127年11月30日 下午8点30分|30.11.2127 20:30",
+            evening.clone(),
+        ),
+        (
+            "11/30/2127 8:30 PM|November 30, 2127 20:30|2127-11-30 13:30 UTC+1",
+            evening,
+        ),
+        // Shanghai skipped the last of these hours.
+        (
+            "01/02/2127|11/11/27 0:00|1988-04-17 2:30",
+            json!("unclear_time"),
+        ),
+        (
+            "20:00|11月11日|46702|2127-02-30|2127-11-11 25:00|soon|########",
+            json!("not_a_time"),
+        ),
+        (
+            "2127-11-11 10:00-12:00|2127-11-11 下午|2127-11-11 0:00 CST",
+            json!("not_a_time"),
+        ),
+        ("1900-01-01|9999-12-31", json!("out_of_range")),
+    ];
+    check(&node, "开始时间", "/starts_at", &times);
+    check(
+        &node,
+        "Start (UTC)",
+        "/starts_at",
+        &[("2127-11-10 16:00", json!(MIDNIGHT))],
+    );
+    let apart = "id,qty,开始日期,开始时间,时区\nA,1,2127/11/11,1:00,Asia/Tokyo";
+    assert_eq!(rows(&preview(&node, apart))[0][1]["starts_at"], MIDNIGHT);
+}
+
+#[test]
+fn lists_and_texts() {
+    let node = Node::start();
+    let skus = [
+        (
+            "007,红 XL|007，红 XL|007、红 XL；|007\n红 XL",
+            json!(["007", "红 XL"]),
+        ),
+        (
+            "100012043978|'100012043978|=\"100012043978\"|100012043978\t",
+            json!(["100012043978"]),
+        ),
+        (
+            "1.00012E+11|1,00012E+11|1E+11|7，1.2e11|100,012,043,978",
+            json!("mangled_number"),
+        ),
+        ("12E45", json!(["12E45"])),
+        ("a\tb", json!("not_an_id")),
+    ];
+    check(&node, "SKU", "/sku_ids", &skus);
+    let channels = [
+        ("微信、APP|app/wechat", json!(["app", "wechat"])),
+        ("抖音|,", json!("unknown_channel")),
+    ];
+    check(&node, "渠道", "/channels", &channels);
+    let long = "抢".repeat(171);
+    check(
+        &node,
+        "标题",
+        "/title",
+        &[(" 'tis ", json!("'tis")), (&long, json!("too_long"))],
+    );
+}
+
+#[test]
+fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
+    let node = Node::start();
+    node.promotion("same").quantity(5).create();
+    node.promotion("other").quantity(5).create();
+    let file = "活动编号,数量,开始时间,结束时间,每人限购,原价,活动价\n\
+        good,1,2127-11-11,,1,2,1\nhasty,1,,,,1,2\nlate,1,2020-01-01,2020-01-02,1\nsame,5\n\
+        other,6\ngood,x,2127-11-11,2127-11-10\n,1\nslipped,1,,,1,4,999,\n小计,3";
+    let answer = preview(&node, file);
+    let refused = json!([
+        [6, "- promotion_exists"],
+        [7, "B7 not_a_number, A7 duplicate_id, D7 ends_before_start"],
+        [8, "A8 missing"],
+        [9, "- extra_cells"],
+        [10, "A10 not_an_id"]
+    ]);
+    assert_eq!(json!(rows(&answer).as_array().expect("rows")[4..]), refused);
+    assert!(!answer.text.contains("PATCH"), "{answer}");
+    let rows = &answer.json()["rows"];
+    let told = [0, 1, 2, 3].map(|at| json!([rows[at]["outcome"], rows[at]["warnings"]]));
+    let expected = [
+        json!(["valid", []]),
+        json!([
+            "valid",
+            ["starts_at_once", "price_above_original", "no_limit_per_pin"]
+        ]),
+        json!(["valid", ["started_in_the_past", "already_over"]]),
+        json!(["exists", []]),
+    ];
+    assert_eq!(told, expected);
+    node.offered("good")
+        .answer()
+        .refused(404, "promotion_not_found");
+}

@@ -1,0 +1,192 @@
+//! A sale is prepared on the command line: by a script, which is never asked, and by a person.
+
+use std::process::Command;
+
+use qiang_tests::{Node, Run, binary, run};
+use serde_json::json;
+
+use super::{MIDNIGHT, gb18030, saved};
+
+#[track_caller]
+fn shell(node: &Node, line: &str) -> Run {
+    run(Command::new("sh")
+        .args(["-c", line])
+        .env("BINARY", binary())
+        .env("SHELL", "/bin/sh")
+        .env("QIANG_SERVER", node.http_address())
+        .env("TZ", "Asia/Shanghai"))
+}
+
+/// `qiang ARGUMENTS` in a script on a machine in Shanghai.
+#[track_caller]
+pub(super) fn in_shanghai(node: &Node, arguments: &str) -> Run {
+    shell(node, &format!("\"$BINARY\" {arguments}"))
+}
+
+/// The same at a terminal, where a person types `answer`. All that is shown is in stdout.
+#[track_caller]
+fn typed(node: &Node, arguments: &str, answer: &str) -> Run {
+    shell(
+        node,
+        &format!("echo {answer} | script -qec \"'$BINARY' {arguments}\" /dev/null"),
+    )
+}
+
+#[track_caller]
+fn shows(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "no {part:?} in\n{text}");
+    }
+}
+
+#[test]
+fn nothing_is_created_without_a_zone_or_while_a_row_is_bad() {
+    let node = Node::start();
+    let table = "活动编号,数量,开始时间,原价,活动价,SKU,备注\r\n\
+        phone,500,2127/11/11 0:00,4999,3999,1，2,\r\ncase,200,,,,1.00012E+11,\r\n";
+    let file = saved(&node, gb18030(table));
+    let import = |flags| in_shanghai(&node, &format!("promo import '{file}' {flags}"));
+    import("--skip-bad").fails_naming(2, &["C2", "--time-zone Asia/Shanghai"]);
+    let held_back = import("--time-zone +08:00 --yes");
+    held_back.fails_naming(1, &["0 created", "1 refused", "--skip-bad", "备注 (G1)"]);
+    let seen = [
+        "2127-11-11T00:00:00+08:00 (in ",
+        "3999.00 CNY",
+        "no limit per person",
+        "F3 (SKU)",
+    ];
+    shows(&held_back.stdout, &seen);
+    import("--time-zone +08:00 --skip-bad --dry-run").fails_naming(0, &["1 would be created"]);
+    assert_eq!(node.offered("phone").answer().status, 404);
+
+    let skipped = import("--time-zone Asia/Shanghai --skip-bad -o json");
+    skipped.fails_naming(0, &["1 created, 0 there already, 1 refused"]);
+    shows(
+        skipped.ok(),
+        &[r#""outcome":"created""#, r#""code":"mangled_number""#],
+    );
+    let phone = node.offered("phone").view();
+    assert_eq!(
+        json!([phone["starts_at"], phone["sku_ids"]]),
+        json!([MIDNIGHT, ["1", "2"]])
+    );
+    assert_eq!(node.offered("case").answer().status, 404);
+}
+
+#[test]
+fn a_row_that_only_the_node_refuses_holds_the_others_back_too() {
+    let node = Node::start();
+    node.promotion("taken").quantity(5).create();
+    let import = node.cli(&["promo", "import", &saved(&node, "id,qty\nnew,1\ntaken,6")]);
+    shows(import.exits(1), &["row 3, refused: promotion taken"]);
+    assert_eq!(node.offered("new").answer().status, 404);
+}
+
+#[test]
+fn what_is_wrong_with_a_whole_file_is_said_once() {
+    let node = Node::start();
+    let import = |content| node.cli(&["promo", "import", &saved(&node, content)]);
+    let pdf = import("%PDF-1.7\n1 0 obj\n2 0 obj\n");
+    pdf.fails_naming(2, &["a PDF document"]);
+    assert_eq!((pdf.stdout.as_str(), pdf.stderr.lines().count()), ("", 1));
+    import("").fails_naming(0, &["nothing in it"]);
+    let marked = "\u{feff}{\r\n\"promotion_id\":\"A\",\r\n\"quantity\":1}";
+    import(marked).fails_naming(0, &["1 created"]);
+    node.cli(&["promo", "create", "--file", &saved(&node, marked)])
+        .ok();
+}
+
+#[test]
+fn a_person_is_asked_about_likely_mistakes_and_a_script_is_not() {
+    let node = Node::start();
+    let hasty = "promo create A --quantity 5 --price 2 --original-price 1";
+    shows(
+        typed(&node, hasty, "n").exits(2),
+        &[
+            "begins at once",
+            "costs more",
+            "no limit per person",
+            "2.00 CNY",
+        ],
+    );
+    let late = "promo create A --quantity 5 --per-pin 1 --starts-at 2020-01-01T00:00:00Z";
+    shows(
+        typed(&node, late, "n").exits(2),
+        &["2020-01-01T08:00:00+08:00", " ago)", "began in the past"],
+    );
+    for file in ["id,qty\nA,5", r#"{"promotion_id":"A","quantity":5}"#] {
+        let import = format!("promo import '{}'", saved(&node, file));
+        shows(
+            typed(&node, &import, "n").exits(2),
+            &["begins at once", "[y/N]"],
+        );
+    }
+    assert_eq!(node.offered("A").answer().status, 404);
+    typed(&node, hasty, "y").ok();
+    shows(
+        typed(&node, "promo update A --price 3", "n").exits(2),
+        &["A costs more than before."],
+    );
+    for unasked in [
+        "promo update A --title dear",
+        "promo create B --quantity 5 --per-pin 1 --starts-at +1h",
+        "promo create C --quantity 5 --yes",
+        "promo create D --quantity 5 >/dev/null",
+    ] {
+        typed(&node, unasked, "n").ok();
+    }
+}
+
+#[test]
+fn times_are_in_the_zone_of_the_user_and_prices_are_money() {
+    let node = Node::start();
+    let create = |flags: &str| in_shanghai(&node, &format!("promo create A --quantity 5 {flags}"));
+    for time in ["2127-11-11T00:00:00", "'2127/11/11 0:00'"] {
+        create(&format!("--starts-at {time}"))
+            .fails_naming(2, &["write 2127-11-11T00:00:00+08:00"]);
+    }
+    create("--price 5").fails_naming(2, &["add --original-price"]);
+    let created = create(&format!(
+        "--starts-at {MIDNIGHT} --price 980 --original-price 1,200 --currency JPY"
+    ));
+    for shown in [created, in_shanghai(&node, "promo list")] {
+        shows(shown.ok(), &["2127-11-11T00:00:00+08:00 (in ", "1200 JPY"]);
+        assert!(!shown.stdout.contains("cents"), "{shown}");
+    }
+    let changed = in_shanghai(&node, "promo update A --price 900 -o json").json();
+    assert_eq!(
+        changed["price"],
+        json!({"original_cents": 1200, "promotion_cents": 900, "currency": "JPY"})
+    );
+}
+
+#[test]
+fn a_day_of_sales_is_made_of_duplicates_and_listed_by_start() {
+    let node = Node::start();
+    let qiang = |line: &str| in_shanghai(&node, &format!("promo {line} -o json")).json();
+    let hours = "--starts-at 2127-11-11T20:00:00+08:00 --ends-at 2127-11-11T22:00:00+08:00";
+    qiang(&format!(
+        "create A --quantity 5 --per-pin 2 --skus 1，2 {hours}"
+    ));
+    let copy = qiang(&format!(
+        "create B --like A --per-ip 3 --starts-at {MIDNIGHT}"
+    ));
+    let limits = json!({"per_order": null, "per_pin": 2, "per_ip": 3});
+    assert_eq!(
+        json!(["quantity", "sku_ids", "limits", "ends_at"].map(|member| &copy[member])),
+        json!([5, ["1", "2"], limits, "2127-11-10T18:00:00.000Z"])
+    );
+    qiang("create C --like A --starts-at 2127-11-10T22:00:00+08:00");
+    qiang("create D --like A --starts-at 2127-11-12T00:00:00+08:00");
+    for (flags, expected) in [
+        ("--day 2127-11-11", "BA"),
+        ("--sort start --limit 3", "CBA"),
+    ] {
+        let list = qiang(&format!("list {flags}"));
+        let listed = list["promotions"].as_array().expect("a list").iter();
+        let ids: String = listed
+            .filter_map(|promotion| promotion["promotion_id"].as_str())
+            .collect();
+        assert_eq!(ids, expected);
+    }
+}

@@ -1,0 +1,111 @@
+//! Text files as programs save them, and files that are something else.
+
+use qiang_tests::Node;
+use serde_json::json;
+
+use super::{MIDNIGHT, gb18030, preview, rows};
+
+fn encodings(text: &str) -> [Vec<u8>; 6] {
+    let marked = format!("\u{feff}{text}");
+    [
+        text.into(),
+        gb18030(text),
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        marked.into(),
+    ]
+}
+
+#[test]
+fn every_encoding_separator_and_line_end_gives_the_same_rows() {
+    let node = Node::start();
+    let table = "[双11] 秒杀, 第一场; 终稿\n\n序号|活动编号|标题|数量|开始时间\n\
+        1|phone|\"手机; 🔥\n半价\"|\"1,200\"|2127/11/11 0:00\n\n||||\n2|壳||5|\n3||||\n合计|||1205|\n";
+    let expected = json!([
+        [4, {"promotion_id": "phone", "title": "手机; 🔥\n半价", "quantity": 1200, "starts_at": MIDNIGHT}],
+        [7, {"promotion_id": "壳", "quantity": 5}]
+    ]);
+    for separator in [",", ";", "\t"] {
+        for end in ["\n", "\r\n", "\r"] {
+            for file in encodings(&table.replace('|', separator).replace('\n', end)) {
+                assert_eq!(rows(&preview(&node, &file)), expected, "{file:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn headings_are_known_by_many_names_and_the_others_are_named() {
+    let node = Node::start();
+    let expected =
+        json!({"promotion_id": "A", "quantity": 9, "limits": {"per_pin": 2, "per_order": 1}});
+    for (headings, ignored) in [
+        ("promotion_id,quantity,limits.per_pin,per_order", "notes"),
+        ("Promotion ID ,QTY,Limit per person,Max per order", "ID"),
+        ("*活动ＩＤ,活动库存（件）,限购,限购（每单）", "库存"),
+        ("活动编号 Promotion ID,数量/件,单人限购,单笔限购", "备注"),
+    ] {
+        let answer = preview(&node, format!("{ignored},{headings}\n7,A,9,2,1"));
+        assert_eq!(rows(&answer)[0][1], expected, "{headings}");
+        assert_eq!(
+            answer.json()["ignored"],
+            json!([{"cell": "A1", "heading": ignored}])
+        );
+    }
+}
+
+#[test]
+fn json_is_read_as_lines_as_an_array_and_indented() {
+    let node = Node::start();
+    let [a, b] = ["手机", "B"].map(|id| json!({"promotion_id": id, "quantity": 1}));
+    for (text, first, second) in [
+        (format!("{a}\r\n\r\n{b}"), 1, 3),
+        (format!("[{a},{b}]"), 1, 2),
+        (format!("{:#}", json!([a, b])), 2, 6),
+        (format!("{a:#}\n{b:#}"), 1, 5),
+    ] {
+        for file in encodings(&text) {
+            assert_eq!(
+                rows(&preview(&node, file)),
+                json!([[first, a], [second, b]]),
+                "{text}"
+            );
+        }
+    }
+    let one_wrong = rows(&preview(&node, format!("oops\n{a}")));
+    assert_eq!(one_wrong, json!([[1, "- invalid_request"], [2, a]]));
+    let marked = node.post_text("/v1/promotions/import", &format!("\u{feff}{a}"));
+    assert_eq!(marked.json()["outcome"], "created");
+}
+
+#[test]
+fn a_file_that_cannot_be_read_is_named_as_what_it_is() {
+    let node = Node::start();
+    let long = "id,qty\n".to_owned() + &"A,1\n".repeat(8193);
+    let cases: [(&[u8], &str, &str); 16] = [
+        (b"", "file_empty", "nothing in it"),
+        (b"\xEF\xBB\xBF\r\n", "file_empty", "nothing in it"),
+        (b"[]", "file_empty", "nothing in it"),
+        (b"id,qty\n,\n", "file_empty", "only headings"),
+        (b"%PDF-1.7\n", "file_of_other_kind", "PDF"),
+        (b"\xD0\xCF\x11\xE0\xA1\xB1", "file_of_other_kind", ".xls"),
+        (b"<html><table>", "file_of_other_kind", "HTML"),
+        (b"\0\0\0\0\x01\x02", "file_of_other_kind", "binary"),
+        (b"id,qty\nM\xFCnchen,1", "file_of_other_kind", "encoding"),
+        (b"PK\x03\x04cut", "file_damaged", "XLSX"),
+        (b"[\n{},\n{}\n", "file_damaged", "line 4"),
+        (b"id,qty,notes\nA,1,\"so\nB,1,\n", "file_damaged", "row 2"),
+        (b"Sale\nid,amount\nA,1", "headings_missing", "id, amount"),
+        (b"id,qty,Qty\nA,1,2", "heading_twice", "B1 and C1"),
+        (b"id,qty,start\nA,1,2127-11-11", "time_zone_needed", "C2"),
+        (long.as_bytes(), "file_too_large", "8192 rows"),
+    ];
+    for (file, code, named) in cases {
+        let answer = node.post_bytes("/v1/sheets/preview", file);
+        answer.refused(400, code);
+        assert!(answer.text.contains(named), "{answer}");
+    }
+    node.post_text("/v1/sheets/preview?time_zone=Mars", "")
+        .bad("time_zone");
+}

@@ -1,0 +1,49 @@
+//! Spreadsheets in and out: their files, their cells, the command that imports them, and CSV.
+
+mod cells;
+mod command;
+mod downloads;
+mod files;
+mod workbooks;
+
+use qiang_tests::{Answer, Node};
+use serde_json::{Value, json};
+
+/// Midnight of 2127-11-11 in Shanghai.
+const MIDNIGHT: &str = "2127-11-10T16:00:00.000Z";
+
+#[track_caller]
+fn preview(node: &Node, file: impl AsRef<[u8]>) -> Answer {
+    node.post_bytes("/v1/sheets/preview?time_zone=Asia/Shanghai", file.as_ref())
+}
+
+/// Of each row its number, and its promotion or else `"CELL code"` for each of its problems.
+#[track_caller]
+fn rows(answer: &Answer) -> Value {
+    let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
+    let told = |problem: &Value| format!("{} {}", text(&problem["cell"]), text(&problem["code"]));
+    let row = |row: &Value| match row["problems"].as_array().expect("problems").as_slice() {
+        [] => json!([row["row"], row["promotion"]]),
+        problems => json!([
+            row["row"],
+            problems.iter().map(told).collect::<Vec<_>>().join(", ")
+        ]),
+    };
+    answer.expect(200)["rows"]
+        .as_array()
+        .expect("rows")
+        .iter()
+        .map(row)
+        .collect()
+}
+
+/// The path of a new file.
+fn saved(node: &Node, content: impl AsRef<[u8]>) -> String {
+    let file = node.scratch("双11 (2).csv");
+    std::fs::write(&file, content).expect("a scratch file");
+    file.to_str().expect("a path that is text").to_owned()
+}
+
+fn gb18030(text: &str) -> Vec<u8> {
+    encoding_rs::GB18030.encode(text).0.into_owned()
+}

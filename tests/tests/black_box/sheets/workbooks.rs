@@ -1,0 +1,139 @@
+//! XLSX: dates, numbers, formulas, merged cells and several sheets; and small files that would grow
+//! huge.
+
+use std::io::{Cursor, Write};
+
+use qiang_tests::Node;
+use serde_json::json;
+use zip::ZipWriter;
+use zip::write::SimpleFileOptions;
+
+use super::{MIDNIGHT, preview, rows};
+
+const RELATIONS: &str = "http://schemas.openxmlformats.org/officeDocument/2006/relationships";
+
+/// The headings, from the first two shared texts.
+const HEAD: &str = r#"<row><c t="s"><v>0</v></c><c t="s"><v>1</v></c></row>"#;
+
+fn archive(parts: &[(&str, &str)]) -> Vec<u8> {
+    let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
+    for (name, content) in parts {
+        let options = SimpleFileOptions::default().compression_level(Some(1));
+        archive.start_file(*name, options).expect("a part");
+        archive.write_all(content.as_bytes()).expect("memory");
+    }
+    archive.finish().expect("an archive").into_inner()
+}
+
+/// A workbook of one sheet, with a third shared `text`.
+fn workbook(rows: &str, text: &str, styles: &str) -> Vec<u8> {
+    let relation = |kind: &str, target: &str| {
+        let attributes = format!(r#"Id="r" Type="{RELATIONS}/{kind}" Target="{target}""#);
+        format!("<Relationships><Relationship {attributes}/></Relationships>")
+    };
+    let sheets = r#"<sheets><sheet name="S" sheetId="1" r:id="r"/></sheets>"#;
+    let texts = ["id", "qty", text].map(|text| format!("<si><t>{text}</t></si>"));
+    archive(&[
+        (
+            "_rels/.rels",
+            &relation("officeDocument", "xl/workbook.xml"),
+        ),
+        (
+            "xl/_rels/workbook.xml.rels",
+            &relation("worksheet", "worksheets/s.xml"),
+        ),
+        (
+            "xl/workbook.xml",
+            &format!(r#"<workbook xmlns:r="{RELATIONS}">{sheets}</workbook>"#),
+        ),
+        (
+            "xl/sharedStrings.xml",
+            &format!("<sst>{}</sst>", texts.concat()),
+        ),
+        (
+            "xl/styles.xml",
+            &format!("<styleSheet>{styles}</styleSheet>"),
+        ),
+        (
+            "xl/worksheets/s.xml",
+            &format!("<worksheet><sheetData>{HEAD}{rows}</sheetData></worksheet>"),
+        ),
+    ])
+}
+
+/// The file has a sheet of notes, 双11, 双12 and a hidden draft. 双11 has a title, headings in two
+/// rows, one start merged over two rows, and a formula for a price.
+#[test]
+fn a_workbook_is_read_as_it_is_seen() {
+    let node = Node::start();
+    let file = include_bytes!("../../../data/sale.xlsx");
+    let unchosen = preview(&node, file).refused(400, "sheet_needed");
+    assert_eq!(unchosen["sheets"], json!(["双11", "双12"]));
+    let answer = node.post_bytes(
+        "/v1/sheets/preview?time_zone=+08:00&sheet=%E5%8F%8C11",
+        file,
+    );
+    let phone = json!({
+        "promotion_id": "phone", "quantity": 1200, "sku_ids": ["100012043978"],
+        "starts_at": MIDNIGHT, "ends_at": "2127-11-11T15:59:59.000Z",
+        "price": {"original_cents": 1990, "promotion_cents": 1393, "currency": "CNY"}
+    });
+    let case = json!({"promotion_id": "1002", "quantity": 5, "starts_at": MIDNIGHT});
+    let expected = json!([
+        [5, phone],
+        [6, case],
+        [8, "C8 error_cell, H8 mangled_number"]
+    ]);
+    assert_eq!(rows(&answer), expected);
+}
+
+#[test]
+fn a_small_file_cannot_make_a_node_hold_much() {
+    let node = Node::start();
+    let row = r#"<row><c t="s"><v>2</v></c><c><v>1</v></c></row>"#;
+    let corner = format!(r#"{row}<row><c r="XFD1048576"><v>1</v></c></row>"#);
+    let read = rows(&preview(&node, workbook(&corner, "A", "")));
+    assert_eq!(read, json!([[2, {"promotion_id": "A", "quantity": 1}]]));
+
+    let long = "x".repeat(100_000);
+    let styles = format!(
+        r#"<fonts><font><name val="{long}"/></font></fonts><cellXfs>{}</cellXfs>"#,
+        r#"<xf fontId="0"/>"#.repeat(2000)
+    );
+    let outside = r#"<row><c r="A4294967295"><v>1</v></c></row>"#;
+    for (file, code, named) in [
+        (
+            workbook(row, &long.repeat(170), ""),
+            "file_too_large",
+            "unpacked",
+        ),
+        (
+            workbook(&row.repeat(200), &long, ""),
+            "file_too_large",
+            "in its cells",
+        ),
+        (workbook(row, "A", &styles), "file_too_large", "styles"),
+        (workbook(outside, "A", ""), "file_damaged", "XLSX"),
+        (
+            archive(&[("content.xml", "")]),
+            "file_of_other_kind",
+            ".ods",
+        ),
+        (
+            archive(&[("sale.csv", "")]),
+            "file_of_other_kind",
+            "zip archive",
+        ),
+    ] {
+        let answer = preview(&node, file);
+        answer.refused(400, code);
+        assert!(answer.text.contains(named), "{answer}");
+    }
+}
+
+#[test]
+fn a_formula_that_was_never_calculated_is_no_empty_cell() {
+    let row = r#"<row><c t="s"><v>2</v></c><c><f>1+1</f><v/></c></row>"#;
+    let read = rows(&preview(&Node::start(), workbook(row, "A", "")));
+    assert_eq!(read, json!([[2, "B2 error_cell"]]));
+}
