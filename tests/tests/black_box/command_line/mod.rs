@@ -3,4 +3,5 @@
 mod commands;
 mod demo;
 mod import;
+mod manual;
 mod readme;
