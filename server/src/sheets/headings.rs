@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use serde::Serialize;
 
-use super::cell::{plain, shortened};
+use super::cell::{is_among, plain, shortened};
 use super::error::Error;
 use super::file::{Cells, Grid, cell_name};
 
@@ -177,7 +177,7 @@ impl Headings {
         if cells
             .filled
             .iter()
-            .any(|(_, heading)| heading == "order_id")
+            .any(|(_, heading)| is_among(heading, "order_id|订单号"))
         {
             return Err(Error::OtherKind("a list of orders"));
         }

@@ -19,6 +19,9 @@ use super::headings::{Field, Headings};
 use super::preview::{Row, RowProblem};
 use crate::settings::cluster_config::ATTEMPTS_MAX;
 
+/// Bytes that an SKU takes once it is read, roughly. In its cell it may take two.
+const SKU_BYTES: usize = 128;
+
 const LIMITS: [(Field, &str, u64); 5] = [
     (Field::PerPin, "per_pin", QUANTITY_MAX),
     (Field::PerOrder, "per_order", QUANTITY_MAX),
@@ -33,7 +36,8 @@ pub(super) fn read_all(
     headings: &Headings,
     options: &Options,
 ) -> Result<Vec<Row>, Error> {
-    let (mut rows, mut units) = (Vec::new(), 0);
+    let (mut rows, mut units, mut skus) = (Vec::new(), 0, 0);
+    let skus_max = options.bounds.bytes / SKU_BYTES;
     let mut row_of_id: HashMap<String, u32> = HashMap::new();
     for (&row, cells) in grid.rows.range(headings.row + 1..) {
         if headings
@@ -73,6 +77,10 @@ pub(super) fn read_all(
         reader.times()?;
         reader.price();
         reader.other_terms();
+        skus += reader.promotion["sku_ids"].as_array().map_or(0, Vec::len);
+        if skus > skus_max {
+            return Err(Error::TooLarge(format!("more than {skus_max} SKUs")));
+        }
         rows.push(Row::new(row, id, reader.promotion, reader.problems));
         options.bounds.check_rows(rows.len())?;
     }
@@ -153,7 +161,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// A time that stands in one of two columns, or half in each; and which of them is named for it.
+    /// A time that stands in one of two columns, or half in each; and the column to blame.
     fn time(
         &mut self,
         day: Field,

@@ -168,7 +168,14 @@ async fn import_sheet(
     }
     let is_held_back = tally.failed > 0 || tally.refused > 0 && !args.skip_bad;
     if !args.dry_run && is_held_back {
-        if tally.refused > 0 && !args.skip_bad {
+        // The preview may have gone to a file, or far up the screen.
+        if let Some(first) = sheet.rows.iter().find_map(|row| row.problems.first()) {
+            tell(format_args!(
+                "the first problem: {}",
+                printable(&first.detail)
+            ));
+        }
+        if tally.failed == 0 {
             tell("nothing is created: correct the rows that are refused, or add --skip-bad");
         }
         tally.created = 0;

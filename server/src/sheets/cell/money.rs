@@ -25,6 +25,10 @@ const SIGNS: [(&str, &str); 9] = [
     ("$", "|USD|AUD|CAD|HKD|MXN|NZD|SGD|TWD"),
 ];
 
+/// Codes that are known as such beside an amount or in a heading, where `net` and `VAT` stand too.
+const CODES: &str = "AED|AUD|BRL|CAD|CHF|CNY|CZK|DKK|EUR|GBP|HKD|IDR|INR|JPY|KRW|KWD|MOP|MXN|MYR|\
+                     NOK|NZD|PHP|PLN|RUB|SAR|SEK|SGD|THB|TRY|TWD|USD|VND|ZAR";
+
 /// Digits behind the point, by ISO 4217.
 fn decimals(currency: &str) -> u32 {
     let without = "BIF|CLP|DJF|GNF|ISK|JPY|KMF|KRW|PYG|RWF|UGX|VND|VUV|XAF|XOF|XPF";
@@ -45,19 +49,28 @@ pub(crate) fn amount(cents: u64, currency: &str) -> String {
 }
 
 /// The currencies that a sign or a code may stand for, with `|` between them.
-fn meanings(sign: &str) -> Option<String> {
+fn meanings(sign: &str) -> Option<&'static str> {
     let known = SIGNS.iter().find(|(signs, _)| is_among(sign, signs));
-    let is_code = sign.len() == 3 && sign.bytes().all(|byte| byte.is_ascii_lowercase());
-    let known = known.map(|(_, currencies)| (*currencies).to_owned());
-    known.or_else(|| is_code.then(|| sign.to_ascii_uppercase()))
+    let known = known.map(|(_, currencies)| *currencies);
+    known.or_else(|| {
+        CODES
+            .split('|')
+            .find(|code| code.eq_ignore_ascii_case(sign))
+    })
+}
+
+/// The currency that a sign stands for by itself.
+fn meaning(sign: &str) -> Option<String> {
+    let first = meanings(sign)?.split('|').next()?;
+    (!first.is_empty()).then(|| first.to_owned())
 }
 
 /// The code of a currency, from that or its name.
 pub(crate) fn currency(cell: &str) -> Result<String, Fault> {
-    let meanings = meanings(&plain(cell)).unwrap_or_default();
-    let first = meanings.split('|').next().filter(|code| !code.is_empty());
-    let unclear = || Fault::new("unclear_currency", "is no code of a currency, such as CNY");
-    first.map(str::to_owned).ok_or_else(unclear)
+    let text = plain(cell);
+    let is_code = text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_lowercase());
+    let code = meaning(&text).or_else(|| is_code.then(|| text.to_ascii_uppercase()));
+    code.ok_or_else(|| Fault::new("unclear_currency", "is no code of a currency, such as CNY"))
 }
 
 /// What stands before the number, the number, and what follows it.
@@ -76,7 +89,7 @@ pub(crate) fn currency_in(cell: &str, note: &str) -> Option<String> {
     let mut signs = [note, after, before]
         .into_iter()
         .filter(|_| !number.is_empty());
-    signs.find_map(|sign| currency(sign).ok())
+    signs.find_map(meaning)
 }
 
 /// Minor units of `currency`, in a column whose heading has this `note`.
@@ -92,7 +105,7 @@ pub(crate) fn cents(cell: &str, note: &str, currency: &str) -> Result<u64, Fault
     let (before, number, after) = parts(&text);
     let (factor, after) = split_factor(after, note);
     let signs = [before, after].into_iter().filter(|sign| !sign.is_empty());
-    let named: Vec<String> = signs
+    let named: Vec<&str> = signs
         .map(meanings)
         .collect::<Option<_>>()
         .ok_or_else(wrong)?;

@@ -19,6 +19,9 @@ rm -rf /etc/qiang /etc/hosts
 mkdir -p /etc/systemd/system
 echo "127.0.0.1 localhost node-1.example" >/etc/hosts
 ip link set lo up
+# Not every root may act as another user.
+chown 999:999 server
+setpriv --reuid 999 --regid 999 --clear-groups true
 umask 022
 echo "the machine is clean"
 

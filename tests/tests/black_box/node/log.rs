@@ -1,4 +1,4 @@
-//! What a node tells its operator: no setting silences errors by mistake, and an open port is named.
+//! What a node tells: no setting silences errors by mistake, and an open port is named.
 
 use qiang_tests::{Authority, Node, Run, binary, run, wait_until};
 use std::process::Command;

@@ -86,6 +86,8 @@ fn money() {
         "/price/currency",
         &[("5|¥5", json!("CNY")), ("€5", json!("EUR"))],
     );
+    let words = [("5", json!("CNY")), ("5 off", json!("not_money"))];
+    check(&node, "List price (net)", "/price/currency", &words);
     let dollars = [("5|$5", json!("USD")), ("€5", json!("unclear_currency"))];
     check(&node, "List price (USD)", "/price/currency", &dollars);
     for heading in ["原价（分）", "price.original_cents"] {

@@ -48,7 +48,10 @@ fn nothing_is_created_without_a_zone_or_while_a_row_is_bad() {
     let import = |flags| in_shanghai(&node, &format!("promo import '{file}' {flags}"));
     import("--skip-bad").fails_naming(2, &["C2", "--time-zone Asia/Shanghai"]);
     let held_back = import("--time-zone +08:00 --yes");
-    held_back.fails_naming(1, &["0 created", "1 refused", "--skip-bad", "备注 (G1)"]);
+    held_back.fails_naming(
+        1,
+        &["0 created", "1 refused", "--skip-bad", "备注 (G1)", "F3"],
+    );
     let seen = [
         "2127-11-11T00:00:00+08:00 (in ",
         "3999.00 CNY",

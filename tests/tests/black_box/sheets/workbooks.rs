@@ -12,8 +12,8 @@ use super::{MIDNIGHT, preview, rows};
 
 const RELATIONS: &str = "http://schemas.openxmlformats.org/officeDocument/2006/relationships";
 
-/// The headings, from the first two shared texts.
-const HEAD: &str = r#"<row><c t="s"><v>0</v></c><c t="s"><v>1</v></c></row>"#;
+/// The headings, as shared texts.
+const HEAD: &str = r#"<row><c t="s"><v>0</v></c><c t="s"><v>1</v></c><c t="s"><v>3</v></c></row>"#;
 
 fn archive(parts: &[(&str, &str)]) -> Vec<u8> {
     let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
@@ -25,14 +25,14 @@ fn archive(parts: &[(&str, &str)]) -> Vec<u8> {
     archive.finish().expect("an archive").into_inner()
 }
 
-/// A workbook of one sheet, with a third shared `text`.
+/// A workbook of one sheet, whose shared text 2 is `text`.
 fn workbook(rows: &str, text: &str, styles: &str) -> Vec<u8> {
     let relation = |kind: &str, target: &str| {
         let attributes = format!(r#"Id="r" Type="{RELATIONS}/{kind}" Target="{target}""#);
         format!("<Relationships><Relationship {attributes}/></Relationships>")
     };
     let sheets = r#"<sheets><sheet name="S" sheetId="1" r:id="r"/></sheets>"#;
-    let texts = ["id", "qty", text].map(|text| format!("<si><t>{text}</t></si>"));
+    let texts = ["id", "qty", text, "sku"].map(|text| format!("<si><t>{text}</t></si>"));
     archive(&[
         (
             "_rels/.rels",
@@ -101,7 +101,13 @@ fn a_small_file_cannot_make_a_node_hold_much() {
         r#"<xf fontId="0"/>"#.repeat(2000)
     );
     let outside = r#"<row><c r="A4294967295"><v>1</v></c></row>"#;
+    let skus = r#"<row><c/><c/><c t="s"><v>2</v></c></row>"#.repeat(200);
     for (file, code, named) in [
+        (
+            workbook(&skus, &"a,".repeat(1000), ""),
+            "file_too_large",
+            "SKUs",
+        ),
         (
             workbook(row, &long.repeat(170), ""),
             "file_too_large",
