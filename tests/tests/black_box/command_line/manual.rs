@@ -125,6 +125,7 @@ fn a_node_is_set_up_on_a_clean_machine_as_operations_says() {
         .collect();
     let home = tempfile::tempdir().expect("a temporary directory");
     let set_up = run(Command::new("unshare")
+        .env_clear()
         .args(["--mount", "--net", "--pid", "--kill-child", "bash", "-ec"])
         .args([
             include_str!("clean_machine.sh"),
