@@ -58,10 +58,8 @@ pub(crate) async fn preview(http: &Http, query: Option<&str>, body: &[u8]) -> Ou
 
 fn parse_query(query: Option<&str>) -> Result<Options, Problem> {
     let mut query = Query::parse(query)?;
-    let currency = query
-        .take("currency")
-        .map(|text| money::currency(&text))
-        .transpose();
+    let currency = query.take("currency");
+    let currency = currency.map(|text| money::currency(&text)).transpose();
     let options = Options {
         time_zone: take_zone(&mut query)?,
         currency: currency.map_err(|fault| Problem::invalid("currency", &fault.to_string()))?,
@@ -74,9 +72,8 @@ fn parse_query(query: Option<&str>) -> Result<Options, Problem> {
 
 /// Takes `time_zone`. No zone has a blank: one in a query was written as a `+`.
 pub(super) fn take_zone(query: &mut Query) -> Result<Option<jiff::tz::TimeZone>, Problem> {
-    let zone = query
-        .take("time_zone")
-        .map(|text| time::zone(&text.replace(' ', "+")));
+    let zone = query.take("time_zone");
+    let zone = zone.map(|text| time::zone(&text.replace(' ', "+")));
     zone.transpose()
         .map_err(|what| Problem::invalid("time_zone", &what))
 }
