@@ -16,6 +16,7 @@ pub mod ids;
 pub mod limits;
 pub mod order;
 pub mod promotion;
+pub mod protocol;
 pub mod record;
 pub mod replica;
 pub mod routing;

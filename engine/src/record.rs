@@ -10,6 +10,7 @@ use smallvec::{SmallVec, smallvec};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::order::{CartRole, GrantedItems, Items, Order, OrderState, ReturnReason, Told};
 use crate::promotion::{Channel, CloseReason, Promotion, Terms};
+use crate::protocol;
 use crate::routing::murmur_hash_64a;
 
 /// One accepted change.
@@ -240,6 +241,26 @@ impl Record {
                 granted.set_aside_and_sealed().into_iter().collect()
             }
             record => smallvec![record],
+        }
+    }
+
+    /// The protocol that a cluster must speak before this record is written.
+    pub fn protocol(&self) -> u16 {
+        match self {
+            Record::PromotionCreated { .. }
+            | Record::PromotionChanged(_)
+            | Record::PromotionClosed { .. }
+            | Record::Granted(_)
+            | Record::Sealed { .. }
+            | Record::Confirmed { .. }
+            | Record::Returned { .. }
+            | Record::Undone { .. }
+            | Record::Told { .. }
+            | Record::Forgotten { .. }
+            | Record::Checkpoint { .. }
+            | Record::GrantedTogether(_)
+            | Record::OrderChanged(_)
+            | Record::PromotionReopened { .. } => protocol::OLDEST,
         }
     }
 

@@ -113,6 +113,9 @@ impl<R> Actor<R> {
             all.count_attempts(place, grab, &decided, moment);
         }
         let result = match decided {
+            Ok(Together::Records(records)) if !self.may_write(&records) => {
+                Err(Refusal::Unavailable)
+            }
             Ok(Together::Records(records)) => {
                 let first = self.turn.decided.len();
                 self.accept_all(records)?;
@@ -236,8 +239,20 @@ impl<R> Actor<R> {
         shard.map_err(|source| Fatal::Apply { index: 0, source })
     }
 
-    /// Accepts one change, which may have records of several shards.
+    /// Whether every node of the cluster can read these records.
+    fn may_write(&self, records: &Records) -> bool {
+        let spoken = self.turn.moment.protocol;
+        records
+            .iter()
+            .all(|(_, record)| record.protocol() <= spoken)
+    }
+
+    /// Accepts one change, which may have records of several shards, unless a node could not read
+    /// it. What time brings about then stays due until all can.
     fn accept_all(&mut self, records: Records) -> Result<(), Fatal> {
+        if !self.may_write(&records) {
+            return Ok(());
+        }
         self.turn.accepted += usize::from(!records.is_empty());
         for (place, record) in records {
             apply(self.shard_mut(place)?, &record)?;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::ids::UnixMs;
 use crate::promotion::{Rate, Terms};
+use crate::protocol;
 
 /// What holds at the moment of a decision besides the shard's own state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,15 +16,18 @@ pub struct Moment {
     pub default_rate: Option<Rate>,
     /// Percent of every rate that is let through; below 100 while degraded.
     pub rate_percent: u32,
+    /// The protocol that the cluster speaks: records of a later one are held back.
+    pub protocol: u16,
 }
 
 impl Moment {
-    /// This time, with no default rate and undegraded.
+    /// This time, with no default rate, undegraded, and in the newest protocol.
     pub fn at(now: UnixMs) -> Self {
         Moment {
             now,
             default_rate: None,
             rate_percent: 100,
+            protocol: protocol::NEWEST,
         }
     }
 }

@@ -148,9 +148,8 @@ pub fn tell(steps: &[Step], default_rate: Option<Rate>, listener: &mut impl List
     let mut told = Telling {
         driven: Driven::new(7),
         moment: Moment {
-            now: UnixMs(BEGINS_AT),
             default_rate,
-            rate_percent: 100,
+            ..Moment::at(UnixMs(BEGINS_AT))
         },
         grabs: Vec::new(),
         listener,

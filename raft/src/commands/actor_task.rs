@@ -284,6 +284,7 @@ impl ActorTask {
             now,
             default_rate: policy.default_rate,
             rate_percent: policy.rate_percent,
+            protocol: self.group.protocol(),
         };
         actor.begin_turn(moment);
         let is_settled = actor.settle()?;

@@ -47,6 +47,7 @@ impl EarlyRefusals {
             now: self.clock.now().max(decided_at),
             default_rate: policy.default_rate,
             rate_percent: policy.rate_percent,
+            protocol: group.protocol(),
         };
         self.board.look(&item.promotion_id, |shown| {
             let refused = early::refuse(shown, grab, (&group.met, place), &moment)?;

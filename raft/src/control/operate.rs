@@ -418,6 +418,8 @@ impl Node {
                 return;
             }
         }
+        // A new cluster has no older node to wait for.
+        self.agree_on_protocol(&self.cluster()).await;
         let info = self.groups().info.clone();
         if let Err(answer) = self
             .change_cluster(ClusterChange::Found { node_id: own, info })

@@ -296,7 +296,7 @@ impl Node {
 
     /// The leader of the meta group has all speak the newest protocol that it knows, once every
     /// node knows it, too.
-    async fn agree_on_protocol(&self, cluster: &Cluster) {
+    pub(super) async fn agree_on_protocol(&self, cluster: &Cluster) {
         let peers = &self.groups().peers;
         let protocol = peers.credentials().newest_protocol();
         if protocol <= peers.credentials().spoken_protocol() {

@@ -1,16 +1,16 @@
 //! The group of all shards on this node: its Raft instance, and what its actor shows others.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchSender;
-use qiang_engine::ShardId;
 use qiang_engine::actor::Actor;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::seen::Met;
+use qiang_engine::{ShardId, protocol};
 
 use crate::group::contacts::Contacts;
 use crate::group::raft::{GroupRaft, hears_quorum, is_alone};
@@ -36,6 +36,8 @@ pub struct ShardGroup {
     pub paused: AtomicBool,
     /// The last term whose leadership was given away, whether anybody took it or not.
     given_away: AtomicU64,
+    /// The protocol that the cluster is known to speak.
+    protocol: AtomicU16,
     /// Log index up to which the actor has taken committed entries.
     pub applied: watch::Sender<u64>,
     /// Log indexes of void batches, ascending.
@@ -73,6 +75,7 @@ impl ShardGroup {
             raft: ShardedLock::default(),
             paused: AtomicBool::new(false),
             given_away: AtomicU64::new(0),
+            protocol: AtomicU16::new(protocol::OLDEST),
             applied: watch::Sender::new(0),
             voids: RwLock::default(),
             stopped: RwLock::default(),
@@ -110,6 +113,16 @@ impl ShardGroup {
     pub fn stint_term(&self) -> Option<u64> {
         let term = self.stint_term.load(Ordering::Acquire);
         (term != 0).then_some(term)
+    }
+
+    /// The protocol that the cluster is known to speak: records of a later one are held back.
+    pub fn protocol(&self) -> u16 {
+        self.protocol.load(Ordering::Relaxed)
+    }
+
+    /// Lets records of this protocol be written from now on.
+    pub fn speak(&self, protocol: u16) {
+        self.protocol.fetch_max(protocol, Ordering::Relaxed);
     }
 
     /// Nothing vouches for this node's leadership of `term` from now on: the next leader comes

@@ -212,10 +212,16 @@ impl Node {
         changing.remove(&group);
     }
 
+    /// The protocol that the cluster is known to speak: nothing of a later one may be sent.
+    pub fn protocol(&self) -> u16 {
+        self.inner.groups.peers.credentials().spoken_protocol()
+    }
+
     /// Takes in what the cluster's own state says of nodes.
     pub(crate) fn learn(&self, state: &MetaState) {
         let (peers, cluster) = (&self.inner.groups.peers, &state.cluster);
         peers.credentials().speak(state.protocol);
+        self.inner.groups.shards.speak(self.protocol());
         for (id, member) in &cluster.nodes {
             peers.set_address(*id, &member.info.peer_address);
         }

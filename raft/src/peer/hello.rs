@@ -9,7 +9,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use qiang_engine::codec;
+use qiang_engine::{codec, protocol};
 use qiang_storage::{Store, node_number};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -17,10 +17,8 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use super::frame::{FrameWriter, read_frame};
 use super::{Lane, Stream};
 
-/// The oldest version of the protocol between nodes that this program speaks, and the newest. A
-/// cluster speaks the newest that all of its nodes know, and nodes write nothing that whoever
-/// speaks an older one could not read: so they are upgraded one after another.
-pub const PROTOCOLS: RangeInclusive<u16> = 12..=12;
+/// The protocols between nodes that this program speaks.
+pub const PROTOCOLS: RangeInclusive<u16> = protocol::OLDEST..=protocol::NEWEST;
 
 /// First bytes of every handshake.
 const MAGIC: [u8; 5] = *b"QIANG";

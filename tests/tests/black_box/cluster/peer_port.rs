@@ -196,17 +196,17 @@ fn whoever_belongs_elsewhere_is_told_why_and_dropped() {
         ),
         (
             Hello {
-                protocol: 13,
+                protocol: 14,
                 ..own()
             },
-            "protocol 12, not 13",
+            "protocol 13, not 14",
         ),
         (
             Hello {
                 protocol: 11,
                 ..own()
             },
-            "protocol 12, not 11",
+            "protocol 13, not 11",
         ),
         (
             Hello {
