@@ -4,7 +4,7 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use hyper::header::HeaderValue;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::client::{Address, Plain};
 use crate::failure::Failure;
@@ -13,6 +13,12 @@ use crate::workload::Workload;
 
 /// Promotions created at a time.
 const CREATED_AT_ONCE: usize = 32;
+
+/// Promotions removed at a time: each has the leader look through orders.
+const REMOVED_AT_ONCE: usize = 4;
+
+/// How often a step of cleaning up is repeated: a rehearsal may have just moved the leader.
+const REPEATS_MAX: u32 = 3;
 
 /// What a promotion's counters are, in units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize)]
@@ -103,6 +109,38 @@ pub async fn create(node: &Plain, run: &RunId, workload: &Workload) -> Result<()
     .buffer_unordered(CREATED_AT_ONCE)
     .try_for_each(|_| async { Ok(()) })
     .await
+}
+
+/// Gives back all orders of the run's promotions, paid ones too, and deletes the promotions.
+///
+/// # Errors
+/// The node failed at the same promotion several times in a row.
+pub async fn clean_up(node: &Plain, run: &RunId, promotions: u32) -> Result<(), Failure> {
+    let all = stream::iter(0..promotions).map(Ok);
+    all.try_for_each_concurrent(REMOVED_AT_ONCE, |promotion| async move {
+        let path = format!("/v1/promotions/{}", run.promotion(promotion));
+        let mut failures = 0;
+        loop {
+            match remove_some(node, &path).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => failures = 0,
+                Err(failure) if failures == REPEATS_MAX => return Err(failure),
+                Err(_) => failures += 1,
+            }
+        }
+    })
+    .await
+}
+
+/// Gives back as many orders as one call does; whether that was all, and the promotion is deleted.
+async fn remove_some(node: &Plain, path: &str) -> Result<bool, Failure> {
+    let refund = json!({"refund": true});
+    let view = node.post(&format!("{path}/call-off"), &refund).await?;
+    let view = serde_json::from_slice(&view).unwrap_or_default();
+    if Counters::from_view(&view).is_some_and(|units| units.held + units.confirmed > 0) {
+        return Ok(false);
+    }
+    node.delete(path).await.map(|_| true)
 }
 
 /// Reads the counters of the run's promotions, in their order.

@@ -16,8 +16,8 @@ use crate::drive::{Limit, Pace, Plan};
 use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::report::{Summary, page, report};
-use crate::run;
 use crate::workload::{Name, Workload};
+use crate::{run, sale};
 
 /// Grabs in one request, by the contract at most.
 const BATCH_MAX: i64 = 8_192;
@@ -104,6 +104,9 @@ pub(super) struct RunArgs {
     /// Write a page with plots to this file
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
+    /// After a clean audit, give all orders of this run back and delete its promotions
+    #[arg(long)]
+    clean_up: bool,
 }
 
 fn parse_rate(text: &str) -> Result<f64, String> {
@@ -142,6 +145,13 @@ pub(super) fn run(args: &RunArgs) -> Result<(), Failure> {
     let findings = outcome.findings;
     if findings.differences.count() > 0 {
         return Err(Failure::Audit(findings.differences.to_string()));
+    }
+    if args.clean_up {
+        runtime.block_on(async {
+            let node = sale::first_ready(&args.targets, plan.authorization.as_ref()).await?;
+            sale::clean_up(&node, &outcome.run, plan.workload.promotions).await
+        })?;
+        eprintln!("cleaned up: the orders of this run are given back, its promotions deleted");
     }
     match summary.broken {
         Some(broken) => Err(Failure::Server(broken)),

@@ -92,6 +92,14 @@ impl Plain {
         self.send(Method::POST, path, Some(body)).await
     }
 
+    /// `DELETE`.
+    ///
+    /// # Errors
+    /// As [`Self::get`].
+    pub async fn delete(&self, path: &str) -> Result<Bytes, Failure> {
+        self.send(Method::DELETE, path, None).await
+    }
+
     async fn send(
         &self,
         method: Method,

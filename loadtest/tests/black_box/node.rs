@@ -87,7 +87,8 @@ impl Node {
             .is_some_and(|answer| answer.starts_with("HTTP/1.1 200"))
     }
 
-    fn get(&self, path: &str) -> Option<String> {
+    /// The whole answer, with its head.
+    pub fn get(&self, path: &str) -> Option<String> {
         let mut stream = TcpStream::connect(&self.address).ok()?;
         let request = format!("GET {path} HTTP/1.1\r\nhost: n\r\nconnection: close\r\n\r\n");
         let mut answer = String::new();

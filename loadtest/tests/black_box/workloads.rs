@@ -42,6 +42,21 @@ fn a_stampede_is_granted_exactly_what_there_is() {
 }
 
 #[test]
+fn a_run_that_cleans_up_leaves_nothing_of_its_own_and_all_of_others() {
+    let node = Node::start();
+    node.load("stampede", &["--count", "7"]).clean();
+    let arguments = ["--count", "2000", "--promotions", "5", "--clean-up"];
+    let run = node.load("mixed", &arguments).clean();
+    assert!(run.number("/orders/confirmed") > 0, "{}", run.summary);
+    node.load("cart", &arguments).clean();
+    let count = |path: &str, part: &str| node.get(path).expect("an answer").matches(part).count();
+    assert_eq!(count("/v1/promotions?state=deleted", "promotion_id"), 10);
+    assert_eq!(count("/v1/promotions?state=active", "promotion_id"), 1);
+    assert_eq!(count("/v1/orders?state=held", "order_id"), 7);
+    assert_eq!(count("/v1/orders?state=confirmed", "order_id"), 0);
+}
+
+#[test]
 fn retries_are_replayed_and_never_granted_twice() {
     let run = Node::start()
         .load("retry", &["--count", "4000", "--quantity", "40"])
