@@ -63,6 +63,19 @@ fn the_readme_works_as_printed() {
     }
 }
 
+#[test]
+fn the_chinese_readme_shows_only_what_is_walked() {
+    let read = |name| fs::read_to_string(root().join(name)).expect("a README in the root");
+    let (english, chinese) = (read("README.md"), read("README.zh-CN.md"));
+    let blocks = chinese
+        .split("```")
+        .filter(|block| block.starts_with("console"));
+    assert!(blocks.clone().count() >= 5);
+    for block in blocks {
+        assert!(english.contains(block), "README.md does not have {block}");
+    }
+}
+
 /// Someone who follows the README, with a shell.
 struct Reader {
     home: TempDir,
