@@ -180,7 +180,7 @@ fn put_part<'a>(
 }
 
 /// The encoded parts of a batch whose head is whole.
-fn parts_in(bytes: &[u8]) -> impl Iterator<Item = Result<(Place, &[u8]), DecodeError>> {
+pub(crate) fn parts_in(bytes: &[u8]) -> impl Iterator<Item = Result<(Place, &[u8]), DecodeError>> {
     let of_one_shard = bytes[0] == VERSION_ONE_SHARD;
     let mut rest = &bytes[HEADER_BYTES..];
     std::iter::from_fn(move || {

@@ -22,6 +22,7 @@ pub mod replica;
 pub mod routing;
 pub mod seen;
 pub mod shard;
+pub mod skim;
 
 pub use batch::{Batch, Tag};
 pub use command::{Answer, Command, Refusal, Rejection};

@@ -349,6 +349,7 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
         }
         ShardRequest::Stale { promotion_id } => reply(&Ok(node.stale_here(&promotion_id))),
         ShardRequest::States => reply(&Ok(node.states_here().await)),
+        ShardRequest::Timeline { question } => reply(&Ok(node.timeline_here(question).await)),
         ShardRequest::Watch { node: other } => reply(&Ok(node.groups().liveness.watch(other))),
     }
 }

@@ -25,6 +25,7 @@ mod start;
 mod testing;
 pub mod world;
 
+pub use across_nodes::timeline::Stretch;
 pub use cluster::document::{Cluster, ClusterChange, ClusterRefusal};
 pub use cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
 pub use cluster::placement::{Move, Placement};
@@ -33,6 +34,7 @@ pub use commands::board::Board;
 pub use control::operate::Stale;
 pub use control::recover::{RecoverError, Recovered};
 pub use group::flow_reader::{Flow, FlowError, FlowQuery};
+pub use group::keeper::ROOM_FOR_THE_LOG;
 pub use group::status::GroupStatus;
 pub use mailbox::question::{Each, Outcome, Question, only_outcome};
 pub use node::Node;

@@ -130,6 +130,7 @@ impl Node {
             flows,
             board,
             policy,
+            timeline: std::sync::OnceLock::new(),
             changing: Mutex::default(),
             draining: AtomicBool::new(false),
             second_life: Mutex::default(),

@@ -1,11 +1,13 @@
 //! What Prometheus scrapes: counts of requests and grabs, and the node's own
 //! numbers at the moment of the scrape.
 //!
-//! Invariant: every name begins with `qiang_`, and no label takes a value that a caller chooses.
+//! Invariant: every name begins with `qiang_`, and no label takes a value that a caller chooses,
+//! but for the ids of the fifty busiest promotions.
 
+mod count;
 mod known;
 mod node;
-mod striped;
+mod promotions;
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,10 +22,10 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
 
+use self::count::Count;
 use self::known::Known;
 use self::node::NodeCollector;
-use self::striped::{Count, Striped};
-use crate::service::{GrabGate, Service};
+use crate::service::{GrabGate, Service, Striped};
 
 /// Inclusive upper bounds of the buckets of request durations, in microseconds.
 const DURATION_BOUNDS_US: [u64; 16] = [
@@ -66,8 +68,16 @@ impl Metrics {
         let durations = Known::<RouteLabel, Durations>::default();
         let grabs = Known::<ResultLabel, Count>::default();
         let refused_connections = Counter::default();
-        // Shown from the start: a rate over it has a beginning then.
-        grabs.with(&ResultLabel { result: "granted" }, |_| {});
+        // Shown from the start: a rate over them has a beginning then, and no first burst is missed.
+        for result in [
+            "granted",
+            "sold_out",
+            "overloaded",
+            "unavailable",
+            "outcome_unknown",
+        ] {
+            grabs.with(&ResultLabel { result }, |_| {});
+        }
         registry.register(
             "requests",
             "Requests answered, by route, status and code",

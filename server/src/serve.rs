@@ -117,10 +117,16 @@ pub async fn run(
     .await?;
     node.serve_peers(listen(peers, config.peer.listen)?);
     let listener = listen(callers, config.http.listen)?;
-    let service = Service::new(
+    let mut service = Service::new(
         node.clone(),
         Duration::from_millis(config.http.request_timeout_ms),
     );
+    let recording = service
+        .record_timeline()
+        .map_err(|source| ServeError::System {
+            doing: "start the thread of the timeline",
+            source,
+        })?;
     let callers = http::Callers::new(
         service,
         http::Settings::from(&config.http),
@@ -161,6 +167,7 @@ pub async fn run(
         tokio::time::sleep(DRAIN_NOTICE).await;
     };
     let served = http::serve(listener, callers, shutdown).await;
+    recording.end().await;
     node.stop().await;
     tracing::info!("stopped");
     served.map_err(|source| ServeError::System {

@@ -3,3 +3,4 @@
 pub mod backfill;
 pub mod flows;
 pub mod promotion_states;
+pub mod timeline;

@@ -84,6 +84,11 @@ pub enum ShardRequest {
         /// The node.
         node: u64,
     },
+    /// What has this node counted of a sale? From protocol 13 on.
+    Timeline {
+        /// The server's own question.
+        question: bytes::Bytes,
+    },
 }
 
 /// What a node knows of whether another is there.

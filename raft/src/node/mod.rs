@@ -32,6 +32,9 @@ pub struct Node {
     pub(crate) inner: Arc<Inner>,
 }
 
+/// Answers another node's question. It may block.
+pub(crate) type Answerer = Box<dyn Fn(&[u8]) -> Option<bytes::Bytes> + Send + Sync>;
+
 /// What the clones of a node share.
 pub(crate) struct Inner {
     pub options: NodeOptions,
@@ -41,6 +44,8 @@ pub(crate) struct Inner {
     pub router: Arc<Router>,
     pub flows: Vec<FlowReader>,
     pub board: Board,
+    /// Who tells other nodes what this one has counted of sales.
+    pub timeline: std::sync::OnceLock<Answerer>,
     pub policy: PolicyCell,
     /// Groups whose membership or leadership is being changed.
     pub changing: Mutex<BTreeSet<GroupId>>,

@@ -23,6 +23,7 @@ mod raft;
 mod serve;
 mod signals;
 mod sink;
+mod timeline;
 mod trust;
 mod unfinished;
 mod values;
@@ -132,6 +133,8 @@ enum Command {
     /// Orders: look at, confirm, cancel
     #[command(subcommand)]
     Order(order::OrderCommand),
+    /// How a sale went: when it sold out, who came too late, what was never paid
+    Timeline(timeline::TimelineArgs),
     /// The cluster's configuration, and checks of a node's file
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -202,6 +205,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Order(command) => wait(order::run(command, &client()?, &mut out)),
         Command::Config(command) => wait(config::run(command, ask, &client()?, &mut out)),
         Command::Flows(command) => wait(flows::run(command, &client()?, &mut out)),
+        Command::Timeline(args) => wait(timeline::run(args, &client()?, &mut out)),
         Command::Sink(args) => wait(sink::run(args, &client()?, &mut out)),
         Command::Raft(command) => wait(raft::run(command, ask, &client()?, &mut out)),
         Command::Health(args) => wait(health::run(&args, &client()?, &mut out)),

@@ -11,7 +11,7 @@ use super::request::Asked;
 use super::request::route::{IMPORT, Route};
 use super::routes::{
     Http, cluster, config, console, downloads, events, flows, grabs, health, import, openapi,
-    orders, promotions, sheets,
+    orders, promotions, sheets, timeline,
 };
 
 /// Answers a request whose route has its method.
@@ -50,6 +50,7 @@ pub(super) async fn answer(http: &Http, route: Route<'_>, asked: Asked<'_>) -> O
         Route::PromotionCallOff(id) => promotions::call_off(http, id, query, body).await,
         Route::Flows => flows::read(http, query).await,
         Route::Events => events::listen(http, query, asked.headers),
+        Route::Timeline => timeline::read(http, query).await,
         Route::Config if method == Method::PUT => config::put(http, query, body).await,
         Route::Config => config::get(http, query),
         Route::ConfigHistory => config::history(http, query),

@@ -34,6 +34,7 @@ impl fmt::Debug for NodeCollector {
 
 impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        super::promotions::encode(&self.service, &mut encoder)?;
         self.encode_interface(&mut encoder)?;
         self.encode_shards(&mut encoder)?;
         self.encode_storage(&mut encoder)
@@ -153,6 +154,14 @@ impl NodeCollector {
 
     fn encode_storage(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let stats = self.service.storage_stats();
+        if let Ok(free) = self.service.node().store().disk_free_bytes() {
+            gauge(
+                encoder,
+                "storage_free_bytes",
+                "Room on the disk of the data directory",
+                free,
+            )?;
+        }
         counter(
             encoder,
             "storage_syncs",

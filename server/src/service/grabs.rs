@@ -8,13 +8,14 @@ use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{Answer, Command, Refusal, ShardId};
 use qiang_raft::{Each, Outcome, Question};
 
+use super::timeline::RefusalCounter;
 use super::{Service, shards};
 
 impl Service {
     /// Grabs: all items or none.
     pub async fn grab(&self, grab: Grab) -> Result<Granted, Refusal> {
         let answer = self.ask(shard_of_grab(&grab), Command::Grab(grab), self.deadline());
-        granted_of(answer.await)
+        granted_of(answer.await, self.refusal_counter())
     }
 
     /// Grabs as [`Self::grab`] does, for a thread that waits for many answers at once: `told` is
@@ -30,9 +31,10 @@ impl Service {
     ) -> Option<Result<Granted, Refusal>> {
         let shard = shard_of_grab(&grab);
         let deadline = (began + self.request_timeout()).into();
-        let told = |outcome| told(granted_of(outcome));
+        let refusals = self.refusal_counter();
+        let told = move |outcome| told(granted_of(outcome, refusals));
         let refused = self.node.tell(shard, Command::Grab(grab), deadline, told);
-        refused.map(granted_of)
+        refused.map(|outcome| granted_of(outcome, refusals))
     }
 
     /// Has the actor look at the grabs that were begun.
@@ -66,9 +68,10 @@ impl Service {
         let outcomes = join_all(asked).await;
         // Each way has its outcomes in the order of its grabs.
         let mut outcomes: Vec<_> = outcomes.into_iter().map(Each::into_iter).collect();
+        let refusals = self.refusal_counter();
         ways.into_iter().map(move |shard| {
-            let outcome = outcomes[shard].next().map(granted_of);
-            outcome.unwrap_or(Err(Refusal::OutcomeUnknown))
+            let outcome = outcomes[shard].next();
+            granted_of(outcome.unwrap_or(Err(Refusal::OutcomeUnknown)), refusals)
         })
     }
 }
@@ -79,10 +82,14 @@ fn shard_of_grab(grab: &Grab) -> ShardId {
     first.map_or(ShardId(0), |item| shard_of(&item.promotion_id))
 }
 
-fn granted_of(outcome: Outcome) -> Result<Granted, Refusal> {
+/// What a grab came to. Every one passes here once, so this is where refusals are counted.
+fn granted_of(outcome: Outcome, refusals: RefusalCounter) -> Result<Granted, Refusal> {
     match outcome {
         Ok(Answer::Granted(granted)) => Ok(granted),
         Ok(_) => Err(Refusal::OutcomeUnknown),
-        Err(refusal) => Err(refusal),
+        Err(refusal) => {
+            refusals.count(&refusal, 1);
+            Err(refusal)
+        }
     }
 }

@@ -7,6 +7,8 @@ mod grabs;
 pub(crate) mod import;
 pub(crate) mod order_list;
 mod orders;
+mod striped;
+pub(crate) mod timeline;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -25,6 +27,7 @@ use crate::settings::cluster_config::{ClusterConfig, Later, RETENTION_MS_MAX};
 pub(crate) use grab_gate::{BATCH_GRABS_MAX, GrabGate, Permit};
 pub use orders::CancelOrder;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
+pub(crate) use striped::Striped;
 
 /// Promotions that a shard is asked for at a time: as large as they can be, so many fit a message
 /// between nodes.
@@ -41,6 +44,8 @@ const LISTED_AT_LEAST: usize = 8;
 pub struct Service {
     pub(crate) node: Node,
     shared: Arc<Shared>,
+    /// Absent in a simulation.
+    timeline: Option<&'static timeline::Timeline>,
 }
 
 struct Shared {
@@ -109,6 +114,7 @@ impl Service {
         let service = Service {
             node,
             shared: Arc::new(shared),
+            timeline: None,
         };
         service.follow_config();
         service

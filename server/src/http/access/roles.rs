@@ -43,6 +43,7 @@ fn needed(route: Route<'_>, method: &Method) -> Option<Role> {
         | Route::PromotionCallOff(_)
         | Route::Flows
         | Route::Events
+        | Route::Timeline
         | Route::Config
         | Route::ConfigHistory
         | Route::ConfigRollback

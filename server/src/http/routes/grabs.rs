@@ -130,7 +130,11 @@ pub(crate) fn enter(http: &Http, grabs: usize) -> Result<Permit<'_>, Problem> {
         "as many grabs are in flight on this node as its configuration allows; nothing was done";
     http.gate
         .enter(grabs as u64, http.service.grabs_max())
-        .ok_or_else(|| Problem::overloaded(detail))
+        .ok_or_else(|| {
+            let refusals = http.service.refusal_counter();
+            refusals.count(&Refusal::Overloaded, grabs);
+            Problem::overloaded(detail)
+        })
 }
 
 #[cfg(test)]

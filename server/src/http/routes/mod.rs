@@ -14,6 +14,7 @@ pub(crate) mod openapi;
 pub(crate) mod orders;
 pub(crate) mod promotions;
 pub(crate) mod sheets;
+pub(crate) mod timeline;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,7 +19,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 
 /// What a client may ask for.
-const FOR_CLIENTS: [(&str, &str); 15] = [
+const FOR_CLIENTS: [(&str, &str); 16] = [
     ("POST", "/v1/grabs"),
     ("POST", "/v1/grabs/batch"),
     ("GET", "/v1/orders/o-1"),
@@ -29,6 +29,7 @@ const FOR_CLIENTS: [(&str, &str); 15] = [
     ("GET", "/v1/promotions/A"),
     ("GET", "/v1/flows?shard=0"),
     ("GET", "/v1/events?wrong"),
+    ("GET", "/v1/timeline"),
     ("GET", "/v1/config"),
     ("GET", "/v1/config/history"),
     ("GET", "/v1/cluster"),

@@ -12,4 +12,5 @@ mod grabs;
 mod ids;
 mod orders;
 mod promotions;
+mod timeline;
 mod workload;

@@ -31,6 +31,7 @@ pub(crate) enum Route<'a> {
     PromotionCallOff(&'a str),
     Flows,
     Events,
+    Timeline,
     Config,
     ConfigHistory,
     ConfigRollback,
@@ -56,6 +57,7 @@ impl<'a> Route<'a> {
             "/v1/promotions" => Route::Promotions,
             "/v1/flows" => Route::Flows,
             "/v1/events" => Route::Events,
+            "/v1/timeline" => Route::Timeline,
             "/v1/config" => Route::Config,
             "/v1/config/history" => Route::ConfigHistory,
             "/v1/config/rollback" => Route::ConfigRollback,
@@ -116,6 +118,7 @@ impl<'a> Route<'a> {
             Route::PromotionCallOff(_) => "promotion_call_off",
             Route::Flows => "flows",
             Route::Events => "events",
+            Route::Timeline => "timeline",
             Route::Config => "config",
             Route::ConfigHistory => "config_history",
             Route::ConfigRollback => "config_rollback",
@@ -152,6 +155,7 @@ impl<'a> Route<'a> {
             | Route::PromotionsCsv
             | Route::Flows
             | Route::Events
+            | Route::Timeline
             | Route::ConfigHistory
             | Route::Console(_)
             | Route::Livez

@@ -1,43 +1,13 @@
-//! Numbers that many threads add to and few read: each thread adds to a part of its own, so that no
-//! two meet at one place in memory, and a reader looks at all parts.
-//!
-//! Invariant: what was added stays added; a reader that comes later sees it.
+//! A counter that many threads add to without meeting.
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::thread::available_parallelism;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use crossbeam::utils::CachePadded;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::{MetricType, TypedMetric};
 
-/// One `T` for each core; threads take turns at choosing theirs.
-#[derive(Debug)]
-pub(super) struct Striped<T>(Box<[CachePadded<T>]>);
-
-impl<T: Default> Default for Striped<T> {
-    fn default() -> Self {
-        let cores = available_parallelism().map_or(1, usize::from);
-        Striped((0..cores).map(|_| CachePadded::default()).collect())
-    }
-}
-
-impl<T> Striped<T> {
-    /// The part of this thread. Where there are more threads than cores, some have the same.
-    pub(super) fn own(&self) -> &T {
-        static THREADS: AtomicUsize = AtomicUsize::new(0);
-        thread_local! {
-            static NUMBER: usize = THREADS.fetch_add(1, Ordering::Relaxed);
-        }
-        &self.0[NUMBER.with(|number| number % self.0.len())]
-    }
-
-    /// All parts.
-    pub(super) fn parts(&self) -> impl Iterator<Item = &T> {
-        self.0.iter().map(|part| &**part)
-    }
-}
+use crate::service::Striped;
 
 /// A number that only grows. Clones share it.
 #[derive(Debug, Clone, Default)]

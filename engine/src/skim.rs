@@ -1,0 +1,141 @@
+//! Going through a batch for whoever only counts. Nearly all records are grants of one item: of
+//! those the order and its buyer are passed over, which are most of the work of decoding.
+//!
+//! Invariant: what is told of a record is what [`Batch::decode`] finds in it.
+
+use crate::batch::{Batch, parts_in};
+use crate::codec::{self, DecodeError};
+use crate::ids::{PromotionId, UnixMs};
+use crate::order::Item;
+use crate::record::Record;
+
+/// The number of [`Record::Granted`] in the stored format.
+const GRANTED: u64 = 3;
+
+/// A record, as far as it was read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Skimmed<'a> {
+    /// An order of this one item was granted at this time.
+    Grant(&'a Item, UnixMs),
+    /// Any other record.
+    Record(&'a Record),
+}
+
+/// Shows `visit` each record of an encoded batch.
+pub fn skim(batch: &[u8], mut visit: impl FnMut(Skimmed<'_>)) -> Result<(), DecodeError> {
+    Batch::peek(batch)?;
+    for part in parts_in(batch) {
+        let (_, mut bytes) = part?;
+        for _ in 0..codec::take::<usize>(&mut bytes)? {
+            let mut rest = Rest(bytes);
+            if let Some((item, at)) = rest.take_grant() {
+                bytes = rest.0;
+                visit(Skimmed::Grant(&item, at));
+            } else {
+                visit(Skimmed::Record(&codec::take(&mut bytes)?));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Bytes that are still to be read.
+struct Rest<'a>(&'a [u8]);
+
+impl<'a> Rest<'a> {
+    fn take_grant(&mut self) -> Option<(Item, UnixMs)> {
+        self.take_number().filter(|kind| *kind == GRANTED)?;
+        let (_order_id, _pin) = (self.take_text()?, self.take_text()?);
+        let ip_bytes = if self.take_number()? == 0 { 4 } else { 16 };
+        let (_ip, _channel) = (self.0.split_off(..ip_bytes)?, self.take_number()?);
+        self.take_number().filter(|items| *items == 1)?;
+        let item = Item {
+            promotion_id: PromotionId::new(str::from_utf8(self.take_text()?).ok()?).ok()?,
+            quantity: self.take_number()?.try_into().ok()?,
+        };
+        let (at, _pay_within_ms) = (self.take_number()?, self.take_number()?);
+        self.take_number().filter(|has_cart| *has_cart == 0)?;
+        Some((item, UnixMs(at)))
+    }
+
+    fn take_text(&mut self) -> Option<&'a [u8]> {
+        let length = usize::try_from(self.take_number()?).ok()?;
+        self.0.split_off(..length)
+    }
+
+    /// A number as bincode writes it: small ones in a byte, others behind one that tells their size.
+    fn take_number(&mut self) -> Option<u64> {
+        Some(match self.take()? {
+            [251] => u16::from_le_bytes(self.take()?).into(),
+            [252] => u32::from_le_bytes(self.take()?).into(),
+            [253] => u64::from_le_bytes(self.take()?),
+            [small] => small.into(),
+        })
+    }
+
+    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.0.split_off(..N)?.try_into().ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::batch::Tag;
+    use crate::ids::{Place, TryId};
+    use crate::order::{CartPart, CartRole};
+    use crate::promotion::Channel;
+    use crate::record::Granted;
+
+    fn grants() -> impl Strategy<Value = (Place, Record)> {
+        let id = "[a-z抢]{1,40}";
+        let item = (id, 0..32_u32).prop_map(|(id, bits)| Item {
+            promotion_id: id.parse().unwrap(),
+            quantity: 1 << bits,
+        });
+        (
+            id,
+            vec(item, 1..3),
+            any::<(std::net::IpAddr, u64, u32, bool)>(),
+        )
+            .prop_map(|(id, items, rest)| {
+                let (ip, at, pay_within_ms, is_cart) = rest;
+                let home = id.parse().unwrap();
+                let cart = Box::new(CartPart {
+                    try_id: TryId(at),
+                    tentative_until: UnixMs(at),
+                    role: CartRole::Guest { home },
+                });
+                let granted = Granted {
+                    order_id: id.parse().unwrap(),
+                    pin: id.parse().unwrap(),
+                    ip,
+                    channel: Channel::Web,
+                    items: items.into(),
+                    at: UnixMs(at),
+                    pay_within_ms,
+                    cart: is_cart.then_some(cart),
+                };
+                (Place((at % 3) as u8), Record::Granted(granted))
+            })
+    }
+
+    proptest! {
+        #[test]
+        fn skimming_finds_what_decoding_finds(decided in vec(grants(), 0..8)) {
+            let bytes = Batch::encode_decided(Tag::default(), Tag::default(), &decided);
+            let batch = Batch::decode(&bytes).unwrap();
+            let mut expected = batch.records().map(|(_, record)| match record {
+                Record::Granted(one) if one.items.len() == 1 && one.cart.is_none() => {
+                    Skimmed::Grant(&one.items[0], one.at)
+                }
+                other => Skimmed::Record(other),
+            });
+            skim(&bytes, |found| assert_eq!(Some(found), expected.next())).unwrap();
+            assert_eq!(expected.next(), None);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! `qiang timeline`: how a sale went, in sum and step by step, in this machine's time zone.
+
+use clap::Args;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+use qiang_engine::PromotionId;
+use serde_json::{Value, json};
+
+use super::output::{Output, cell, tell};
+use super::values::{TimeArg, with_query};
+use super::{Client, Failure};
+
+/// What is counted beside refusals, in the order in which it is shown.
+const COUNTS: [&str; 6] = [
+    "orders",
+    "granted",
+    "confirmed",
+    "expired",
+    "cancelled",
+    "refunded",
+];
+
+/// Which sale, and which time of it.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  qiang timeline phone\n  \
+    qiang timeline --from 2026-11-11T00:00:00+08:00 --to 2026-11-11T00:01:00+08:00 --steps 60\n\n\
+    Orders and refusals count grabs, all else units. Expired units were never paid.")]
+pub(crate) struct TimelineArgs {
+    /// The promotion; without it, all together
+    #[arg(value_name = "PROMOTION_ID")]
+    promotion: Option<PromotionId>,
+    /// From when, RFC 3339; without it, from the first grab
+    #[arg(long, value_name = "TIME")]
+    from: Option<TimeArg>,
+    /// Until when; without it, until the last thing that happened
+    #[arg(long, value_name = "TIME")]
+    to: Option<TimeArg>,
+    /// At most so many steps
+    #[arg(long, value_name = "COUNT", default_value_t = 30, value_parser = clap::value_parser!(u32).range(2..=3600))]
+    steps: u32,
+}
+
+/// Runs the command.
+pub(crate) async fn run(
+    args: TimelineArgs,
+    client: &Client,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let parameters = [
+        ("promotion_id", args.promotion.map(|id| id.to_string())),
+        ("from", args.from.map(|time| cell(&time.to_json()))),
+        ("to", args.to.map(|time| cell(&time.to_json()))),
+        ("steps", Some(args.steps.to_string())),
+    ];
+    let answer = client.get(&with_query("/v1/timeline", &parameters)).await?;
+    let timeline = answer.json()?;
+    for node in timeline["missing_nodes"].as_array().into_iter().flatten() {
+        tell(format_args!(
+            "node {node} did not answer: the refusals that it gave are not counted"
+        ));
+    }
+    if out.is_json() {
+        return out.json(answer.text()?);
+    }
+    print_totals(&timeline, out)?;
+    print_steps(&timeline, out)
+}
+
+fn print_totals(timeline: &Value, out: &mut Output) -> Result<(), Failure> {
+    let mut totals = timeline["totals"].as_object().cloned().unwrap_or_default();
+    totals.retain(|_, total| *total != json!({}));
+    let times = ["first_granted_at", "sold_out_at"];
+    for name in times {
+        if let Some(at) = time_in(&timeline[name]) {
+            totals.insert(name.to_owned(), local(at, "%FT%T%.3f%:z").into());
+        }
+    }
+    out.members(&totals.into(), &[&times[..], &COUNTS].concat())
+}
+
+fn print_steps(timeline: &Value, out: &mut Output) -> Result<(), Failure> {
+    let Some(from) = time_in(&timeline["from"]) else {
+        return Ok(());
+    };
+    let step = SignedDuration::from_millis(timeline["step_ms"].as_i64().unwrap_or(0));
+    let times = std::iter::successors(Some(from), |at| at.checked_add(step).ok());
+    let steps = &timeline["steps"];
+    let refused = steps["refused"].as_object().into_iter().flatten();
+    let counts = ["remaining"].into_iter().chain(COUNTS);
+    let mut columns: Vec<_> = counts.map(|name| (name, &steps[name])).collect();
+    columns.extend(refused.map(|(reason, counts)| (reason.as_str(), counts)));
+    let row = |(place, at): (usize, Timestamp)| {
+        let mut row = vec![local(at, "%FT%T%:z")];
+        row.extend(columns.iter().map(|(_, counts)| cell(&counts[place])));
+        row
+    };
+    let length = steps["remaining"].as_array().map_or(0, Vec::len);
+    let rows: Vec<_> = times.take(length).enumerate().map(row).collect();
+    let mut heads = vec!["FROM".to_owned()];
+    heads.extend(
+        columns
+            .iter()
+            .map(|(name, _)| format!(">{}", name.to_uppercase())),
+    );
+    out.text("")?;
+    out.table(&heads.iter().map(String::as_str).collect::<Vec<_>>(), &rows)
+}
+
+fn time_in(value: &Value) -> Option<Timestamp> {
+    value.as_str()?.parse().ok()
+}
+
+fn local(at: Timestamp, format: &str) -> String {
+    at.to_zoned(TimeZone::system()).strftime(format).to_string()
+}

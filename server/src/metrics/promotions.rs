@@ -1,0 +1,78 @@
+//! The numbers of the busiest promotions.
+//!
+//! Invariant: a page has those of fifty at most, however many there are.
+
+use std::fmt;
+
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use qiang_engine::promotion::{CloseReason, Counters};
+
+use crate::service::Service;
+
+type Read = fn(&Counters) -> u64;
+
+const UNITS: [(&str, &str, MetricType, Read); 5] = [
+    (
+        "promotion_remaining",
+        "Units still to be grabbed",
+        MetricType::Gauge,
+        |units| units.remaining,
+    ),
+    (
+        "promotion_held",
+        "Units that wait for payment",
+        MetricType::Gauge,
+        |units| units.held,
+    ),
+    (
+        "promotion_confirmed",
+        "Units that are paid",
+        MetricType::Gauge,
+        |units| units.confirmed,
+    ),
+    (
+        "promotion_granted",
+        "Units ever granted",
+        MetricType::Counter,
+        |units| units.granted,
+    ),
+    (
+        "promotion_returned",
+        "Units ever given back",
+        MetricType::Counter,
+        |units| units.returned,
+    ),
+];
+
+pub(super) fn encode(service: &Service, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let busiest = service.busiest();
+    let shown = busiest.iter().filter_map(|(id, _)| service.board().get(id));
+    let shown = shown.filter(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))));
+    let shown: Vec<_> = shown.collect();
+    for (name, help, kind, read) in UNITS {
+        let mut family = encoder.encode_descriptor(name, help, None, kind)?;
+        for promotion in &shown {
+            let labels = [("promotion", promotion.id.as_str())];
+            let (metric, units) = (family.encode_family(&labels)?, read(&promotion.counters));
+            match kind {
+                MetricType::Counter => ConstCounter::new(units).encode(metric)?,
+                _ => ConstGauge::new(units).encode(metric)?,
+            }
+        }
+    }
+    let (name, help) = (
+        "promotion_refusals",
+        "Grabs that this node has refused, by reason",
+    );
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+    for (id, refusals) in &busiest {
+        for (reason, grabs) in refusals {
+            let labels = [("promotion", id.as_str()), ("reason", reason.as_str())];
+            ConstCounter::new(*grabs).encode(family.encode_family(&labels)?)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,259 @@
+//! All that one node has counted: flows and refusals go in, and room is made for them.
+//!
+//! Invariant: what is counted for a promotion is counted for all together, too, and stays there
+//! when the promotion has to make room.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use fxhash::FxHashMap;
+use qiang_engine::order::{CartRole, Item, OrderState, ReturnReason};
+use qiang_engine::record::ReturnedFrom;
+use qiang_engine::skim::Skimmed;
+use qiang_engine::{PromotionId, Record, UnixMs};
+use serde::{Deserialize, Serialize};
+
+use super::kind::{Kind, Reason};
+use super::refusals::Tally;
+use super::sale::{Flows, Sale};
+use super::series::{DAY, HOUR, MINUTE, Second, Width, second_of};
+
+/// Seconds in which anything happened that are kept as seconds: of a promotion, and of all
+/// together, for which it is a night.
+const SECONDS_KEPT: usize = HOUR as usize;
+const SECONDS_KEPT_OF_ALL: usize = 12 * SECONDS_KEPT;
+
+/// Promotions that have metrics of their own, and are the last to make room.
+const BUSIEST: usize = 50;
+
+/// How far back grabs make a promotion busy for the metrics.
+const BUSY_WITHIN: Second = 5 * MINUTE;
+
+/// One of the busiest promotions, with all refusals that this node gave for it.
+pub(crate) type Busy = (PromotionId, BTreeMap<Reason, u64>);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Book {
+    /// The history that the flows belong to.
+    pub(super) history: String,
+    /// The last entry of the log that was read or passed over.
+    pub(super) read_index: u64,
+    pub(super) all: Sale,
+    pub(super) promotions: FxHashMap<PromotionId, Sale>,
+    /// The room that all this takes, as a number of cells; exact after [`Book::tidy`].
+    pub(super) weight: usize,
+}
+
+impl Book {
+    /// Counts one flow.
+    pub(super) fn fold(&mut self, flow: Skimmed<'_>) {
+        match flow {
+            Skimmed::Grant(item, at) => self.grant(std::slice::from_ref(item), true, at),
+            Skimmed::Record(record) => self.fold_record(record, record.at()),
+        }
+    }
+
+    fn fold_record(&mut self, record: &Record, at: UnixMs) {
+        match record {
+            Record::PromotionCreated { promotion } => {
+                self.create(&promotion.id, promotion.counters.original, at);
+            }
+            Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
+                let units = changed.add_quantity;
+                let kind = if units < 0 {
+                    Kind::Withdrawn
+                } else {
+                    Kind::Offered
+                };
+                self.count(&changed.promotion_id, kind, units.unsigned_abs(), at);
+            }
+            Record::Granted(granted) | Record::GrantedTogether(granted) => {
+                let role = granted.cart.as_ref().map(|cart| &cart.role);
+                let is_home = !matches!(role, Some(CartRole::Guest { .. }));
+                self.grant(&granted.items, is_home, at);
+            }
+            Record::Confirmed { lines, .. } => self.count_items(lines, Kind::Confirmed, at),
+            Record::Returned {
+                lines,
+                reason,
+                from,
+                ..
+            } => {
+                let kind = match (from, reason) {
+                    (ReturnedFrom::Unknown { .. }, _) => return,
+                    (ReturnedFrom::Confirmed { .. }, _) => Kind::Refunded,
+                    (_, ReturnReason::Expired) => Kind::Expired,
+                    _ => Kind::Cancelled,
+                };
+                self.count_items(lines, kind, at);
+            }
+            Record::OrderChanged(changed) => {
+                let kind = match changed.state {
+                    OrderState::Confirmed { .. } => Kind::Refunded,
+                    _ => Kind::Cancelled,
+                };
+                self.count_items(&changed.lines, kind, at);
+            }
+            Record::Undone { order, .. } => {
+                for item in order.iter().flat_map(|order| &order.items) {
+                    self.count(
+                        &item.promotion_id,
+                        Kind::Cancelled,
+                        item.quantity.into(),
+                        at,
+                    );
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A promotion begins. One that was forgotten may have had its id.
+    pub(super) fn create(&mut self, id: &PromotionId, units: u64, at: UnixMs) {
+        self.change(id, |sale| {
+            if std::mem::take(&mut sale.flows) != Flows::default() {
+                sale.refusals.forget_before(second_of(at));
+            }
+            sale.flows.is_whole = true;
+            0
+        });
+        self.count(id, Kind::Offered, units, at);
+    }
+
+    fn grant(&mut self, items: &[Item], is_home: bool, at: UnixMs) {
+        if is_home {
+            self.weight += self.all.flows.add(Kind::Orders, 1, at);
+        }
+        for item in items {
+            let units = item.quantity.into();
+            self.weight += self.all.flows.add(Kind::Granted, units, at);
+            self.change(&item.promotion_id, |Sale { flows, .. }| {
+                flows.add(Kind::Orders, 1, at) + flows.add(Kind::Granted, units, at)
+            });
+        }
+    }
+
+    fn count_items(&mut self, items: &[Item], kind: Kind, at: UnixMs) {
+        for item in items {
+            self.count(&item.promotion_id, kind, item.quantity.into(), at);
+        }
+    }
+
+    fn count(&mut self, id: &PromotionId, kind: Kind, units: u64, at: UnixMs) {
+        if units > 0 {
+            self.weight += self.all.flows.add(kind, units, at);
+            self.change(id, |sale| sale.flows.add(kind, units, at));
+        }
+    }
+
+    /// Changes a promotion's sale; `change` returns how many cells it has added.
+    fn change(&mut self, id: &PromotionId, change: impl FnOnce(&mut Sale) -> usize) {
+        self.weight += if let Some(sale) = self.promotions.get_mut(id) {
+            change(sale)
+        } else {
+            let sale = self.promotions.entry(id.clone()).or_default();
+            sale.weight() + change(sale)
+        };
+    }
+
+    pub(super) fn add_refusals(&mut self, tally: &Tally) {
+        let named = tally.named.iter().map(|(id, series)| (Some(id), series));
+        for (id, series) in named.chain([(None, &tally.unnamed)]) {
+            for cell in series.cells() {
+                let add = |sale: &mut Sale| sale.refusals.add(cell.second, cell.kind, cell.count);
+                self.weight += add(&mut self.all);
+                if let Some(id) = id {
+                    self.change(id, add);
+                }
+            }
+        }
+    }
+
+    /// Goes on at entry `next`, without the flows before it.
+    pub(super) fn pass_over(&mut self, next: u64) {
+        self.read_index = next - 1;
+        for sale in self.promotions.values_mut() {
+            sale.flows.on_gap();
+        }
+    }
+
+    /// Forgets all flows, so that those of another history are read from their beginning.
+    pub(super) fn begin_history(&mut self, history: String) {
+        (self.history, self.read_index) = (history, 0);
+        for sale in self.promotions.values_mut().chain([&mut self.all]) {
+            sale.flows = Flows::default();
+        }
+    }
+
+    /// Makes what is old coarser, and more than that if it still weighs nearly `weight_max`.
+    pub(super) fn tidy(&mut self, weight_max: usize, now: Second) {
+        self.all.age(SECONDS_KEPT_OF_ALL);
+        self.weight = self.all.weight();
+        for sale in self.promotions.values_mut() {
+            sale.age(SECONDS_KEPT);
+            self.weight += sale.weight();
+        }
+        if self.weight > weight_max / 8 * 7 {
+            self.shrink_to(weight_max / 4 * 3, now);
+        }
+    }
+
+    /// Takes from the promotions first what is missed least.
+    fn shrink_to(&mut self, weight: usize, now: Second) {
+        let ranked = self.ranked(now.saturating_sub(DAY), usize::MAX);
+        // How many of the busiest are spared; for how long the others must have been quiet; and
+        // what is left of them.
+        let measures = [
+            (0, 31 * DAY, None),
+            (0, DAY, Some(Width::Minute)),
+            (BUSIEST, 0, Some(Width::Minute)),
+            (BUSIEST, 0, Some(Width::Hour)),
+            (BUSIEST, 0, None),
+            (0, 0, Some(Width::Hour)),
+            (0, 0, None),
+        ];
+        for (spared, quiet_for, width) in measures {
+            for id in ranked.iter().skip(spared).rev() {
+                if self.weight <= weight {
+                    return;
+                }
+                let is_quiet =
+                    |sale: &&mut Sale| now.saturating_sub(sale.last_second()) >= quiet_for;
+                let Some(sale) = self.promotions.get_mut(id).filter(is_quiet) else {
+                    continue;
+                };
+                self.weight -= sale.weight();
+                if let Some(width) = width {
+                    sale.coarsen(width);
+                    self.weight += sale.weight();
+                } else {
+                    self.promotions.remove(id);
+                }
+            }
+        }
+    }
+
+    pub(super) fn busiest(&self, now: Second) -> Vec<Busy> {
+        let with_refusals = |id: PromotionId| {
+            let mut refusals = BTreeMap::new();
+            for cell in self.promotions[&id].refusals.cells() {
+                if let Kind::Refused(reason) = cell.kind {
+                    *refusals.entry(reason).or_default() += cell.count;
+                }
+            }
+            (id, refusals)
+        };
+        let ranked = self.ranked(now.saturating_sub(BUSY_WITHIN), BUSIEST);
+        ranked.into_iter().map(with_refusals).collect()
+    }
+
+    /// Promotions by their grabs since then, most first; then those first that were last active.
+    fn ranked(&self, since: Second, at_most: usize) -> Vec<PromotionId> {
+        let rank = |sale: &Sale| Reverse((sale.grabs_since(since), sale.last_second()));
+        let sales = self.promotions.iter();
+        let mut ranked: Vec<_> = sales.map(|(id, sale)| (rank(sale), id)).collect();
+        ranked.sort_unstable();
+        let first = ranked.into_iter().take(at_most);
+        first.map(|(_, id)| id.clone()).collect()
+    }
+}

@@ -1,0 +1,202 @@
+//! The thread that keeps a node's book: twice a second it takes the refusals and reads on in the
+//! log; now and then it writes the book down.
+//!
+//! Invariant: it alone changes the book, and nothing that goes wrong here stops a sale.
+
+use std::io;
+use std::sync::PoisonError;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use qiang_engine::skim::skim;
+use qiang_raft::{Node, ROOM_FOR_THE_LOG, Stretch};
+
+use super::Timeline;
+use super::file::{BookFile, block};
+use super::series::second_of;
+
+/// The pause between two rounds, and how long one reads at most: whoever is far behind in the log
+/// takes half of a core.
+const ROUND: Duration = Duration::from_millis(500);
+
+/// Cells of 16 bytes that the book may weigh: 64 MiB.
+const WEIGHT_MAX: usize = 1 << 22;
+
+/// How often a book that changes is written, at most.
+const SAVE_EVERY: Duration = Duration::from_mins(1);
+
+/// A large book is written less often, so that it takes no more of the disk than this.
+const SAVE_BYTES_PER_SECOND: u64 = 128 << 10;
+
+/// How long entries are waited for that other nodes may still bring.
+const GAP_PATIENCE: Duration = Duration::from_mins(1);
+
+/// The busiest promotions are looked for again after so many times the time that it took, but
+/// within this.
+const RANK_PAUSE_FACTOR: u32 = 200;
+const RANK_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// A recorder that runs.
+pub(crate) struct Recording {
+    stop: Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Recording {
+    /// Has the recorder write down what it has, and end.
+    pub(crate) async fn end(self) {
+        drop(self.stop);
+        let _ = tokio::task::spawn_blocking(|| self.thread.join()).await;
+    }
+}
+
+pub(super) struct Recorder {
+    timeline: &'static Timeline,
+    node: Node,
+    file: BookFile,
+    is_saved: bool,
+    save_at: Instant,
+    is_ranked: bool,
+    rank_at: Instant,
+    /// Since when the next entry could not be had.
+    stuck_since: Option<Instant>,
+}
+
+impl Recorder {
+    pub(super) fn start(timeline: &'static Timeline, node: Node) -> io::Result<Recording> {
+        let file = BookFile::in_dir(node.store().dir());
+        match file.load() {
+            Ok(book) => *timeline.book_mut() = book,
+            Err(error) => tracing::warn!(
+                file = %file.path.display(), %error,
+                "the timeline cannot be read: it is made anew from the flows, without this node's earlier refusals"
+            ),
+        }
+        let recorder = Recorder {
+            timeline,
+            node,
+            file,
+            is_saved: false,
+            save_at: Instant::now(),
+            is_ranked: false,
+            rank_at: Instant::now(),
+            stuck_since: None,
+        };
+        let (stop, stopped) = mpsc::channel();
+        let thread = thread::Builder::new().name("timeline".to_owned());
+        let thread = thread.spawn(move || recorder.run(&stopped))?;
+        Ok(Recording { stop, thread })
+    }
+
+    fn run(mut self, stopped: &Receiver<()>) {
+        loop {
+            let until = Instant::now() + ROUND;
+            while self.read_on() && Instant::now() < until {}
+            if self.save_at <= Instant::now() {
+                self.save();
+            }
+            self.take_refusals();
+            self.rank();
+            if stopped.recv_timeout(ROUND) != Err(RecvTimeoutError::Timeout) {
+                self.take_refusals();
+                return self.save();
+            }
+        }
+    }
+
+    fn take_refusals(&mut self) {
+        for tally in self.timeline.refusals.take() {
+            self.file.append(&tally);
+            self.timeline.book_mut().add_refusals(&tally);
+            self.on_change();
+        }
+    }
+
+    /// Reads some entries; whether there may be more.
+    fn read_on(&mut self) -> bool {
+        let history = self.node.history();
+        if self.timeline.book().history != history {
+            self.timeline.book_mut().begin_history(history);
+        }
+        let index = self.timeline.book().read_index + 1;
+        let stretch = self.node.read_log(index);
+        if matches!(stretch, Err(_) | Ok(Stretch::Gap { may_fill: true, .. }))
+            && self.stuck_since.get_or_insert_with(Instant::now).elapsed() < GAP_PATIENCE
+        {
+            return false;
+        }
+        let pass_over = |error: &dyn std::error::Error, next| {
+            tracing::warn!(index, %error, "the timeline passes over flows that cannot be read");
+            self.timeline.book_mut().pass_over(next);
+        };
+        match stretch {
+            Ok(Stretch::End) => return false,
+            Ok(Stretch::Gap { next, .. }) => self.timeline.book_mut().pass_over(next),
+            Ok(Stretch::Entries { batches, next }) => {
+                self.stuck_since = None;
+                let mut book = self.timeline.book_mut();
+                book.read_index = next - 1;
+                let mut batches = batches.iter();
+                let folded = batches.try_for_each(|batch| skim(batch, |flow| book.fold(flow)));
+                drop(book);
+                folded.unwrap_or_else(|error| pass_over(&error, next));
+            }
+            Err(error) => {
+                pass_over(&error, index + 1);
+                return false;
+            }
+        }
+        self.on_change();
+        true
+    }
+
+    fn on_change(&mut self) {
+        (self.is_saved, self.is_ranked) = (false, false);
+        if self.timeline.book().weight > WEIGHT_MAX {
+            self.tidy();
+        }
+    }
+
+    fn tidy(&self) {
+        let now = second_of(self.node.now());
+        self.timeline.book_mut().tidy(WEIGHT_MAX, now);
+    }
+
+    fn rank(&mut self) {
+        let began = Instant::now();
+        if self.is_ranked || began < self.rank_at {
+            return;
+        }
+        let busiest = self.timeline.book().busiest(second_of(self.node.now()));
+        *self
+            .timeline
+            .busiest
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = busiest;
+        self.is_ranked = true;
+        self.rank_at = began + RANK_PAUSE_MAX.min(began.elapsed() * RANK_PAUSE_FACTOR);
+    }
+
+    fn save(&mut self) {
+        if self.is_saved {
+            return;
+        }
+        self.tidy();
+        let book = block(&*self.timeline.book());
+        let bytes = book.len() as u64;
+        let pause = SAVE_EVERY.max(Duration::from_secs(bytes / SAVE_BYTES_PER_SECOND));
+        self.save_at = Instant::now() + pause;
+        let saved = self.node.store().disk_free_bytes().and_then(|free| {
+            if free < bytes + ROOM_FOR_THE_LOG {
+                return Err(io::Error::other("the log needs what is left of the disk"));
+            }
+            self.file.replace(&book)
+        });
+        self.is_saved = saved.is_ok();
+        if let Err(error) = saved {
+            let file = self.file.path.display();
+            tracing::warn!(%file, %error, "the timeline was not written down; it is tried again");
+        }
+    }
+}

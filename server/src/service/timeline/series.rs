@@ -1,0 +1,165 @@
+//! Counts over time. Only what has happened takes room, and what is old takes less: its seconds
+//! are put together to minutes, hours or days.
+//!
+//! Invariant: cells are sorted, each second and kind once; making them coarser keeps every sum.
+
+use std::ops::Range;
+
+use qiang_engine::UnixMs;
+use serde::{Deserialize, Serialize};
+
+use super::kind::Kind;
+
+/// Seconds of Unix time.
+pub(super) type Second = u32;
+
+pub(super) const MINUTE: Second = 60;
+pub(super) const HOUR: Second = 60 * MINUTE;
+pub(super) const DAY: Second = 24 * HOUR;
+
+/// The last second that is counted in, in the year 2100. What is later counts as then.
+pub(super) const LAST_SECOND: Second = 47_500 * DAY;
+
+/// Minutes in which anything happened that are kept as minutes: a month at least.
+const MINUTES_KEPT: usize = 31 * 24 * 60;
+
+/// Cells at the end that are looked at before all are searched: about those of the present second.
+const NEWEST: usize = 6;
+
+pub(super) fn second_of(at: UnixMs) -> Second {
+    (at.0 / 1000).min(LAST_SECOND.into()) as Second
+}
+
+/// The beginning of the step of this length that `second` lies in.
+pub(super) fn floor(second: Second, step: Second) -> Second {
+    second - second % step
+}
+
+/// How long a time a cell counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Width {
+    Second,
+    Minute,
+    Hour,
+    Day,
+}
+
+impl Width {
+    pub(super) fn seconds(self) -> Second {
+        match self {
+            Width::Second => 1,
+            Width::Minute => MINUTE,
+            Width::Hour => HOUR,
+            Width::Day => DAY,
+        }
+    }
+}
+
+/// How much there was of one kind in the time that begins at `second`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Cell {
+    pub(super) second: Second,
+    pub(super) width: Width,
+    pub(super) kind: Kind,
+    pub(super) count: u64,
+}
+
+impl Cell {
+    pub(super) fn end(&self) -> Second {
+        self.second + self.width.seconds()
+    }
+
+    /// What it did to the units that remain.
+    pub(super) fn change(&self) -> i64 {
+        self.kind.sign() * self.count.cast_signed()
+    }
+
+    fn key(&self) -> (Second, Kind) {
+        (self.second, self.kind)
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Series(Vec<Cell>);
+
+impl Series {
+    /// Counts; returns how many cells there are more for it.
+    pub(super) fn add(&mut self, second: Second, kind: Kind, count: u64) -> usize {
+        let key = (second, kind);
+        let mut newest = self.0.iter_mut().rev().take(NEWEST);
+        if let Some(cell) = newest.find(|cell| cell.key() == key) {
+            cell.count += count;
+            return 0;
+        }
+        match self.0.binary_search_by_key(&key, Cell::key) {
+            Ok(at) => {
+                self.0[at].count += count;
+                0
+            }
+            Err(at) => {
+                let cell = Cell {
+                    second,
+                    width: Width::Second,
+                    kind,
+                    count,
+                };
+                self.0.insert(at, cell);
+                1
+            }
+        }
+    }
+
+    pub(super) fn cells(&self) -> &[Cell] {
+        &self.0
+    }
+
+    /// The cells that end after `second` has begun.
+    pub(super) fn since(&self, second: Second) -> impl Iterator<Item = &Cell> + Clone {
+        let day = floor(second, DAY);
+        let later = &self.0[self.0.partition_point(|cell| cell.second < day)..];
+        later.iter().filter(move |cell| cell.end() > second)
+    }
+
+    pub(super) fn forget_before(&mut self, second: Second) {
+        self.0.retain(|cell| cell.end() > second);
+    }
+
+    /// Keeps as seconds the newest `seconds_kept` in which anything happened, and those in `spared`;
+    /// as minutes [`MINUTES_KEPT`]; the rest as days. It asks no clock, which may be wrong.
+    pub(super) fn age(&mut self, seconds_kept: usize, spared: &Range<Second>) {
+        if self.0.len() <= seconds_kept {
+            return;
+        }
+        let seconds_from = floor(self.start_of_newest(seconds_kept, 1), MINUTE);
+        let minutes_from = floor(self.start_of_newest(MINUTES_KEPT, MINUTE), DAY);
+        self.coarsen(|second| match second {
+            _ if second < minutes_from => Width::Day,
+            _ if second < seconds_from && !spared.contains(&second) => Width::Minute,
+            _ => Width::Second,
+        });
+    }
+
+    /// Makes each cell at least as wide as `width_at` says for its time.
+    pub(super) fn coarsen(&mut self, width_at: impl Fn(Second) -> Width) {
+        for cell in &mut self.0 {
+            cell.width = cell.width.max(width_at(cell.second));
+            cell.second = floor(cell.second, cell.width.seconds());
+        }
+        self.0.sort_by_key(Cell::key);
+        self.0.dedup_by(|cell, kept| {
+            let is_same = cell.key() == kept.key();
+            if is_same {
+                kept.count += cell.count;
+                kept.width = kept.width.max(cell.width);
+            }
+            is_same
+        });
+        self.0.shrink_to_fit();
+    }
+
+    /// Where the newest `steps` begin in which anything happened; 0 if there are fewer.
+    fn start_of_newest(&self, steps: usize, step: Second) -> Second {
+        let mut all = self.0.chunk_by(|a, b| a.second / step == b.second / step);
+        all.nth_back(steps - 1).map_or(0, |cells| cells[0].second)
+    }
+}

@@ -1,0 +1,228 @@
+//! A sale over time: the same on every node, after restarts, and in agreement with the flows.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use qiang_tests::{
+    Client, Cluster, Node, binary, id_on_another_shard, parse_rfc3339_ms, run, wait_until,
+};
+use serde_json::{Value, json};
+
+const COUNTED_WITHIN: Duration = Duration::from_mins(1);
+
+/// The timeline, once all nodes answer and its totals have these members.
+#[track_caller]
+fn counted(node: &Client, query: &str, totals: &Value) -> Value {
+    wait_until(COUNTED_WITHIN, &format!("totals of {totals}"), || {
+        let timeline = node.get(&format!("/v1/timeline?{query}")).json();
+        let mut members = totals.as_object().expect("members").iter();
+        let is_so = members.all(|(name, total)| timeline["totals"][name] == *total);
+        if is_so && timeline["missing_nodes"] == json!([]) {
+            Ok(timeline)
+        } else {
+            Err(timeline.to_string())
+        }
+    })
+}
+
+fn numbers(row: &Value) -> Vec<i64> {
+    serde_json::from_value(row.clone()).expect("numbers")
+}
+
+fn ms(time: &Value) -> i64 {
+    parse_rfc3339_ms(time.as_str().expect("a time"))
+}
+
+#[test]
+fn a_timeline_tells_when_it_sold_out_who_came_too_late_and_what_was_never_paid() {
+    let node = Node::start();
+    let other = id_on_another_shard("B", &["A"]);
+    let sale = node.promotion("A").quantity(15).per_order(8).create();
+    node.promotion(&other).quantity(100).create();
+    node.grab("greedy", "eve")
+        .of("A", 9)
+        .refused(409, "order_limit");
+    node.grab("paid", "alice").of("A", 8).granted();
+    node.grab("paid", "alice").of("A", 8).replayed();
+    node.grab("cart", "bob").of(&other, 1).of("A", 4).granted();
+    node.grab("last", "carol").of("A", 3).granted();
+    // Too late: on the front, on hyper's path, and in a batch.
+    let late = node.grab("late", "dave").of("A", 1);
+    Client::new(node.address())
+        .post("/v1/grabs", &late.body())
+        .refused(409, "sold_out");
+    late.refused(409, "sold_out");
+    let nowhere = node.grab("lost", "dave").of("nowhere", 1).body();
+    node.post("/v1/grabs/batch", &json!({"grabs": [late.body(), nowhere]}))
+        .expect(200);
+    node.order("paid").confirm().expect(200);
+    let keep =
+        json!({"items": [{"promotion_id": "A", "quantity": 7}], "refund": true, "restock": false});
+    node.order("paid").change(&keep).expect(200);
+    node.order("cart").cancel("user").expect(200);
+    sale.patch(&json!({"add_quantity": 5, "payment_timeout_ms": 1000}))
+        .expect(200);
+    node.grab("unpaid", "frank").of("A", 2).granted();
+
+    let totals = json!({"orders": 4, "granted": 17, "confirmed": 8, "expired": 2, "cancelled": 4,
+        "refunded": 1, "refused": {"order_limit": 1, "sold_out": 3}});
+    let timeline = counted(&node, "promotion_id=A", &totals);
+    let granted_at = |order| node.order(order).view()["granted_at"].clone();
+    assert_eq!(ms(&timeline["first_granted_at"]), ms(&granted_at("paid")));
+    assert_eq!(ms(&timeline["sold_out_at"]), ms(&granted_at("last")));
+    let step_of = |order| {
+        usize::try_from((ms(&granted_at(order)) - ms(&timeline["from"])) / 1000).expect("a step")
+    };
+    let remaining = numbers(&timeline["steps"]["remaining"]);
+    assert_eq!(
+        (remaining[step_of("unpaid")], remaining.last()),
+        (7, Some(&9))
+    );
+    assert_eq!(sale.remaining(), 9);
+    let mut granted = vec![0; remaining.len()];
+    for (order, units) in [("paid", 8), ("cart", 4), ("last", 3), ("unpaid", 2)] {
+        granted[step_of(order)] += units;
+    }
+    assert_eq!(numbers(&timeline["steps"]["granted"]), granted);
+
+    let refused = json!({"order_limit": 1, "sold_out": 3, "promotion_not_found": 1});
+    let all = counted(
+        &node,
+        "",
+        &json!({"orders": 4, "granted": 18, "refused": refused}),
+    );
+    assert_eq!(numbers(&all["steps"]["remaining"]).last(), Some(&109));
+
+    assert_eq!(
+        node.cli(&["timeline", "A", "--steps", "300", "-o", "json"])
+            .json(),
+        timeline
+    );
+    let arguments = ["timeline", "A", "--server", node.address()];
+    let shown = run(Command::new(binary()).args(arguments).env("TZ", "CST-8"));
+    let shown = shown.ok().split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in [
+        "+08:00 orders 4",
+        "expired 2",
+        "refused.sold_out 3 FROM REMAINING",
+    ] {
+        assert!(shown.contains(part), "{part}: {shown}");
+    }
+}
+
+#[test]
+fn every_node_tells_the_same_timeline_also_a_new_one_and_after_all_were_killed() {
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.any().promotion("A").quantity(2).create();
+    cluster.any().grab("o-1", "alice").of("A", 2).granted();
+    cluster.add(2, "a");
+    cluster.settle();
+    for id in [1, 2, 2] {
+        wait_until(COUNTED_WITHIN, "a refusal", || {
+            let answer = cluster.node(id).grab("late", "bob").of("A", 1).answer();
+            (answer.status == 409)
+                .then_some(())
+                .ok_or(answer.to_string())
+        });
+    }
+    let totals = json!({"granted": 2, "refused": {"sold_out": 3}});
+    let timeline = counted(cluster.node(1), "promotion_id=A", &totals);
+    assert_eq!(
+        counted(cluster.node(2), "promotion_id=A", &totals),
+        timeline
+    );
+
+    // Without a quorum a node tells what it knows, and whose part is lacking.
+    cluster.node_mut(1).kill();
+    let alone = wait_until(COUNTED_WITHIN, "node 2 has read the flows", || {
+        let alone = cluster.node(2).get("/v1/timeline?promotion_id=A").json();
+        let has_read = alone["sold_out_at"] == timeline["sold_out_at"];
+        has_read.then(|| alone.clone()).ok_or(alone.to_string())
+    });
+    assert_eq!(alone["missing_nodes"], json!([1]));
+    assert_eq!(alone["totals"]["refused"], json!({"sold_out": 2}));
+
+    cluster.node_mut(2).kill();
+    for id in [1, 2] {
+        cluster.node_mut(id).launch(false);
+    }
+    for id in [1, 2] {
+        cluster.node_mut(id).wait_ready();
+        assert_eq!(
+            counted(cluster.node(id), "promotion_id=A", &totals),
+            timeline
+        );
+    }
+}
+
+#[test]
+fn a_stop_loses_nothing_of_a_timeline_and_a_damaged_file_only_refusals() {
+    let mut node = Node::start();
+    node.promotion("A").quantity(2).create();
+    node.grab("o-1", "alice").of("A", 2).granted();
+    counted(&node, "", &json!({"granted": 2}));
+    node.grab("o-2", "bob").of("A", 1).refused(409, "sold_out");
+    node.stop_gracefully();
+    node.restart();
+    node.order("o-1").confirm().expect(200);
+    counted(
+        &node,
+        "",
+        &json!({"granted": 2, "confirmed": 2, "refused": {"sold_out": 1}}),
+    );
+    node.kill();
+    fs::write(node.data_dir().join("timeline"), "something else").expect("a file");
+    node.restart();
+    counted(
+        &node,
+        "",
+        &json!({"granted": 2, "confirmed": 2, "refused": {}}),
+    );
+    assert!(node.log().contains("the timeline cannot be read"));
+}
+
+#[test]
+fn the_timeline_of_a_restored_cluster_goes_on_from_what_remained() {
+    let old = Node::start();
+    old.promotion("A").quantity(10).create();
+    old.grab("o-1", "alice").of("A", 3).granted();
+    let (file, dir) = (old.scratch("backup"), old.scratch("restored"));
+    let [file_name, dir_name] = [&file, &dir].map(|path| path.to_str().expect("a text"));
+    old.cli(&["raft", "snapshot", "save", file_name]).ok();
+    old.cli(&[
+        "raft",
+        "snapshot",
+        "restore",
+        file_name,
+        "--data-dir",
+        dir_name,
+    ])
+    .ok();
+    let mut node = Node::builder().data_dir(&dir).prepare();
+    node.restart();
+    node.grab("o-2", "bob").of("A", 2).granted();
+    let timeline = counted(&node, "promotion_id=A", &json!({"granted": 2}));
+    assert_eq!(timeline["steps"]["remaining"], json!([5]));
+    assert_eq!(timeline["sold_out_at"], Value::Null);
+}
+
+#[test]
+fn a_timeline_of_any_time_has_few_steps_and_wrong_questions_are_named() {
+    let node = Node::start();
+    let ask = |query: &str| node.get(&format!("/v1/timeline?{query}"));
+    assert_eq!(ask("").expect(200)["from"], Value::Null);
+    node.cli(&["timeline"]).ok();
+    node.promotion("A").quantity(5).create();
+    node.grab("o-1", "alice").of("A", 2).granted();
+    let ever = "from=1970-01-01T00:00:00Z&to=2500-01-01T00:00:00Z&steps=2";
+    let ever = counted(&node, ever, &json!({"granted": 2}));
+    assert_eq!(ever["steps"]["remaining"], json!([3, 3]));
+    let before = ask("from=2020-01-01T08:00:00+08:00&to=2020-01-01T00:00:02Z").expect(200);
+    assert_eq!(before["steps"]["remaining"], json!([0, 0]));
+    ask("promotion_id=B").refused(404, "promotion_not_found");
+    ask("steps=1").bad("steps");
+    ask("from=yesterday").bad("from");
+    ask("from=2027-01-01T00:00:00Z&to=2026-01-01T00:00:00Z").bad("to");
+    ask("shard=1").bad("shard");
+}
