@@ -8,11 +8,13 @@
 
 use smallvec::SmallVec;
 
+use super::close_order::Outcome;
 use super::decide::reject;
 use super::holders::Of;
 use super::moves::Units;
 use super::orders::Line;
-use super::together::{AllShards, Outcome, Part, Records, Together};
+use super::parts::Part;
+use super::together::{AllShards, Records, Together};
 use super::{ApplyError, Moment, Shard, note_order};
 use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::{Pin, Place, UnixMs};

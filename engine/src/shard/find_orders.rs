@@ -6,7 +6,8 @@
 //! going through the slots.
 
 use super::orders::{Deadlines, bucket_number};
-use super::together::{AllShards, Part};
+use super::parts::Part;
+use super::together::AllShards;
 use crate::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::ids::{OrderId, Pin, Place, UnixMs};
 use crate::limits::{ORDERS_FOUND_MAX, ORDERS_LOOKED_AT};

@@ -12,17 +12,21 @@
 mod apply;
 mod attempts;
 mod change_order;
+mod close_order;
 mod decide;
 mod decide_promotion;
 mod digest;
 mod due;
 mod find_orders;
+mod forget;
+mod grab;
 mod holders;
 mod index;
 mod moves;
 mod networks;
 mod old;
 mod orders;
+mod parts;
 mod prefetch;
 mod prices;
 mod shown;
@@ -43,9 +47,10 @@ use fxhash::FxHashMap;
 
 pub use apply::ApplyError;
 pub use attempts::{Attempts, Moment};
+pub use forget::Retention;
 pub use prefetch::{Ahead, PREFETCH_MAX};
 pub use shown::{Change, PublishedPromotion, Touched};
-pub use together::{AllShards, Records, Retention, Together};
+pub use together::{AllShards, Records, Together};
 
 use crate::ids::{OrderId, Pin, Place, PromotionId};
 use crate::order::{AsGranted, Buyer, CartPart, GrantedItem, Order};

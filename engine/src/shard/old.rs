@@ -8,7 +8,9 @@
 //! Invariant: `unsettled` holds the orders of a shard that are tentative, and those it is home of
 //! whose guests may not know their present state. They are settled before anything else is decided.
 
-use super::together::{AllShards, Outcome, Part, Records};
+use super::close_order::Outcome;
+use super::parts::Part;
+use super::together::{AllShards, Records};
 use super::{ApplyError, Shard};
 use crate::ids::{OrderId, Place, UnixMs};
 use crate::order::{

@@ -1,0 +1,139 @@
+//! Decides a grab, over all shards that its items are on.
+//!
+//! A grab's order id is looked at first: whoever repeats a granted grab is granted it again,
+//! whatever has become of the promotions since. The other checks run in the order of the public
+//! contract, item by item in the order given: the promotion's state, channel and rate, then the
+//! limits, then what remains.
+
+use smallvec::{SmallVec, smallvec};
+
+use super::decide::{attempts_of, grant_record, reject};
+use super::parts::Part;
+use super::together::{AllShards, Records, Together};
+use super::{Moment, Shard};
+use crate::command::{Code, Grab, Rejection};
+use crate::ids::Place;
+use crate::limits::PAYMENT_TIMEOUT_MS_MAX;
+use crate::order::{CartPart, CartRole, DECIDED_WHOLE, GrantedItem, GrantedItems, Item, Told};
+use crate::record::Record;
+
+impl AllShards<'_> {
+    /// Counts the attempts of a grab that was decided.
+    pub fn count_attempts(
+        self,
+        home: Place,
+        grab: &Grab,
+        decided: &Result<Together, Rejection>,
+        moment: &Moment,
+    ) {
+        let granted = decided.as_ref();
+        let granted = granted.map(|decided| matches!(decided, Together::Records(_)));
+        for (place, item) in self.placed(home, grab).take(attempts_of(grab, granted)) {
+            let shard = self.shard(place);
+            shard.count_attempt(&item.promotion_id, moment);
+        }
+    }
+
+    /// The items of a grab, each with its place; the first is at `home`.
+    pub(super) fn placed(self, home: Place, grab: &Grab) -> impl Iterator<Item = (Place, &Item)> {
+        grab.items.iter().enumerate().map(move |(position, item)| {
+            let place = match position {
+                0 => home,
+                _ => self.place_of(&item.promotion_id),
+            };
+            (place, item)
+        })
+    }
+
+    /// Runs all checks of a grab in their fixed order, item by item in the order given.
+    pub(super) fn decide_grab(
+        self,
+        home: Place,
+        grab: &Grab,
+        moment: &Moment,
+    ) -> Result<Together, Rejection> {
+        if let Some(Part { place, slot }) = self.check_order_id(grab)? {
+            let answer = self.shard(place).granted_answer(slot, true);
+            return Ok(Together::Answer(self.with_prices(answer)));
+        }
+        let mut pay_within_ms = PAYMENT_TIMEOUT_MS_MAX;
+        let mut places: SmallVec<[Place; 4]> = smallvec![home];
+        for (place, item) in self.placed(home, grab) {
+            let shard = self.shard(place);
+            let number = shard.check_open(item, grab, moment)?;
+            pay_within_ms = pay_within_ms.min(shard.check_units(number, item, grab)?);
+            if !places.contains(&place) {
+                places.push(place);
+            }
+        }
+        let mut shards = places.iter().map(|place| self.shard(*place));
+        shards.try_for_each(Shard::check_room)?;
+        Ok(Together::Records(if places.len() == 1 {
+            let granted = grant_record(grab, None, pay_within_ms, moment);
+            smallvec![(home, Record::Granted(granted))]
+        } else {
+            self.grant(&places, grab, pay_within_ms, moment)
+        }))
+    }
+
+    /// The records that grant an order over several shards.
+    fn grant(self, places: &[Place], grab: &Grab, pay_within_ms: u64, moment: &Moment) -> Records {
+        let granted_item = |item: &Item| {
+            let shard = self.shard(self.place_of(&item.promotion_id));
+            let remaining = shard.promotion(&item.promotion_id);
+            let remaining = remaining.map_or(0, |promotion| promotion.counters.remaining);
+            GrantedItem {
+                promotion_id: item.promotion_id.clone(),
+                quantity: item.quantity,
+                remaining: remaining.saturating_sub(u64::from(item.quantity)),
+            }
+        };
+        let whole: GrantedItems = grab.items.iter().map(granted_item).collect();
+        let part = |place: &Place| {
+            let role = if *place == places[0] {
+                CartRole::Home {
+                    items: whole.clone(),
+                    told: Told::Nothing,
+                }
+            } else {
+                CartRole::Guest {
+                    home: grab.items[0].promotion_id.clone(),
+                }
+            };
+            let cart = CartPart {
+                try_id: DECIDED_WHOLE,
+                tentative_until: moment.now,
+                role,
+            };
+            let is_here = |item: &&Item| self.place_of(&item.promotion_id) == *place;
+            let grab = Grab {
+                items: grab.items.iter().filter(is_here).cloned().collect(),
+                order_id: grab.order_id.clone(),
+                pin: grab.pin.clone(),
+                ..*grab
+            };
+            let granted = grant_record(&grab, Some(Box::new(cart)), pay_within_ms, moment);
+            (*place, Record::GrantedTogether(granted))
+        };
+        places.iter().map(part).collect()
+    }
+
+    /// The order id is new, or names this same grab.
+    fn check_order_id(self, grab: &Grab) -> Result<Option<Part>, Rejection> {
+        let mut refused = Ok(None);
+        for part in self.orders(&grab.order_id) {
+            let shard = self.shard(part.place);
+            let order = shard.orders.get(part.slot);
+            if order.tombstone() {
+                refused = refused.and(reject(Code::OrderReturned, None));
+            } else if !shard.is_same_grab(part.slot, grab) {
+                refused = Err(self.mismatch(part));
+            } else if order.state().live() {
+                return Ok(Some(part));
+            } else {
+                return reject(Code::OrderReturned, None);
+            }
+        }
+        refused
+    }
+}
