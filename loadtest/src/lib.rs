@@ -9,6 +9,7 @@
 //! - [`ledger`] keeps what the client was told of every order, [`audit`] compares that with
 //!   the server's flows and counters.
 //! - [`compare`] starts contenders and measures them in turns.
+//! - [`soak`] looks for what grows without end.
 //! - [`run`] composes a run, [`report`] prints it, [`cli`] is the command line.
 
 pub mod audit;
@@ -25,5 +26,6 @@ pub mod record;
 pub mod report;
 pub mod run;
 pub mod sale;
+pub mod soak;
 pub mod usage;
 pub mod workload;

@@ -79,7 +79,7 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), Failure> {
 
 /// Where temporary files go, if that is a disk: on some systems it is memory, where a sync costs
 /// nothing.
-fn default_directory() -> PathBuf {
+pub(super) fn default_directory() -> PathBuf {
     const TMPFS: i128 = 0x0102_1994;
     let directory = std::env::temp_dir();
     let is_memory = rustix::fs::statfs(&directory).is_ok_and(|at| i128::from(at.f_type) == TMPFS);
@@ -108,7 +108,7 @@ fn chosen(args: &CompareArgs) -> Vec<Row> {
 }
 
 /// The binary that was named, or the nearest one.
-fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, Failure> {
+pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, Failure> {
     let named = named
         .cloned()
         .or_else(|| std::env::var_os("QIANG_BINARY").map(PathBuf::from));
@@ -137,7 +137,7 @@ fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, Failure> {
 }
 
 /// Ctrl-C and SIGTERM end the load; the servers then stop with the values that hold them.
-fn stop_on_signals(runtime: &Runtime, stop: &Arc<AtomicBool>) -> Result<(), Failure> {
+pub(super) fn stop_on_signals(runtime: &Runtime, stop: &Arc<AtomicBool>) -> Result<(), Failure> {
     let _entered = runtime.enter();
     let listened = (
         signal(SignalKind::interrupt()),

@@ -5,6 +5,7 @@
 
 mod compare;
 mod run;
+mod soak;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -35,6 +36,8 @@ enum Command {
     Run(run::RunArgs),
     /// Measure qiang beside Redis and a bare HTTP server on this machine
     Compare(compare::CompareArgs),
+    /// Keep four nodes under mixed load, and fail if what they hold does not level off
+    Soak(soak::SoakArgs),
     /// The bare HTTP server of `compare`, as a process of its own
     #[command(hide = true)]
     Answer,
@@ -66,6 +69,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let done = match cli.command {
         Command::Run(args) => run::run(&args),
         Command::Compare(args) => compare::run(&args),
+        Command::Soak(args) => soak::run(&args),
         Command::Answer => crate::compare::serve_bare(),
     };
     match done {

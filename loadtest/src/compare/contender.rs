@@ -83,7 +83,7 @@ impl Contender {
         let (targets, pids) = match self {
             Contender::One => start_one(&mut servers, ground)?,
             Contender::Four { asked } => {
-                let (mut targets, pids) = start_four(&mut servers, ground)?;
+                let (mut targets, pids) = start_four(&mut servers, ground, None, &[])?;
                 targets.truncate(asked);
                 (targets, pids)
             }
@@ -218,9 +218,15 @@ fn start_one(servers: &mut Servers, ground: &Ground) -> Result<Started, Failure>
 /// Peer ports of a demo are this much above the public ones.
 const PEER_PORT_OFFSET: u16 = 100;
 
-fn start_four(servers: &mut Servers, ground: &Ground) -> Result<Started, Failure> {
+/// Starts a demo, on this port or any, with these variables for its nodes.
+pub fn start_four(
+    servers: &mut Servers,
+    ground: &Ground,
+    port: Option<u16>,
+    settings: &[(&str, &str)],
+) -> Result<Started, Failure> {
     const NODES: u16 = 4;
-    let port = free_ports(PEER_PORT_OFFSET + NODES);
+    let port = port.unwrap_or_else(|| free_ports(PEER_PORT_OFFSET + NODES));
     let mut command = Command::new(&ground.qiang);
     command
         .args([
@@ -232,6 +238,7 @@ fn start_four(servers: &mut Servers, ground: &Ground) -> Result<Started, Failure
             "--data-dir",
         ])
         .arg(servers.home().join("demo"))
+        .envs(settings.iter().copied())
         .args(["--base-port", &port.to_string()]);
     servers.start(&mut command)?;
     let home = servers.home().to_owned();

@@ -4,11 +4,11 @@
 //! of them; a figure of qiang counts only after a clean audit of that very run.
 
 mod bare;
-mod contender;
+pub(crate) mod contender;
 mod disk;
 mod figures;
 mod print;
-mod process;
+pub(crate) mod process;
 mod redis;
 mod rows;
 

@@ -1,0 +1,47 @@
+//! `qiang-load soak`: its arguments.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::{Args, value_parser};
+
+use super::compare::{default_directory, find_qiang, stop_on_signals};
+use super::print;
+use super::run::runtime;
+use crate::compare::Ground;
+use crate::failure::Failure;
+use crate::soak::{SETTLING_MINUTES, Soak};
+
+#[derive(Debug, Args)]
+pub(super) struct SoakArgs {
+    /// How long; the first two minutes are not judged
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    #[arg(value_parser = value_parser!(u64).range(SETTLING_MINUTES + 2..=100_000))]
+    minutes: u64,
+    /// Orders a second
+    #[arg(long, value_name = "N", default_value_t = 400)]
+    #[arg(value_parser = value_parser!(u64).range(10..=10_000))]
+    rate: u64,
+    /// qiang's binary; unless given, the nearest one
+    #[arg(long, value_name = "FILE")]
+    qiang: Option<PathBuf>,
+    /// The first node's port, as with `qiang demo`; unless given, a free one
+    #[arg(long, value_name = "PORT")]
+    base_port: Option<u16>,
+}
+
+pub(super) fn run(args: &SoakArgs) -> Result<(), Failure> {
+    let ground = Ground {
+        qiang: find_qiang(args.qiang.as_ref())?,
+        directory: default_directory(),
+        runtime: runtime()?,
+        stop: Arc::default(),
+    };
+    stop_on_signals(&ground.runtime, &ground.stop)?;
+    let soak = Soak {
+        minutes: args.minutes,
+        rate: args.rate,
+        base_port: args.base_port,
+    };
+    soak.run(&ground, print)
+}

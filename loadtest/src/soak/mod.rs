@@ -1,0 +1,219 @@
+//! Four nodes under the same mixed load minute after minute, with a retention of one minute: what
+//! they hold must level off.
+//!
+//! Invariant: a run passes only if the shop has sold all along and the counters equal the flows.
+
+mod curve;
+mod shop;
+
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::client::Plain;
+use crate::compare::Ground;
+use crate::compare::contender::start_four;
+use crate::compare::process::{Servers, interrupted};
+use crate::failure::Failure;
+use crate::usage::Usage;
+use curve::Curve;
+use shop::{ROUNDS_PER_SECOND, Shop};
+
+/// Minutes until as much goes as comes, which are not judged.
+pub const SETTLING_MINUTES: u64 = 2;
+
+/// How often the curves get a value.
+const LOOKS_PER_MINUTE: u64 = 6;
+
+/// One of so many rounds may fail, as during an election on a busy machine.
+const FAILING_ONE_IN: u64 = 10;
+
+/// Buffers that are full, and snapshots that are due, within the first minutes at this rate.
+const SETTINGS: [(&str, &str); 3] = [
+    ("QIANG_STORAGE__MEMTABLE_BYTES", "4194304"),
+    ("QIANG_STORAGE__WAL_WARM_BYTES", "4194304"),
+    ("QIANG_STORAGE__SNAPSHOT_ENTRIES", "500"),
+];
+
+/// Keys for each order that filters may gather before they are made anew.
+const FILTER_KEYS_PER_ORDER: f64 = 6.0;
+
+/// Name and slack of each curve, in the order of [`look`]'s values.
+const CURVES: [(&str, f64); 7] = [
+    ("promotions", 20.0),
+    ("orders", 1_000.0),
+    ("spare-keys", 30_000.0),
+    ("memory-MB", 5.0),
+    ("disk-MB", 10.0),
+    ("threads", 4.0),
+    ("open-files", 8.0),
+];
+
+/// What is asked for.
+#[derive(Debug, Clone, Copy)]
+pub struct Soak {
+    /// How long it lasts.
+    pub minutes: u64,
+    /// Orders a second.
+    pub rate: u64,
+    /// The first node's port; absent means any.
+    pub base_port: Option<u16>,
+}
+
+impl Soak {
+    /// Runs it and has a line printed for each minute.
+    ///
+    /// # Errors
+    /// The nodes did not sell, a curve does not level off, or counters and flows differ.
+    pub fn run(
+        self,
+        ground: &Ground,
+        print: impl Fn(&str) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut servers = Servers::new(&ground.directory, Arc::clone(&ground.stop))?;
+        let (targets, pids) = start_four(&mut servers, ground, self.base_port, &SETTINGS)?;
+        let nodes: Vec<Plain> = targets.iter().map(|at| Plain::new((*at).into())).collect();
+        let mut curves = CURVES.map(|(name, slack)| Curve {
+            name,
+            slack,
+            values: Vec::new(),
+        });
+        let mut shop = Shop::new(&nodes, self.rate);
+        let mut may_fail = self.minutes * 60 * ROUNDS_PER_SECOND / FAILING_ONE_IN;
+        print(&line("minute", CURVES.map(|(name, _)| name.to_owned())))?;
+        for minute in 1..=self.minutes {
+            let mut values = [0.0; CURVES.len()];
+            for _ in 0..LOOKS_PER_MINUTE {
+                ground
+                    .runtime
+                    .block_on(sell_until_next_look(&mut shop, ground, &mut may_fail))?;
+                values = ground.runtime.block_on(look(&nodes, &pids, &servers))?;
+                for (curve, value) in curves.iter_mut().zip(values) {
+                    curve.values.push(value);
+                }
+            }
+            print(&line(
+                &minute.to_string(),
+                values.map(|value| format!("{value:.0}")),
+            ))?;
+        }
+        let cpu_seconds = Usage::of_all(&pids).ok_or_else(gone)?.cpu_seconds;
+        print(&format!(
+            "{} orders, for {cpu_seconds:.0} s of the nodes' processor time",
+            shop.granted
+        ))?;
+        verify(ground, &nodes[0])?;
+        judge(&curves)?;
+        print("every curve levels off, and the counters equal the flows")
+    }
+}
+
+fn line(first: &str, cells: [String; CURVES.len()]) -> String {
+    format!(
+        "{first:>6}{}",
+        cells.map(|cell| format!("{cell:>12}")).concat()
+    )
+}
+
+async fn sell_until_next_look(
+    shop: &mut Shop<'_>,
+    ground: &Ground,
+    may_fail: &mut u64,
+) -> Result<(), Failure> {
+    let mut pace = tokio::time::interval(Duration::from_millis(1_000 / ROUNDS_PER_SECOND));
+    pace.tick().await;
+    for _ in 0..60 / LOOKS_PER_MINUTE * ROUNDS_PER_SECOND {
+        if ground.stop.load(Ordering::Relaxed) {
+            return Err(interrupted());
+        }
+        if let Err(failure) = shop.run_round().await {
+            eprintln!("a round failed: {failure}");
+            *may_fail = may_fail.checked_sub(1).ok_or(failure)?;
+        }
+        pace.tick().await;
+    }
+    Ok(())
+}
+
+/// Of each curve the highest value that a node has; of the disk, the mean.
+async fn look(
+    nodes: &[Plain],
+    pids: &[u32],
+    servers: &Servers,
+) -> Result<[f64; CURVES.len()], Failure> {
+    let disk_mb = servers.stored_bytes() as f64 / 1e6 / nodes.len() as f64;
+    let mut highest = [0.0_f64; CURVES.len()];
+    for (node, pid) in nodes.iter().zip(pids) {
+        let page = node.get("/metrics").await?;
+        let page = String::from_utf8_lossy(&page);
+        let orders = metric(&page, "qiang_shard_orders")?;
+        let entries = |folder: &str| {
+            let entries = std::fs::read_dir(format!("/proc/{pid}/{folder}"));
+            entries
+                .map(|entries| entries.count() as f64)
+                .map_err(|_| gone())
+        };
+        let values = [
+            metric(&page, "qiang_promotions_kept")?,
+            orders,
+            metric(&page, "qiang_filter_keys")? - FILTER_KEYS_PER_ORDER * orders,
+            Usage::of(*pid).ok_or_else(gone)?.resident_bytes as f64 / 1e6,
+            disk_mb,
+            entries("task")?,
+            entries("fd")?,
+        ];
+        for (highest, value) in highest.iter_mut().zip(values) {
+            *highest = highest.max(value);
+        }
+    }
+    Ok(highest)
+}
+
+/// The sum of a metric over all its labels.
+fn metric(page: &str, name: &str) -> Result<f64, Failure> {
+    let lines = page
+        .lines()
+        .filter(|line| line.split([' ', '{']).next() == Some(name));
+    let values = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
+    let sum = values.reduce(|sum, value| sum + value);
+    sum.ok_or_else(|| Failure::Server(format!("a node has no metric {name}")))
+}
+
+fn gone() -> Failure {
+    Failure::Server("a node's process is not in /proc any more".to_owned())
+}
+
+fn verify(ground: &Ground, node: &Plain) -> Result<(), Failure> {
+    let server = format!("http://{}", node.address());
+    let mut command = Command::new(&ground.qiang);
+    let output = command
+        .args(["flows", "verify", "--server", &server])
+        .output();
+    let output = output.map_err(|error| Failure::Server(format!("cannot start qiang: {error}")))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let said = [output.stdout, output.stderr].concat();
+    Err(Failure::Audit(format!(
+        "qiang flows verify: {}",
+        String::from_utf8_lossy(&said)
+    )))
+}
+
+fn judge(curves: &[Curve]) -> Result<(), Failure> {
+    let settling = (SETTLING_MINUTES * LOOKS_PER_MINUTE) as usize;
+    let growth = |curve: &Curve| {
+        let (earlier, later) = curve.growth(settling)?;
+        Some(format!("{} from {earlier:.0} to {later:.0}", curve.name))
+    };
+    let growing: Vec<String> = curves.iter().filter_map(growth).collect();
+    if growing.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::Audit(format!(
+            "still growing: {}",
+            growing.join(", ")
+        )))
+    }
+}

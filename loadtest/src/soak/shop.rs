@@ -1,0 +1,174 @@
+//! A shop in which everything comes and goes: promotions, orders and carts, readers and listeners,
+//! configurations and backups.
+//!
+//! Invariant: it does the same every minute, and closes all that it opens.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+
+use crate::client::Plain;
+use crate::failure::Failure;
+
+/// Rounds of a second. Each puts a promotion on sale.
+pub const ROUNDS_PER_SECOND: u64 = 2;
+
+/// Rounds after which a promotion is deleted.
+const ON_SALE_ROUNDS: u64 = 10;
+
+/// The shortest retention that can be set.
+const RETENTION_MS: u64 = 60_000;
+
+/// How long an order waits for its payment; most never get it.
+const PAY_WITHIN_MS: u64 = 5_000;
+
+/// One of so many orders is a cart.
+const CARTS_ONE_IN: u64 = 4;
+
+/// How long a listener stays.
+const LISTENS_FOR: Duration = Duration::from_secs(5);
+
+/// The shop's side of a cluster.
+pub struct Shop<'a> {
+    nodes: &'a [Plain],
+    orders_per_round: u64,
+    /// Rounds that were done whole.
+    rounds: u64,
+    /// Orders that were asked for, and those that were granted.
+    orders: u64,
+    pub granted: u64,
+}
+
+impl<'a> Shop<'a> {
+    /// A shop with so many orders a second.
+    pub fn new(nodes: &'a [Plain], rate: u64) -> Self {
+        Shop {
+            nodes,
+            orders_per_round: rate / ROUNDS_PER_SECOND,
+            rounds: 0,
+            orders: 0,
+            granted: 0,
+        }
+    }
+
+    /// The next round, at the next node. One that failed is done again.
+    pub async fn run_round(&mut self) -> Result<(), Failure> {
+        let (round, nodes) = (self.rounds, self.nodes);
+        let node = |turn: u64| &nodes[turn as usize % nodes.len()];
+        let every = |seconds: u64| {
+            let rounds = seconds * ROUNDS_PER_SECOND;
+            round.is_multiple_of(rounds).then(|| node(round / rounds))
+        };
+        if let Some(node) = every(10) {
+            configure(node).await?;
+            let node = node.clone();
+            let listen = async move { node.get("/v1/events").await };
+            tokio::spawn(tokio::time::timeout(LISTENS_FOR, listen));
+        }
+        if let Some(node) = every(15) {
+            node.post("/v1/cluster/snapshot", &json!({})).await?;
+        }
+        self.offer(node(round)).await?;
+        self.sell(node(round)).await?;
+        self.read(node(round)).await?;
+        if let Some(old) = round.checked_sub(ON_SALE_ROUNDS) {
+            node(round)
+                .delete(&format!("/v1/promotions/sale-{old}"))
+                .await?;
+        }
+        self.rounds += 1;
+        Ok(())
+    }
+
+    /// One promotion that sells, and one that ends by itself unsold.
+    async fn offer(&self, node: &Plain) -> Result<(), Failure> {
+        let sale = json!({
+            "promotion_id": format!("sale-{}", self.rounds),
+            "quantity": 1_000_000,
+            "limits": {"per_pin": 1, "per_ip": 5},
+            "payment_timeout_ms": PAY_WITHIN_MS,
+        });
+        let ends_at = Timestamp::now() + SignedDuration::from_secs(10);
+        let unsold = json!({
+            "promotion_id": format!("unsold-{}", ends_at.as_millisecond()),
+            "quantity": 1,
+            "ends_at": format!("{ends_at:.3}"),
+        });
+        node.post("/v1/promotions", &sale).await?;
+        node.post("/v1/promotions", &unsold).await.map(drop)
+    }
+
+    /// One order is paid, one is cancelled, and the others run out.
+    async fn sell(&mut self, node: &Plain) -> Result<(), Failure> {
+        for (verb, body) in [
+            ("confirm", json!({})),
+            ("cancel", json!({"reason": "user"})),
+        ] {
+            node.post("/v1/grabs", &self.next_grab()).await?;
+            self.granted += 1;
+            let path = format!("/v1/orders/order-{}/{verb}", self.orders);
+            node.post(&path, &body).await?;
+        }
+        let grabs: Vec<Value> = (2..self.orders_per_round)
+            .map(|_| self.next_grab())
+            .collect();
+        let answer = node
+            .post("/v1/grabs/batch", &json!({"grabs": grabs}))
+            .await?;
+        let granted = memchr::memmem::find_iter(&answer, br#""outcome":"granted""#).count();
+        self.granted += granted as u64;
+        if granted < grabs.len() {
+            let (address, asked) = (node.address(), grabs.len());
+            return Err(Failure::Server(format!(
+                "{address} granted {granted} of {asked} orders"
+            )));
+        }
+        Ok(())
+    }
+
+    fn next_grab(&mut self) -> Value {
+        self.orders += 1;
+        let earlier = if self.orders.is_multiple_of(CARTS_ONE_IN) {
+            2
+        } else {
+            0
+        };
+        let sales = self.rounds.saturating_sub(earlier)..=self.rounds;
+        let item = |sale| json!({"promotion_id": format!("sale-{sale}"), "quantity": 1});
+        json!({
+            "order_id": format!("order-{}", self.orders),
+            "pin": format!("buyer-{}", self.orders),
+            "ip": Ipv4Addr::from_bits(self.orders as u32),
+            "channel": "app",
+            "items": sales.map(item).collect::<Vec<_>>(),
+        })
+    }
+
+    async fn read(&self, node: &Plain) -> Result<(), Failure> {
+        node.get("/v1/promotions?state=active&limit=10").await?;
+        // Every replica has heard of it by now.
+        if let Some(sale) = self.rounds.checked_sub(ON_SALE_ROUNDS) {
+            node.get(&format!("/v1/promotions/sale-{sale}?consistency=stale"))
+                .await?;
+        }
+        let shard = self.rounds % 16;
+        node.get(&format!("/v1/flows?shard={shard}&limit=10"))
+            .await
+            .map(drop)
+    }
+}
+
+/// Puts another version of the configuration in force, which keeps nothing for long.
+async fn configure(node: &Plain) -> Result<(), Failure> {
+    let config = node.get_json("/v1/config").await?;
+    let version = config["version"].as_u64().unwrap_or_default();
+    let next = json!({
+        "version": version,
+        "grab_concurrency": 20_000 + version % 2,
+        "order_retention_ms": RETENTION_MS,
+        "flow_retention_ms": RETENTION_MS,
+    });
+    node.put("/v1/config", &next).await.map(drop)
+}
