@@ -44,6 +44,7 @@ pub fn refuse(
     (met, place): (&Met, Place),
     moment: &Moment,
 ) -> Option<Refused> {
+    let met = met.filters();
     // The shard knows better: it may be a repeated grab, which is answered as before.
     if shown.is_unsettled() || met.orders().may_have(met.orders().order(&grab.order_id)) {
         return None;

@@ -126,6 +126,13 @@ pub enum Record {
         /// When it was closed.
         ended_at: UnixMs,
     },
+    /// A closed promotion without orders was past its retention: its id is free again.
+    PromotionForgotten {
+        /// The promotion as it was.
+        promotion: Box<Promotion>,
+        /// When.
+        at: UnixMs,
+    },
 }
 
 /// What changed of an order that goes on. Every shard that has a part of it has such a record in
@@ -261,6 +268,7 @@ impl Record {
             | Record::GrantedTogether(_)
             | Record::OrderChanged(_)
             | Record::PromotionReopened { .. } => protocol::OLDEST,
+            Record::PromotionForgotten { .. } => 13,
         }
     }
 
@@ -280,6 +288,7 @@ impl Record {
             | Record::Undone { at, .. }
             | Record::Told { at, .. }
             | Record::Forgotten { at, .. }
+            | Record::PromotionForgotten { at, .. }
             | Record::Checkpoint { at, .. } => *at,
         }
     }
@@ -304,7 +313,8 @@ impl Record {
     /// than others for them.
     pub fn terms_bytes(&self) -> usize {
         match self {
-            Record::PromotionCreated { promotion } => {
+            Record::PromotionCreated { promotion }
+            | Record::PromotionForgotten { promotion, .. } => {
                 promotion.terms.bytes() + promotion.created_terms.bytes()
             }
             Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
@@ -332,6 +342,7 @@ impl Record {
             Record::GrantedTogether(_) => "granted_together",
             Record::OrderChanged(_) => "order_changed",
             Record::PromotionReopened { .. } => "promotion_reopened",
+            Record::PromotionForgotten { .. } => "promotion_forgotten",
         }
     }
 
@@ -339,7 +350,8 @@ impl Record {
     pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
         let in_order = |order: &Order| order.items.iter().any(|item| item.promotion_id == *id);
         match self {
-            Record::PromotionCreated { promotion } => promotion.id == *id,
+            Record::PromotionCreated { promotion }
+            | Record::PromotionForgotten { promotion, .. } => promotion.id == *id,
             Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
                 changed.promotion_id == *id
             }
@@ -375,6 +387,7 @@ impl Record {
             | Record::PromotionChanged(_)
             | Record::PromotionReopened { .. }
             | Record::PromotionClosed { .. }
+            | Record::PromotionForgotten { .. }
             | Record::Checkpoint { .. } => false,
         }
     }

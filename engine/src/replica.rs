@@ -160,11 +160,11 @@ impl Replica {
 
     /// What readers are to see now that what was touched is committed.
     pub fn show(&mut self, touched: Vec<(Place, Touched)>) -> Vec<Change> {
-        let shards = &mut self.shards;
-        let touched = touched.into_iter();
-        touched
-            .map(|(place, one)| shards[place.index()].show(one))
-            .collect()
+        let mut changes = Vec::with_capacity(touched.len());
+        for (place, one) in touched {
+            self.shards[place.index()].show(one, &mut changes);
+        }
+        changes
     }
 
     /// What was touched was taken back, and is never shown.

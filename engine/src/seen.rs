@@ -3,7 +3,8 @@
 //! knows; what it has seen one may know.
 //!
 //! It is a row of blocked Bloom filters, each twice as large as the one before, so that it grows
-//! without being built anew. Nothing is ever taken out.
+//! without being built anew. Nothing is ever taken out: the actor puts new filters in the place of
+//! those that are mostly of forgotten orders.
 //!
 //! Invariant: a key is in it before anybody can be told anything that rests
 //! on a shard knowing that key.
@@ -11,23 +12,20 @@
 use std::hash::{BuildHasher, Hasher};
 use std::net::Ipv6Addr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, PoisonError};
 
+use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use foldhash::SharedSeed;
 use foldhash::quality::SeedableRandomState;
 
 use crate::ids::{OrderId, Pin, Place};
 
 /// Keys that the first filter holds; each further one holds twice as many.
-const FIRST_KEYS: u64 = 1 << 14;
+pub(crate) const FIRST_KEYS: u64 = 1 << 14;
 
-/// Filters at most for the buyers of one shard: sixteen million keys, 32 MiB. Beyond, everything
-/// may have been seen.
-const BUYER_FILTERS_MAX: usize = 10;
-
-/// Filters at most for the order ids of a log: 268 million keys, 512 MiB. Beyond, a new id is
-/// looked for on all sixteen shards, which is about as much as looking into so many filters.
-const ORDER_FILTERS_MAX: usize = 14;
+/// Filters of a row at most: they hold 17 billion keys, more than all shards can have before the
+/// row is renewed.
+const FILTERS_MAX: usize = 20;
 
 /// Bits for each key. With four of them set a full filter should take about one strange key in 400
 /// for one that it has seen, by the formula for Bloom filters.
@@ -48,18 +46,57 @@ pub struct Key(u64);
 /// What the shards may have met. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Met {
-    orders: Arc<KeyFilter>,
-    /// By the shards' places.
-    buyers: Vec<Arc<KeyFilter>>,
+    /// Threads that read it do not write to the same memory for it.
+    filters: Arc<ShardedLock<Filters>>,
+    shards: usize,
+    hash_seed: u64,
 }
 
 impl Met {
     /// Of so many shards that have met nobody. `hash_seed` is unknown to those who choose keys.
     pub fn new(shards: usize, hash_seed: u64) -> Self {
-        let buyers = || Arc::new(KeyFilter::new(hash_seed, BUYER_FILTERS_MAX));
         Met {
-            orders: Arc::new(KeyFilter::new(hash_seed, ORDER_FILTERS_MAX)),
-            buyers: (0..shards).map(|_| buyers()).collect(),
+            filters: Arc::new(ShardedLock::new(Filters::new(shards, hash_seed))),
+            shards,
+            hash_seed,
+        }
+    }
+
+    /// The filters in use, for a short look: no others take their place meanwhile.
+    pub fn filters(&self) -> ShardedLockReadGuard<'_, Filters> {
+        self.filters.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Of how many shards it is.
+    pub fn shards(&self) -> usize {
+        self.shards
+    }
+
+    /// Filters of the same shards that have seen nothing.
+    pub(crate) fn empty_filters(&self) -> Filters {
+        Filters::new(self.shards, self.hash_seed)
+    }
+
+    /// Puts filters that know all orders in the place of those in use.
+    pub(crate) fn replace(&self, filters: Filters) {
+        *self.filters.write().unwrap_or_else(PoisonError::into_inner) = filters;
+    }
+}
+
+/// The filters of all shards.
+#[derive(Debug)]
+pub struct Filters {
+    orders: Arc<KeyFilter>,
+    /// By the shards' places.
+    buyers: Vec<Arc<KeyFilter>>,
+}
+
+impl Filters {
+    fn new(shards: usize, hash_seed: u64) -> Self {
+        let filter = || Arc::new(KeyFilter::new(hash_seed));
+        Filters {
+            orders: filter(),
+            buyers: (0..shards).map(|_| filter()).collect(),
         }
     }
 
@@ -73,9 +110,10 @@ impl Met {
         &self.buyers[place.index()]
     }
 
-    /// Of how many shards it is.
-    pub fn shards(&self) -> usize {
-        self.buyers.len()
+    /// How many keys they hold together, of forgotten orders too.
+    pub fn keys(&self) -> u64 {
+        let all = self.buyers.iter().chain([&self.orders]);
+        all.map(|filter| filter.keys.load(Ordering::Relaxed)).sum()
     }
 }
 
@@ -96,11 +134,11 @@ impl std::fmt::Debug for KeyFilter {
 }
 
 impl KeyFilter {
-    /// A filter that has seen nothing and grows to a row of so many.
-    fn new(hash_seed: u64, filters_max: usize) -> Self {
+    /// A filter that has seen nothing.
+    fn new(hash_seed: u64) -> Self {
         KeyFilter {
             hasher: SeedableRandomState::with_seed(hash_seed, SharedSeed::global_fixed()),
-            filters: (0..filters_max).map(|_| OnceLock::new()).collect(),
+            filters: (0..FILTERS_MAX).map(|_| OnceLock::new()).collect(),
             keys: AtomicU64::new(0),
         }
     }
@@ -135,9 +173,7 @@ impl KeyFilter {
     /// Puts a key in, unless the newest filter has it: in an older one it
     /// costs a look at each to find it.
     pub fn insert(&self, key: Key) {
-        let Some(number) = self.filter_of(self.keys.load(Ordering::Acquire)) else {
-            return;
-        };
+        let number = filter_of(self.keys.load(Ordering::Acquire));
         let filter = self.filters[number].get_or_init(|| {
             let blocks = (FIRST_KEYS << number) * BITS_PER_KEY / (64 * BLOCK_WORDS as u64);
             (0..blocks).map(|_| Block::default()).collect()
@@ -158,24 +194,21 @@ impl KeyFilter {
 
     /// A word of what inserting a key will look at.
     pub(crate) fn place(&self, key: Key) -> Option<&AtomicU64> {
-        let number = self.filter_of(self.keys.load(Ordering::Relaxed))?;
+        let number = filter_of(self.keys.load(Ordering::Relaxed));
         let filter = self.filters[number].get()?;
         Some(&key.block_in(filter).0[0])
     }
 
     /// Whether a key may have been put in.
     pub fn may_have(&self, key: Key) -> bool {
-        let is_full = || self.filter_of(self.keys.load(Ordering::Acquire)).is_none();
         let mut present = self.filters.iter().map_while(OnceLock::get);
-        // Asked once more at the end: the row may have become full, and taken no more, meanwhile.
-        is_full() || present.any(|filter| key.block_in(filter).has(key)) || is_full()
+        present.any(|filter| key.block_in(filter).has(key))
     }
+}
 
-    /// The filter that takes a key when so many are in already.
-    fn filter_of(&self, keys: u64) -> Option<usize> {
-        let number = (keys / FIRST_KEYS + 1).ilog2() as usize;
-        (number < self.filters.len()).then_some(number)
-    }
+/// The filter of a row that takes a key when so many are in already.
+fn filter_of(keys: u64) -> usize {
+    ((keys / FIRST_KEYS + 1).ilog2() as usize).min(FILTERS_MAX - 1)
 }
 
 impl Block {
@@ -210,7 +243,7 @@ mod tests {
 
     #[test]
     fn what_was_put_in_is_found_and_little_else() {
-        let seen = KeyFilter::new(3, BUYER_FILTERS_MAX);
+        let seen = KeyFilter::new(3);
         // Over several filters.
         let keys = 5 * FIRST_KEYS;
         for number in 0..keys {
@@ -225,20 +258,30 @@ mod tests {
 
     #[test]
     fn an_order_id_is_no_pin() {
-        let seen = KeyFilter::new(3, BUYER_FILTERS_MAX);
+        let seen = KeyFilter::new(3);
         seen.insert(seen.order(&order(1)));
         assert!(!seen.may_have(seen.pin(&Pin::new("order-1").expect("a good pin"))));
     }
 
     #[test]
-    fn filters_follow_each_other_and_end() {
-        let seen = KeyFilter::new(3, 4);
-        let at = |keys| seen.filter_of(keys);
-        assert_eq!(at(FIRST_KEYS - 1), Some(0));
-        assert_eq!(at(FIRST_KEYS), Some(1));
-        assert_eq!(at(3 * FIRST_KEYS - 1), Some(1));
-        assert_eq!(at(3 * FIRST_KEYS), Some(2));
-        let all = FIRST_KEYS * ((1 << 4) - 1);
-        assert_eq!((at(all - 1), at(all)), (Some(3), None));
+    fn filters_follow_each_other_and_the_last_takes_the_rest() {
+        assert_eq!(filter_of(FIRST_KEYS - 1), 0);
+        assert_eq!(filter_of(FIRST_KEYS), 1);
+        assert_eq!(filter_of(3 * FIRST_KEYS - 1), 1);
+        assert_eq!(filter_of(3 * FIRST_KEYS), 2);
+        assert_eq!(filter_of(u64::MAX), FILTERS_MAX - 1);
+    }
+
+    #[test]
+    fn strangers_are_told_from_the_pins_and_addresses_of_nine_million_buyers() {
+        let filters = Filters::new(1, 3);
+        let buyers = filters.buyers(Place(0));
+        let key = |number: u32| buyers.ip(&number.to_le_bytes());
+        let keys = 18_000_000;
+        (0..keys).for_each(|number| buyers.insert(key(number)));
+        assert!(buyers.may_have(key(keys - 1)));
+        let strangers = (keys..keys + 10_000).filter(|number| buyers.may_have(key(*number)));
+        let mistaken = strangers.count();
+        assert!(mistaken < 500, "{mistaken} of 10,000");
     }
 }

@@ -68,11 +68,15 @@ impl<R> Actor<R> {
             self.shard_work.len(),
             "a log's shards are the same everywhere"
         );
-        self.replica = replica;
+        let before = std::mem::replace(&mut self.replica, replica);
         self.show_orders();
         self.applied_index = index;
         let shards = self.replica.shards.iter_mut();
-        let changes = shards.flat_map(Shard::show_all).collect();
+        let mut changes: Vec<_> = shards.flat_map(Shard::show_all).collect();
+        // The snapshot may have forgotten promotions that are shown here.
+        for (before, shard) in before.shards.into_iter().zip(&self.replica.shards) {
+            changes.extend(before.show_no_more(shard));
+        }
         self.effects.push(Effect::Publish(changes));
         Ok(())
     }

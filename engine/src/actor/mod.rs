@@ -12,6 +12,8 @@
 //! Invariant: no reply ever shows a state that a failover could take back. For that, the oldest
 //! pending batch always follows the log's tail, and each other one the batch before it.
 
+mod chores;
+mod filters;
 mod log;
 mod turn;
 
@@ -120,6 +122,8 @@ pub struct Actor<R> {
     /// By the shards' places.
     shard_work: Vec<ShardWork>,
     met: Met,
+    /// Filters that are being made to take the place of those in `met`.
+    renewal: Option<filters::Renewal>,
     /// The slot from which on orders are to be settled that were left undecided; none once all are.
     unsettled_from: Option<(Place, u32)>,
     /// The shard whose deadlines are looked at first in the next turn.
@@ -155,18 +159,12 @@ impl<R> Actor<R> {
             },
             effects: Vec::new(),
             met,
+            renewal: None,
             unsettled_from: None,
             first_due: 0,
         };
         actor.show_orders();
         actor
-    }
-
-    /// Has those who refuse early know of every order there is.
-    fn show_orders(&mut self) {
-        for (place, shard) in (0..).map(Place).zip(&mut self.replica.shards) {
-            shard.show_orders(&self.met, place);
-        }
     }
 
     /// The state, ahead of the log by what is pending.

@@ -1,18 +1,15 @@
 //! A turn: read the clock once, decide what waits, propose what was accepted as one batch.
 
-use smallvec::smallvec;
-
 use super::{Actor, Effect, Fatal, Pending};
 use crate::batch::{Batch, Tag};
 use crate::command::{Answer, Command, Refusal};
 use crate::ids::Place;
 use crate::limits::{
     BATCH_ITEMS_MAX, BATCH_RECORDS_MAX, BATCH_TERMS_BYTES, CHECKPOINT_RECORDS, CLOCK_STANDS_MS,
-    END_BITE, ENTRIES_IN_FLIGHT_MAX, EXPIRE_BITE, EXPIRE_BITE_IDLE, FORGET_BITE,
-    RECORDS_ON_THEIR_WAY_FEW,
+    ENTRIES_IN_FLIGHT_MAX, EXPIRE_BITE, EXPIRE_BITE_IDLE, RECORDS_ON_THEIR_WAY_FEW,
 };
 use crate::record::Record;
-use crate::shard::{Ahead, AllShards, Moment, Records, Retention, Shard, Together};
+use crate::shard::{Ahead, AllShards, Moment, Records, Shard, Together};
 
 /// Records of commands beside which a turn has as much time for deadlines as without any.
 const FEW_RECORDS: usize = 64;
@@ -169,34 +166,6 @@ impl<R> Actor<R> {
         Ok(())
     }
 
-    /// What is looked at now and then: ends of promotions, and orders past their retention. The
-    /// host calls it a few times a second within a turn.
-    pub fn run_chores(&mut self, retention: Retention) -> Result<(), Fatal> {
-        if self.stint.is_none() || !self.settle()? {
-            return Ok(());
-        }
-        let now = self.turn.moment.now;
-        let mut bite = FORGET_BITE;
-        // As with deadlines, each shard is the first in its turn.
-        let (shards, first) = (self.shard_work.len(), self.first_due);
-        for place in (first..shards).chain(0..first).map(place_at) {
-            for record in self.shard_mut(place)?.ended(now, END_BITE) {
-                self.accept_all(smallvec![(place, record)])?;
-            }
-            let cursor = self.shard_work[place.index()].forget_cursor;
-            let all = AllShards::new(&self.replica.shards);
-            let (forgotten, cursor) = all.forgettable(place, cursor, now, retention, bite);
-            let orders = forgotten.iter().map(|(_, record)| match record {
-                Record::Forgotten { orders, .. } => orders.len(),
-                _ => 0,
-            });
-            bite = bite.saturating_sub(orders.sum());
-            self.shard_work[place.index()].forget_cursor = cursor;
-            self.accept_all(forgotten)?;
-        }
-        Ok(())
-    }
-
     /// Ends the turn: what it accepted becomes one batch, pending from now on. `lease` says whether
     /// now, after everything was decided, this node is sure to be the only one that decides:
     /// without it, what no record of this turn confirms is answered `unavailable`.
@@ -234,13 +203,13 @@ impl<R> Actor<R> {
         });
     }
 
-    fn shard_mut(&mut self, place: Place) -> Result<&mut Shard, Fatal> {
+    pub(super) fn shard_mut(&mut self, place: Place) -> Result<&mut Shard, Fatal> {
         let shard = self.replica.shard_mut(place);
         shard.map_err(|source| Fatal::Apply { index: 0, source })
     }
 
     /// Whether every node of the cluster can read these records.
-    fn may_write(&self, records: &Records) -> bool {
+    pub(super) fn may_write(&self, records: &Records) -> bool {
         let spoken = self.turn.moment.protocol;
         records
             .iter()
@@ -249,7 +218,7 @@ impl<R> Actor<R> {
 
     /// Accepts one change, which may have records of several shards, unless a node could not read
     /// it. What time brings about then stays due until all can.
-    fn accept_all(&mut self, records: Records) -> Result<(), Fatal> {
+    pub(super) fn accept_all(&mut self, records: Records) -> Result<(), Fatal> {
         if !self.may_write(&records) {
             return Ok(());
         }
@@ -320,7 +289,7 @@ fn take<T>(gathered: &mut Vec<T>) -> Vec<T> {
     std::mem::replace(gathered, Vec::with_capacity(room))
 }
 
-fn place_at(index: usize) -> Place {
+pub(super) fn place_at(index: usize) -> Place {
     Place(u8::try_from(index).expect("there are few shards"))
 }
 

@@ -25,6 +25,9 @@ pub enum ApplyError {
     /// The promotion is there already.
     #[error("promotion {0} is there already")]
     PromotionThere(PromotionId),
+    /// The promotion cannot go.
+    #[error("promotion {0} still has orders")]
+    HasOrders(PromotionId),
     /// The order is not there.
     #[error("order {0} is not there")]
     NoOrder(OrderId),
@@ -94,6 +97,7 @@ impl Shard {
                 ..
             } => self.set_told(order_id, *before, *after),
             Record::Forgotten { orders, .. } => self.forget(orders),
+            Record::PromotionForgotten { promotion, .. } => self.take_promotion(&promotion.id),
             Record::OrderChanged(changed) => self.change_order(changed, true),
             Record::PromotionReopened { changed, .. } => {
                 self.set_ended(&changed.promotion_id, None)?;
@@ -162,6 +166,7 @@ impl Shard {
                 ..
             } => self.set_told(order_id, *after, *before),
             Record::Forgotten { orders, .. } => self.remember(orders),
+            Record::PromotionForgotten { promotion, .. } => self.put_promotion(promotion),
             Record::OrderChanged(changed) => self.change_order(changed, false),
             Record::PromotionReopened { changed, ended_at } => {
                 self.change_terms(changed, false)?;
@@ -187,17 +192,18 @@ impl Shard {
         if self.promotion_number(&promotion.id).is_some() {
             return Err(ApplyError::PromotionThere(promotion.id.clone()));
         }
-        let number =
-            u32::try_from(self.promotions.len()).expect("a shard has fewer than 2^32 promotions");
+        let number = self.promotions.insert(promotion.clone());
+        if number as usize == self.shown.len() {
+            self.promotion_digests.push(0);
+            self.shared.push(Arc::default());
+            self.shown.push(None);
+            self.is_touched.push(false);
+        }
         let term = digest::promotion_term(promotion);
         self.digest = self.digest.wrapping_add(term);
-        self.promotion_digests.push(term);
-        self.promotion_names.insert(promotion.id.clone(), number);
+        self.promotion_digests[number as usize] = term;
         self.prices.set(number, &promotion.terms);
-        self.promotions.push(promotion.clone());
-        self.shared.push(Arc::default());
-        self.shown.push(None);
-        self.is_touched.push(false);
+        self.attempts_of(number).reset();
         self.promotion_index
             .insert(self.hasher.hash(promotion.id.as_bytes()), number);
         self.touch(number);
@@ -206,18 +212,13 @@ impl Shard {
 
     fn take_promotion(&mut self, promotion_id: &PromotionId) -> Result<(), ApplyError> {
         let number = self.number(promotion_id)?;
-        if number as usize + 1 != self.promotions.len() {
-            return Err(ApplyError::NoPromotion(promotion_id.clone()));
+        if self.promotions.has_orders(number) {
+            return Err(ApplyError::HasOrders(promotion_id.clone()));
         }
-        let term = self.promotion_digests.pop().expect("its number was found");
+        self.touch(number);
+        let term = self.promotion_digests[number as usize];
         self.digest = self.digest.wrapping_sub(term);
-        self.promotions.pop();
-        self.prices.pop();
-        self.shared.pop();
-        self.shown.pop();
-        self.touched.retain(|(touched, _)| *touched != number);
-        self.is_touched.pop();
-        self.promotion_names.remove(promotion_id);
+        self.promotions.remove(number);
         self.promotion_index
             .remove(self.hasher.hash(promotion_id.as_bytes()), number);
         Ok(())
@@ -235,9 +236,13 @@ impl Shard {
         change: impl FnOnce(&mut Promotion) -> bool,
     ) -> Result<(), ApplyError> {
         let number = self.number(promotion_id)?;
-        self.change_promotion_at(number, change)
+        self.promotions.unlist(number);
+        let changed = self.change_promotion_at(number, change);
+        self.promotions.list(number);
+        changed
     }
 
+    /// The same for a change of its counters alone.
     pub(super) fn change_promotion_at(
         &mut self,
         number: u32,
@@ -271,7 +276,7 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         let number = self.number(&changed.promotion_id)?;
         let prefix = self.promotion_at(number).terms.limits.ipv6_prefix;
-        self.change_promotion_at(number, |promotion| {
+        self.change_promotion(&changed.promotion_id, |promotion| {
             let (terms, stopped, add) = if forward {
                 (
                     &changed.terms_after,

@@ -92,6 +92,12 @@ impl Attempts {
         self.count.fetch_add(1, Ordering::AcqRel);
     }
 
+    /// Begins from nothing, for another promotion.
+    pub(super) fn reset(&self) {
+        self.count.store(0, Ordering::Release);
+        self.window_started_at.store(0, Ordering::Release);
+    }
+
     /// Counts one attempt that was refused early, in a window that has not passed.
     pub fn count_early(&self) {
         self.count.fetch_add(1, Ordering::AcqRel);

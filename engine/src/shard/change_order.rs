@@ -15,7 +15,7 @@ use super::moves::Units;
 use super::orders::Line;
 use super::parts::Part;
 use super::together::{AllShards, Records, Together};
-use super::{ApplyError, Moment, Shard, note_order};
+use super::{ApplyError, Moment, Shard};
 use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::{Pin, Place, UnixMs};
 use crate::limits::PAYMENT_TIMEOUT_MS_MAX;
@@ -284,10 +284,7 @@ impl Shard {
 
     /// Somebody else has the order from now on.
     fn hand_on(&mut self, slot: u32, pin: &Pin) {
-        if let Some(seen) = &self.seen {
-            let ip = self.ip_of(slot);
-            note_order(seen, &self.order_id_at(slot), Some((pin, ip)));
-        }
+        self.meet_order(&self.order_id_at(slot), Some((pin, self.ip_of(slot))));
         let lines: SmallVec<[Line; 1]> = self.lines(slot).collect();
         for line in lines {
             let (hasher, texts) = (&self.hasher, &mut self.texts);

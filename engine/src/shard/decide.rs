@@ -156,6 +156,7 @@ impl Shard {
             | Record::Undone { .. }
             | Record::Told { .. }
             | Record::Forgotten { .. }
+            | Record::PromotionForgotten { .. }
             | Record::Checkpoint { .. } => Answer::Done,
         }
     }

@@ -1,10 +1,10 @@
 //! Decisions about promotions: their creation, changes and life.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use super::decide::{Decision, reject};
 use super::orders::Line;
+use super::promotions::Stage;
 use super::{Moment, Shard};
 use crate::command::{Answer, Code, PromotionChange, Rejection};
 use crate::ids::{PromotionId, UnixMs};
@@ -183,21 +183,17 @@ impl Shard {
         limit: usize,
         moment: &Moment,
     ) -> Answer {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let numbers = self
-            .promotion_names
-            .range::<PromotionId, _>((from, Bound::Unbounded))
-            .map(|(_, number)| *number);
         let in_state = |number: &u32| {
             state.is_none_or(|state| self.promotion_at(*number).state(moment.now) == state)
         };
-        Answer::Promotions(
-            numbers
-                .filter(in_state)
-                .take(limit)
-                .map(|number| self.view_at(number, moment))
-                .collect(),
-        )
+        let first_of = |stage: &Stage| {
+            let numbers = self.promotions.after(*stage, after);
+            numbers.filter(in_state).take(limit)
+        };
+        let mut numbers: Vec<u32> = Stage::of_state(state).iter().flat_map(first_of).collect();
+        numbers.sort_by_key(|number| &self.promotion_at(*number).id);
+        let first = numbers.into_iter().take(limit);
+        Answer::Promotions(first.map(|number| self.view_at(number, moment)).collect())
     }
 
     /// Orders that have units of a promotion, from a slot on, as many as one look should find.

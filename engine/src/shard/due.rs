@@ -1,6 +1,7 @@
 //! What time alone brings about on one shard: payment deadlines and ends of promotions.
 
 use super::Shard;
+use super::promotions::Stage;
 use crate::ids::{PromotionId, UnixMs};
 use crate::promotion::CloseReason;
 use crate::record::Record;
@@ -14,9 +15,7 @@ impl Shard {
 
     /// Records that close promotions whose end has come, at most `limit`.
     pub fn ended(&self, now: UnixMs, limit: usize) -> Vec<Record> {
-        let over = self.promotions.iter().filter(|promotion| {
-            promotion.closed.is_none() && promotion.terms.ends_at.is_some_and(|end| now >= end)
-        });
+        let over = self.promotions.due(Stage::Open, now);
         let close = |promotion_id: &PromotionId| Record::PromotionClosed {
             promotion_id: promotion_id.clone(),
             reason: CloseReason::Ended,

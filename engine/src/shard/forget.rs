@@ -6,6 +6,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::Shard;
 use super::parts::Part;
+use super::promotions::Stage;
 use super::together::{AllShards, Records};
 use crate::ids::{Place, UnixMs};
 use crate::limits::FORGET_SCAN_BITE;
@@ -13,12 +14,12 @@ use crate::order::Order;
 use crate::promotion::CloseReason;
 use crate::record::Record;
 
-/// How long closed orders are kept, in milliseconds.
+/// How long closed orders and promotions are kept, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// After an order was closed; if it was paid, after its promotions were, too.
+    /// After either was closed; a paid order after its promotions were, too.
     pub closed_ms: u64,
-    /// At least, while one of its promotions may sell: one that has ended can go on.
+    /// An order at least, while one of its promotions may sell: one that has ended can go on.
     pub while_open_ms: u64,
 }
 
@@ -29,6 +30,20 @@ impl Retention {
             closed_ms,
             while_open_ms: closed_ms,
         }
+    }
+}
+
+impl Shard {
+    /// The record that forgets a promotion which has no orders and is past its retention, if there
+    /// is one. Once it is applied the next one comes.
+    pub fn forgettable_promotion(&self, now: UnixMs, retention: Retention) -> Option<Record> {
+        let closed_by = UnixMs(now.0.checked_sub(retention.closed_ms)?);
+        let first = |stage| self.promotions.due(stage, closed_by).next();
+        let promotion = first(Stage::Deleted).or_else(|| first(Stage::Ended))?;
+        Some(Record::PromotionForgotten {
+            promotion: Box::new(promotion.clone()),
+            at: now,
+        })
     }
 }
 
@@ -97,8 +112,11 @@ impl AllShards<'_> {
         shard.whole_order(part.slot).iter().all(|item| {
             let id = &item.promotion_id;
             let promotion = self.shard(self.place_of(id)).promotion(id);
-            let closed = promotion.and_then(|promotion| promotion.closed);
-            closed.is_some_and(|(reason, at)| {
+            // A recovery by force may have left the order without its part there.
+            let Some(promotion) = promotion else {
+                return true;
+            };
+            promotion.closed.is_some_and(|(reason, at)| {
                 let sells_no_more = reason == CloseReason::Deleted || is_repeated_no_more;
                 sells_no_more && is_past(Some(at), kept_ms)
             })

@@ -22,6 +22,7 @@ mod forget;
 mod grab;
 mod holders;
 mod index;
+mod met;
 mod moves;
 mod networks;
 mod old;
@@ -29,6 +30,7 @@ mod orders;
 mod parts;
 mod prefetch;
 mod prices;
+mod promotions;
 mod shown;
 mod slab;
 mod snapshot;
@@ -49,17 +51,18 @@ pub use apply::ApplyError;
 pub use attempts::{Attempts, Moment};
 pub use forget::Retention;
 pub use prefetch::{Ahead, PREFETCH_MAX};
-pub use shown::{Change, PublishedPromotion, Touched};
+pub use shown::{Change, PublishedPromotion, Showing, Touched};
 pub use together::{AllShards, Records, Together};
 
-use crate::ids::{OrderId, Pin, Place, PromotionId};
+use crate::ids::{OrderId, Pin, PromotionId};
 use crate::order::{AsGranted, Buyer, CartPart, GrantedItem, Order};
 use crate::promotion::{Promotion, PromotionView};
-use crate::seen::{KeyFilter, Met};
+use crate::seen::KeyFilter;
 use index::{Index, PARTS, Vacancy};
 use networks::Network;
 use orders::{Deadlines, Line, OrderSlot};
 use prices::Prices;
+use promotions::Promotions;
 use shown::{RefusalBasis, Shared};
 use slab::Slab;
 use texts::Texts;
@@ -69,8 +72,7 @@ use usage::{KeyHasher, Usages};
 #[derive(Debug, Clone)]
 pub struct Shard {
     hasher: KeyHasher,
-    promotions: Vec<Promotion>,
-    promotion_names: BTreeMap<PromotionId, u32>,
+    promotions: Promotions,
     promotion_index: Index,
     /// The number found last: a grab looks for its promotion to be decided, counted and applied.
     latest_promotion: Cell<u32>,
@@ -80,7 +82,7 @@ pub struct Shard {
     /// clone of the shard shares them.
     shown: Vec<Option<Arc<PublishedPromotion>>>,
     /// Promotions changed since they were last taken, each once, and what they were before.
-    touched: Vec<(u32, RefusalBasis)>,
+    touched: Vec<(u32, Option<RefusalBasis>)>,
     /// Whether a promotion is among them, by number.
     is_touched: Vec<bool>,
     /// What things cost, and have cost.
@@ -106,6 +108,8 @@ pub struct Shard {
     promotion_digests: Vec<u64>,
     /// Told of every order that comes in, and of its buyer.
     seen: Option<[Arc<KeyFilter>; 2]>,
+    /// Those that are to take their place, and are told the same meanwhile.
+    seen_next: Option<[Arc<KeyFilter>; 2]>,
 }
 
 impl Shard {
@@ -114,8 +118,7 @@ impl Shard {
     pub fn new(hash_seed: u64) -> Self {
         Shard {
             hasher: KeyHasher::new(hash_seed),
-            promotions: Vec::new(),
-            promotion_names: BTreeMap::new(),
+            promotions: Promotions::default(),
             promotion_index: Index::new(1),
             latest_promotion: Cell::new(0),
             shared: Vec::new(),
@@ -137,6 +140,7 @@ impl Shard {
             digest: 0,
             promotion_digests: Vec::new(),
             seen: None,
+            seen_next: None,
         }
     }
 
@@ -150,9 +154,20 @@ impl Shard {
         self.orders.len()
     }
 
-    /// All promotions, in the order of their creation.
-    pub fn promotions(&self) -> &[Promotion] {
-        &self.promotions
+    /// How many promotions the shard holds, in any state.
+    pub fn promotion_count(&self) -> usize {
+        self.promotions.len()
+    }
+
+    /// Every promotion, in no particular order.
+    pub fn promotions(&self) -> impl Iterator<Item = &Promotion> {
+        self.promotions.iter().map(|(_, promotion)| promotion)
+    }
+
+    /// Whether another shard has the same promotions, with the same terms and counters.
+    pub fn has_same_promotions(&self, other: &Shard) -> bool {
+        let is_there = |promotion: &Promotion| other.promotion(&promotion.id) == Some(promotion);
+        self.promotion_count() == other.promotion_count() && self.promotions().all(is_there)
     }
 
     /// The promotion of this id.
@@ -205,31 +220,10 @@ impl Shard {
             .map(|number| self.view_at(number, moment))
     }
 
-    /// Tells `met` of every order there is and of every one that comes in from now on, as those of
-    /// the shard at `place`.
-    pub fn show_orders(&mut self, met: &Met, place: Place) {
-        let seen = [met.orders().clone(), met.buyers(place).clone()];
-        for slot in (0..self.orders.end()).filter(|slot| self.orders.get(*slot).taken()) {
-            let order = self.order_at(slot);
-            let buyer = order.buyer.as_ref().map(|buyer| (&buyer.pin, buyer.ip));
-            note_order(&seen, &order.order_id, buyer);
-        }
-        for (_, network) in self.networks.keys() {
-            seen[1].insert(seen[1].network(*network));
-        }
-        self.seen = Some(seen);
-    }
-
-    /// Whether any shard may have met an order id.
-    fn may_have_met(&self, order_id: &OrderId) -> bool {
-        let orders = self.seen.as_ref().map(|[orders, _]| orders);
-        orders.is_none_or(|orders| orders.may_have(orders.order(order_id)))
-    }
-
     /// Notes that a promotion is about to be changed, or was just created.
     fn touch(&mut self, number: u32) {
         if !std::mem::replace(&mut self.is_touched[number as usize], true) {
-            let before = RefusalBasis::of(&self.promotions[number as usize]);
+            let before = self.refusal_basis(number);
             self.touched.push((number, before));
         }
     }
@@ -249,7 +243,7 @@ impl Shard {
 
     fn promotion_number(&self, promotion_id: &PromotionId) -> Option<u32> {
         let is = |number: u32| {
-            let promotion = self.promotions.get(number as usize);
+            let promotion = self.promotions.get(number);
             promotion.is_some_and(|promotion| promotion.id == *promotion_id)
         };
         let latest = self.latest_promotion.get();
@@ -353,24 +347,10 @@ impl PartialEq for Shard {
             orders
         };
         self.digest == other.digest
-            && self.promotions == other.promotions
+            && self.has_same_promotions(other)
             && sorted(self.pin_units()) == sorted(other.pin_units())
             && sorted(self.ip_units()) == sorted(other.ip_units())
             && orders(self) == orders(other)
-    }
-}
-
-/// Has the filters know an order and its buyer.
-fn note_order(
-    [orders, buyers]: &[Arc<KeyFilter>; 2],
-    order_id: &OrderId,
-    buyer: Option<(&Pin, IpAddr)>,
-) {
-    orders.insert(orders.order(order_id));
-    if let Some((pin, ip)) = buyer {
-        let (ip, bytes) = ip_bytes(ip);
-        buyers.insert(buyers.pin(pin));
-        buyers.insert(buyers.ip(&ip[..bytes]));
     }
 }
 

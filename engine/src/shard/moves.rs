@@ -8,7 +8,7 @@ use super::apply::ApplyError;
 use super::holders::Of;
 use super::index::Vacancy;
 use super::orders::{Line, NONE, OrderSlot, stored_remaining};
-use super::{Shard, digest, ip_bytes, note_order};
+use super::{Shard, digest, ip_bytes};
 use crate::ids::{OrderId, Pin, UnixMs};
 use crate::order::{CartPart, Order, OrderState, ReturnReason};
 use crate::promotion::Channel;
@@ -96,12 +96,10 @@ impl Shard {
     /// Puts an order in, with the usage of its pin and ip, its deadline and its digest term.
     /// Returns its slot.
     pub(super) fn put_order(&mut self, new: NewOrder<'_>, lines: &mut [Line]) -> u32 {
-        if let Some(seen) = &self.seen {
-            let buyer = new.buyer.map(|(pin, ip, _)| (pin, ip));
-            note_order(seen, new.order_id, buyer);
-        }
+        self.meet_order(new.order_id, new.buyer.map(|(pin, ip, _)| (pin, ip)));
         let mut channel = Channel::App;
         for line in lines.iter_mut() {
+            self.promotions.count_order(line.promotion, true);
             (line.pin, line.ip) = (NONE, NONE);
             if let Some((pin, ip, from)) = new.buyer {
                 channel = from;
@@ -153,6 +151,9 @@ impl Shard {
         let order = *self.orders.get(slot);
         self.order_index
             .remove(self.hasher.hash(self.texts.get(order.id)), slot);
+        for line in &lines {
+            self.promotions.count_order(line.promotion, false);
+        }
         if !order.tombstone() {
             for line in lines {
                 self.unchain(slot, line.promotion, Of::Pin);

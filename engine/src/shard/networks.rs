@@ -56,9 +56,7 @@ impl Shard {
         if add {
             network.units += units;
             network.ips.insert(ip);
-            if let Some([_, buyers]) = &self.seen {
-                buyers.insert(buyers.network(of.1));
-            }
+            self.meet_network(of.1);
             return;
         }
         network.units -= units;
@@ -94,7 +92,7 @@ impl Shard {
     }
 
     /// The network of an ip, if more than the ip counts as one with it.
-    fn network_from(&self, promotion: u32, ip: IpAddr) -> Option<Ipv6Addr> {
+    pub(super) fn network_from(&self, promotion: u32, ip: IpAddr) -> Option<Ipv6Addr> {
         let limits = &self.promotions[promotion as usize].terms.limits;
         limits.network_of(ip)
     }

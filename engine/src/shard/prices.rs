@@ -50,11 +50,6 @@ impl Prices {
             None => self.now.push(price),
         }
     }
-
-    /// The last promotion is gone.
-    pub(super) fn pop(&mut self) {
-        self.now.pop();
-    }
 }
 
 /// Prices as answers and stored orders have them: none at all where no item has one.

@@ -23,7 +23,7 @@ use super::attempts::Attempts;
 use crate::command::Code;
 use crate::early::closed_to;
 use crate::ids::{PromotionId, UnixMs};
-use crate::promotion::{Channel, Counters, Promotion, Terms};
+use crate::promotion::{Channel, CloseReason, Counters, Promotion, Terms};
 
 /// A promotion for readers on any thread: as it was last committed, and its
 /// attempts, which go on being counted.
@@ -32,10 +32,12 @@ pub struct PublishedPromotion {
     /// The promotion but for its counters, which are of when it was first shown so.
     promotion: Promotion,
     counters: AtomicCell<Counters>,
+    /// Which of the promotions it is that have had its number.
+    generation: u32,
     shared: Arc<Shared>,
 }
 
-/// What a shard and all that is shown of a promotion share.
+/// What a shard and all that is shown under the number of a promotion share.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     pub(super) attempts: Attempts,
@@ -58,17 +60,9 @@ impl Shared {
 /// What grabs of a promotion are refused for: its version, and what remains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RefusalBasis {
+    generation: u32,
     version: u64,
     remaining: u64,
-}
-
-impl RefusalBasis {
-    pub(super) fn of(promotion: &Promotion) -> Self {
-        RefusalBasis {
-            version: promotion.version,
-            remaining: promotion.counters.remaining,
-        }
-    }
 }
 
 /// What is to be shown of a promotion that a batch has touched, once that is committed.
@@ -83,51 +77,69 @@ pub struct Touched {
 #[derive(Debug)]
 enum Now {
     Counters(Counters),
-    Whole(Box<Promotion>),
+    Whole(Arc<PublishedPromotion>),
+    Gone,
 }
 
 /// What readers are to see from now on.
 #[derive(Debug)]
 pub struct Change {
     shown: Arc<PublishedPromotion>,
-    /// Its counters, if it is shown already and nothing else has changed.
-    counters: Option<Counters>,
+    how: How,
     settles: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum How {
+    /// It is shown already, and nothing but these has changed.
+    Counters(Counters),
+    Whole(Showing),
+}
+
+/// What becomes of a promotion where readers look for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Showing {
+    /// It takes the place of the one of its id, if there is one.
+    Begins,
+    /// It goes, unless another of its id has taken its place already.
+    Ends,
 }
 
 impl Change {
     /// What it is about, and the counters that it is to have.
     pub fn shown(&self) -> (&Arc<PublishedPromotion>, Counters) {
-        let counters = self.counters.unwrap_or_else(|| self.shown.counters());
-        (&self.shown, counters)
+        match self.how {
+            How::Counters(counters) => (&self.shown, counters),
+            How::Whole(_) => (&self.shown, self.shown.counters()),
+        }
     }
 
-    /// Shows it; `put` puts a promotion in place of the one of its id, if there was one.
-    pub fn publish(self, put: impl FnOnce(Arc<PublishedPromotion>)) {
-        let Change {
-            shown,
-            counters,
-            settles,
-        } = self;
-        match counters {
-            Some(counters) => shown.counters.store(counters),
-            None => put(shown.clone()),
+    /// Shows it; `show` puts a promotion where readers find it, or takes it away.
+    pub fn publish(self, show: impl FnOnce(&Arc<PublishedPromotion>, Showing)) {
+        match self.how {
+            How::Counters(counters) => self.shown.counters.store(counters),
+            How::Whole(showing) => show(&self.shown, showing),
         }
         // Not before it is shown.
-        if settles {
-            shown.shared.settle();
+        if self.settles {
+            self.shown.shared.settle();
+        }
+    }
+
+    fn end_of(shown: Arc<PublishedPromotion>, settles: bool) -> Self {
+        let how = How::Whole(Showing::Ends);
+        Change {
+            shown,
+            how,
+            settles,
         }
     }
 }
 
 impl PublishedPromotion {
-    fn new(promotion: Promotion, shared: Arc<Shared>) -> Self {
-        let counters = AtomicCell::new(promotion.counters);
-        PublishedPromotion {
-            promotion,
-            counters,
-            shared,
-        }
+    /// Why and when it was closed, if it was.
+    pub fn closed(&self) -> Option<(CloseReason, UnixMs)> {
+        self.promotion.closed
     }
 
     /// Of which promotion it is.
@@ -176,83 +188,104 @@ impl Shard {
     pub fn take_touched(&mut self, mut note: impl FnMut(Touched)) {
         let mut touched = std::mem::take(&mut self.touched);
         for (number, before) in touched.drain(..) {
-            // One whose creation was taken back is no longer there.
-            if let Some(is_touched) = self.is_touched.get_mut(number as usize) {
-                *is_touched = false;
-                note(self.touched_as_it_is(number, before));
-            }
+            self.is_touched[number as usize] = false;
+            note(self.touched_as_it_is(number, before));
         }
         self.touched = touched;
     }
 
     /// What was touched was taken back, and is never shown.
     pub fn withdraw(&self, touched: &Touched) {
-        // If its creation was taken back, too, it is no longer there.
-        if let Some(shared) = self.shared.get(touched.number as usize)
-            && touched.unsettles
-        {
-            shared.settle();
+        if touched.unsettles {
+            self.shared[touched.number as usize].settle();
         }
     }
 
     /// Forgets which promotions were changed.
     pub fn forget_touched(&mut self) {
         for (number, _) in self.touched.drain(..) {
-            if let Some(is_touched) = self.is_touched.get_mut(number as usize) {
-                *is_touched = false;
-            }
+            self.is_touched[number as usize] = false;
         }
     }
 
-    /// What readers are to see now that it is committed.
-    ///
-    /// # Panics
-    /// If there is no such promotion: what is committed is not taken back.
-    pub fn show(&mut self, touched: Touched) -> Change {
-        let number = touched.number as usize;
-        let (shown, counters) = match (touched.now, &mut self.shown[number]) {
-            (Now::Counters(counters), Some(shown)) => (shown.clone(), Some(counters)),
-            (Now::Whole(promotion), shown) => {
-                let new = Arc::new(PublishedPromotion::new(
-                    *promotion,
-                    self.shared[number].clone(),
-                ));
-                (shown.insert(new).clone(), None)
+    /// Adds to `changes` what readers are to see now that it is committed.
+    pub fn show(&mut self, touched: Touched, changes: &mut Vec<Change>) {
+        let settles = touched.unsettles;
+        let place = &mut self.shown[touched.number as usize];
+        match touched.now {
+            Now::Counters(counters) => {
+                let shown = place.clone().expect("counters alone are of what is shown");
+                let how = How::Counters(counters);
+                changes.push(Change {
+                    shown,
+                    how,
+                    settles,
+                });
             }
-            (Now::Counters(_), None) => unreachable!("counters alone are of what is shown"),
-        };
-        Change {
-            shown,
-            counters,
-            settles: touched.unsettles,
+            Now::Whole(shown) => {
+                let before = place.replace(shown.clone());
+                let other = before.filter(|before| before.id() != shown.id());
+                changes.extend(other.map(|other| Change::end_of(other, false)));
+                let how = How::Whole(Showing::Begins);
+                changes.push(Change {
+                    shown,
+                    how,
+                    settles,
+                });
+            }
+            Now::Gone => match place.take() {
+                Some(shown) => changes.push(Change::end_of(shown, settles)),
+                // It came and went within one batch.
+                None => self.withdraw(&touched),
+            },
         }
     }
 
     /// What readers are to see of all promotions, where all that there is is committed.
     pub fn show_all(&mut self) -> Vec<Change> {
         self.forget_touched();
-        let numbers = 0..u32::try_from(self.promotions.len()).unwrap_or(u32::MAX);
-        let whole = |number| Touched {
+        let whole = |(number, _)| Touched {
             number,
             now: self.whole(number),
             unsettles: false,
         };
-        let touched: Vec<Touched> = numbers.map(whole).collect();
-        let shown = touched.into_iter().map(|touched| self.show(touched));
-        shown.collect()
+        let all: Vec<Touched> = self.promotions.iter().map(whole).collect();
+        let mut changes = Vec::with_capacity(all.len());
+        for touched in all {
+            self.show(touched, &mut changes);
+        }
+        changes
     }
 
-    fn touched_as_it_is(&self, number: u32, before: RefusalBasis) -> Touched {
-        let promotion = &self.promotions[number as usize];
-        let unsettles = RefusalBasis::of(promotion) != before;
+    /// Ends what is shown of this shard and is not in the one that has taken its place.
+    pub(crate) fn show_no_more(self, successor: &Shard) -> impl Iterator<Item = Change> {
+        let shown = self.shown.into_iter().flatten();
+        let gone = shown.filter(|shown| successor.promotion(shown.id()).is_none());
+        gone.map(|shown| Change::end_of(shown, false))
+    }
+
+    /// Of the promotion that has this number, if one has.
+    pub(super) fn refusal_basis(&self, number: u32) -> Option<RefusalBasis> {
+        self.promotions.get(number).map(|promotion| RefusalBasis {
+            generation: self.promotions.generation(number),
+            version: promotion.version,
+            remaining: promotion.counters.remaining,
+        })
+    }
+
+    fn touched_as_it_is(&self, number: u32, before: Option<RefusalBasis>) -> Touched {
+        let unsettles = self.refusal_basis(number) != before;
         if unsettles {
             self.shared[number as usize].unsettle();
         }
-        let now = match &self.shown[number as usize] {
-            Some(shown) if shown.promotion.version == promotion.version => {
+        let shown = self.shown[number as usize].as_ref();
+        let shown = shown.filter(|shown| shown.generation == self.promotions.generation(number));
+        let now = match (self.promotions.get(number), shown) {
+            (Some(promotion), Some(shown)) if shown.promotion.version == promotion.version => {
                 Now::Counters(promotion.counters)
             }
-            _ => self.whole(number),
+            (Some(_), _) => self.whole(number),
+            (None, _) => Now::Gone,
         };
         Touched {
             number,
@@ -262,6 +295,12 @@ impl Shard {
     }
 
     fn whole(&self, number: u32) -> Now {
-        Now::Whole(Box::new(self.promotions[number as usize].clone()))
+        let promotion = self.promotion_at(number).clone();
+        Now::Whole(Arc::new(PublishedPromotion {
+            counters: AtomicCell::new(promotion.counters),
+            promotion,
+            generation: self.promotions.generation(number),
+            shared: self.shared[number as usize].clone(),
+        }))
     }
 }

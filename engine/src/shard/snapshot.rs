@@ -29,7 +29,8 @@ impl Shard {
             0_u64,
         );
         write_block(out, &codec::encode(&(counts, self.digest)))?;
-        for block in self.promotions.chunks(BLOCK_PROMOTIONS) {
+        let promotions: Vec<&Promotion> = self.promotions().collect();
+        for block in promotions.chunks(BLOCK_PROMOTIONS) {
             write_block(out, &codec::encode(&block))?;
         }
         let mut orders = self.orders();

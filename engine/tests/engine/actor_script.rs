@@ -10,7 +10,7 @@ use qiang_engine::actor::{Actor, Effect};
 use qiang_engine::batch::{Batch, Part, Tag};
 use qiang_engine::replica::Folded;
 use qiang_engine::seen::Met;
-use qiang_engine::shard::{AllShards, Moment, Retention, Together};
+use qiang_engine::shard::{AllShards, Moment, Retention, Showing, Together};
 use qiang_engine::{Place, Record, Replica};
 
 use crate::script::{self, BEGINNING, Words};
@@ -127,9 +127,15 @@ impl ActorScript {
                 )
             }
             Effect::Publish(changes) => {
-                let changes = changes.iter().map(|change| {
+                let changes = changes.into_iter().map(|change| {
                     let (shown, counters) = change.shown();
-                    format!("{} {} remaining", shown.id(), counters.remaining)
+                    let mut said = format!("{} {} remaining", shown.id(), counters.remaining);
+                    change.publish(|shown, showing| {
+                        if showing == Showing::Ends {
+                            said = format!("{} gone", shown.id());
+                        }
+                    });
+                    said
                 });
                 format!("publish {}", changes.collect::<Vec<_>>().join(", "))
             }

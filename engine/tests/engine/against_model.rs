@@ -73,6 +73,11 @@ impl Listener for Checked {
         assert_eq!(orders, self.0.forget(now, RETENTION_MS));
     }
 
+    fn on_promotions_forgotten(&mut self, mut ids: Vec<PromotionId>, now: UnixMs) {
+        ids.sort();
+        assert_eq!(ids, self.0.forget_promotions(now, RETENTION_MS));
+    }
+
     fn on_step(&mut self, shard: &Shard, moment: &Moment) {
         same_promotions(shard, &self.0, moment);
         same_orders(shard, &self.0);
@@ -81,7 +86,7 @@ impl Listener for Checked {
 }
 
 fn same_promotions(shard: &Shard, model: &Model, moment: &Moment) {
-    assert_eq!(shard.promotions().len(), model.promotion_ids().count());
+    assert_eq!(shard.promotion_count(), model.promotion_ids().count());
     for promotion_id in model.promotion_ids() {
         let view = shard.view(promotion_id, moment).unwrap();
         assert_eq!(view, model.view(promotion_id, moment));
@@ -210,7 +215,7 @@ fn stories_reach_every_rule() {
         VersionConflict AlreadyStarted MoreThanOrdered PayByOutOfBounds UnpaidLimit \
         record_promotion_created record_promotion_changed record_promotion_reopened \
         record_promotion_closed record_granted record_confirmed record_returned record_forgotten \
-        record_checkpoint record_order_changed";
+        record_checkpoint record_order_changed record_promotion_forgotten";
     for name in all.split_whitespace() {
         let times = reached.0.get(name).copied().unwrap_or_default();
         assert!(

@@ -9,6 +9,7 @@
 mod actor_script;
 mod against_model;
 mod early;
+mod forgetting;
 mod found_orders;
 mod model;
 mod old_orders;

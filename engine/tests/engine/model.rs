@@ -826,6 +826,23 @@ impl Model {
         }
         orders
     }
+
+    /// Forgets the promotions that were closed long enough ago and that no order names.
+    pub fn forget_promotions(&mut self, now: UnixMs, retention_ms: u64) -> Vec<PromotionId> {
+        let mut forgotten = Vec::new();
+        self.sales.retain(|id, sale| {
+            let mut items = self.orders.values().flat_map(|order| &order.items);
+            let stays = sale
+                .closed
+                .is_none_or(|(_, at)| now.0 < at.0 + retention_ms)
+                || items.any(|item| item.promotion_id == *id);
+            if !stays {
+                forgotten.push(id.clone());
+            }
+            stays
+        });
+        forgotten
+    }
 }
 
 /// The refusal for what these orders hold.

@@ -326,7 +326,7 @@ proptest! {
         }
         for (promotion, live) in live {
             let shard = &follower.shards[place_of(promotion).index()];
-            let counters = shard.promotions()[0].counters;
+            let counters = shard.promotions().next().unwrap().counters;
             prop_assert!(counters.balanced());
             prop_assert_eq!(counters.remaining, OFFERED - live);
         }

@@ -365,6 +365,22 @@ fn later_examples() -> Vec<(&'static str, Record)> {
             },
         ),
         (
+            "promotion_forgotten",
+            Record::PromotionForgotten {
+                promotion: Box::new(Promotion {
+                    id: promotion_id("A"),
+                    terms: terms().into(),
+                    created_terms: Arc::default(),
+                    counters: Counters::offered(100),
+                    stopped: false,
+                    closed: Some((CloseReason::Deleted, UnixMs(AT.0 - 60_000))),
+                    version: 2,
+                    created_at: UnixMs(AT.0 - 90_000),
+                }),
+                at: AT,
+            },
+        ),
+        (
             "forgotten_priced",
             Record::Forgotten {
                 orders: vec![Order {
@@ -422,7 +438,8 @@ fn every_kind_of_record_has_a_golden_file() {
     let kinds = examples.iter().map(|(_, record)| record.type_name());
     let kinds: BTreeSet<&str> = kinds.collect();
     let all = "promotion_created promotion_changed promotion_closed granted granted_together sealed \
-        confirmed returned undone told forgotten checkpoint order_changed promotion_reopened";
+        confirmed returned undone told forgotten checkpoint order_changed promotion_reopened \
+        promotion_forgotten";
     assert_eq!(kinds, all.split_whitespace().collect());
 }
 

@@ -133,8 +133,8 @@ impl Shared {
     }
 
     fn show(&mut self, change: Change) {
-        change.publish(|shown| {
-            self.shown.insert(shown.id().clone(), shown);
+        change.publish(|shown, _| {
+            self.shown.insert(shown.id().clone(), shown.clone());
         });
     }
 

@@ -111,7 +111,7 @@ pub enum Step {
     Wait {
         ms: u64,
     },
-    /// Closed orders past their retention are forgotten.
+    /// Closed orders and promotions past their retention are forgotten.
     Forget,
     /// The digest is recorded.
     Checkpoint,
@@ -137,6 +137,8 @@ pub trait Listener {
     fn on_time(&mut self, _now: UnixMs) {}
     /// These orders were forgotten, if any were.
     fn on_forgotten(&mut self, _orders: Vec<Order>, _now: UnixMs) {}
+    /// After them, these promotions.
+    fn on_promotions_forgotten(&mut self, _ids: Vec<PromotionId>, _now: UnixMs) {}
     /// A record was applied.
     fn on_record(&mut self, _record: &Record, _after: &Shard) {}
     /// A step is over.
@@ -261,6 +263,14 @@ impl<L: Listener> Telling<'_, L> {
             self.apply(record);
         }
         self.listener.on_forgotten(forgotten, now);
+        let mut ids = Vec::new();
+        while let Some(record) = self.driven.shard.forgettable_promotion(now, retention) {
+            if let Record::PromotionForgotten { promotion, .. } = &record {
+                ids.push(promotion.id.clone());
+            }
+            self.apply(record);
+        }
+        self.listener.on_promotions_forgotten(ids, now);
     }
 
     /// The command of a step, if the step makes sense now.

@@ -299,6 +299,9 @@ impl Shop {
             };
         }
         for (at, quantity) in items {
+            if self.is_forgotten(*at) {
+                return Err(Code::PromotionNotFound);
+            }
             if self.deleted.contains_key(at) {
                 return Err(Code::Deleted);
             }
@@ -371,6 +374,9 @@ impl Shop {
         let Some(known) = self.orders.get(&order) else {
             if named.is_empty() {
                 return self.close(order, &command, Err(Code::OrderNotFound));
+            }
+            if named.iter().any(|at| self.is_forgotten(*at)) {
+                return self.close(order, &command, Err(Code::PromotionNotFound));
             }
             let refuses = self.refuses;
             match self.ask(Place(0), &command) {
@@ -524,6 +530,8 @@ impl Shop {
         // What is to be forgotten is looked for from where the last look ended.
         self.turn(None);
         self.turn(None);
+        // A promotion goes after its last order, whose home may be looked at later.
+        self.turn(None);
         for known in self.orders.values_mut() {
             let due = (known.pay_by / BUCKET_MS + 1) * BUCKET_MS;
             if known.state == OrderState::Held && due <= self.now {
@@ -548,6 +556,14 @@ impl Shop {
         });
     }
 
+    /// Whether a promotion was deleted long enough ago, and no order names it.
+    fn is_forgotten(&self, at: usize) -> bool {
+        let mut items = self.orders.values().flat_map(|known| &known.items);
+        let deleted = self.deleted.get(&at);
+        deleted.is_some_and(|since| self.now >= since + RETENTION_MS)
+            && items.all(|(of, _)| *of != at)
+    }
+
     /// All parts of an order are in the state that the model knows, and no unit is lost.
     fn check(&self) {
         let mut parts = BTreeMap::new();
@@ -569,11 +585,14 @@ impl Shop {
             let states = &parts[&order_id(&id(*order))];
             assert_eq!(*states, vec![known.state; shards.len()]);
         }
-        for (name, left) in PROMOTIONS.iter().zip(self.left) {
+        for (at, name) in PROMOTIONS.iter().enumerate() {
             let shard = &self.follower.shards[place_of(name).index()];
-            let counters = shard.promotion(&promotion_id(name)).unwrap().counters;
-            assert!(counters.balanced());
-            assert_eq!(counters.remaining, u64::from(left));
+            let promotion = shard.promotion(&promotion_id(name));
+            assert_eq!(promotion.is_none(), self.is_forgotten(at), "{name}");
+            if let Some(promotion) = promotion {
+                assert!(promotion.counters.balanced());
+                assert_eq!(promotion.counters.remaining, u64::from(self.left[at]));
+            }
         }
     }
 }

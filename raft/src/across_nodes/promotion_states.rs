@@ -1,4 +1,5 @@
-//! The states of all promotions, for whoever tells others when they change.
+//! The states of the promotions that are open or were closed last, for whoever tells others when
+//! they change.
 //!
 //! Invariant: they are what replicas show. No actor is asked for them, so
 //! nobody who grabs waits for it.
@@ -6,7 +7,7 @@
 use std::time::Duration;
 
 use qiang_engine::PromotionId;
-use qiang_engine::promotion::PromotionState;
+use qiang_engine::promotion::{Promotion, PromotionState};
 
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
@@ -20,7 +21,7 @@ const PATIENCE: Duration = Duration::from_millis(700);
 pub type States = Vec<(PromotionId, PromotionState)>;
 
 impl Node {
-    /// The states of all promotions, as a replica shows them: this node's, or, where it has none,
+    /// Their states, as a replica shows them: this node's, or, where it has none,
     /// another's. Nobody may tell.
     pub async fn promotion_states(&self) -> States {
         if let Some(states) = self.states_here().await {
@@ -35,7 +36,7 @@ impl Node {
         States::new()
     }
 
-    /// The states of all promotions, as this node's replica shows them; `None` where it has none.
+    /// Their states, as this node's replica shows them; `None` where it has none.
     pub(crate) async fn states_here(&self) -> Option<States> {
         if !self.groups().shards.is_alive() {
             return None;
@@ -43,9 +44,11 @@ impl Node {
         let (board, now) = (self.board().clone(), self.now());
         let look = move || {
             let mut states = States::new();
-            board.for_each(|promotion| {
+            let mut note = |promotion: &Promotion| {
                 states.push((promotion.id.clone(), promotion.state(now)));
-            });
+            };
+            board.for_each_open(&mut note);
+            board.for_each_closed_last(note);
             states
         };
         // There may be many, and this thread may have grabs to decide.

@@ -159,7 +159,7 @@ pub fn inspect(path: &Path) -> Result<Contents, BackupError> {
             cut,
             bytes,
             orders: shard.map_or(0, Shard::order_count),
-            promotions: shard.map_or(0, |shard| shard.promotions().len()),
+            promotions: shard.map_or(0, qiang_engine::Shard::promotion_count),
         };
         if cut.group_id() == META_GROUP {
             meta = Some(read_meta_state(&mut reader)?);

@@ -38,6 +38,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often an actor looks at ends of promotions and retention.
 const CHORES_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The same while there is much to forget: grabs keep most of the time.
+const CHORES_INTERVAL_BEHIND: Duration = Duration::from_millis(10);
+
 /// How long a leader that does not decide waits before it asks the log for a blank entry again.
 const BLANK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -190,6 +193,7 @@ impl ActorTask {
         let leadership = self.leadership.filter(|_| actor.deciding());
         self.group
             .show_stint_term(leadership.map(|leadership| leadership.leader_id.term));
+        actor.renew_filters();
         let waits = self.takes_turn(actor) && !self.group.mailbox.idle();
         Ok(heard || worked || acted || waits)
     }
@@ -317,15 +321,28 @@ impl ActorTask {
             self.chores_at = Instant::now() + CHORES_INTERVAL;
             let ahead_ms = self.around.steady_time.ahead_ms(now);
             let closed_ms = policy.order_retention_ms;
-            actor.run_chores(Retention {
+            let is_behind = actor.run_chores(Retention {
                 closed_ms: closed_ms.saturating_add(ahead_ms),
                 while_open_ms: closed_ms.max(REPEATED_WITHIN_MS).saturating_add(ahead_ms),
             })?;
+            if is_behind {
+                self.hasten_chores();
+            }
         }
         // After everything was taken and decided: whoever asked later
         // may know more than this state.
         actor.end_turn(self.has_lease());
         Ok(commands > 0)
+    }
+
+    /// Has the next chores come soon, also where no command wakes the actor.
+    fn hasten_chores(&mut self) {
+        self.chores_at = Instant::now() + CHORES_INTERVAL_BEHIND;
+        let (at, mailbox) = (self.chores_at, self.group.mailbox.clone());
+        spawn(async move {
+            tokio::time::sleep_until(at).await;
+            mailbox.wake();
+        });
     }
 
     /// Takes commands that wait, until they are worth being looked at together; how many they are.

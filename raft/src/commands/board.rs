@@ -2,31 +2,55 @@
 //! an actor. Shards publish to it before they answer, so it is never behind an answer, and never
 //! shows what a failover could take back.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dashmap::DashMap;
 use fxhash::FxBuildHasher;
-use qiang_engine::PromotionId;
 use qiang_engine::promotion::Promotion;
-use qiang_engine::shard::{Change, PublishedPromotion};
+use qiang_engine::shard::{Change, PublishedPromotion, Showing};
+use qiang_engine::{PromotionId, UnixMs};
+
+/// Closed promotions that are still news: a listener that goes on at another node hears of them.
+const CLOSED_LAST_MAX: usize = 1_000;
+
+type ById = DashMap<PromotionId, Arc<PublishedPromotion>, FxBuildHasher>;
+type ByClosing = BTreeMap<(UnixMs, PromotionId), Arc<PublishedPromotion>>;
 
 /// The committed counters of all promotions of this node's shards.
 #[derive(Debug, Clone, Default)]
 pub struct Board {
-    promotions: Arc<DashMap<PromotionId, Arc<PublishedPromotion>, FxBuildHasher>>,
+    promotions: Arc<ById>,
+    /// Those of them that are not closed.
+    open: Arc<ById>,
+    /// Those that were closed last.
+    closed_last: Arc<Mutex<ByClosing>>,
 }
 
 impl Board {
     /// Shows what was committed.
     pub fn publish(&self, change: Change) {
-        change.publish(|shown| {
-            self.promotions.insert(shown.id().clone(), shown);
+        change.publish(|shown, showing| match showing {
+            Showing::Begins => self.put(shown),
+            Showing::Ends => self.take(shown),
         });
     }
 
     /// Takes away what was shown: the shards begin from nothing.
     pub fn clear(&self) {
         self.promotions.clear();
+        self.open.clear();
+        self.closed_last().clear();
+    }
+
+    /// How many promotions there are, in any state.
+    pub fn count(&self) -> usize {
+        self.promotions.len()
+    }
+
+    /// How many of them are not closed.
+    pub fn open_count(&self) -> usize {
+        self.open.len()
     }
 
     /// A promotion as it was last committed.
@@ -49,5 +73,53 @@ impl Board {
         self.promotions
             .iter()
             .for_each(|shown| look(&shown.promotion()));
+    }
+
+    /// Looks at those that are not closed, however many others there are.
+    pub fn for_each_open(&self, mut look: impl FnMut(&Promotion)) {
+        self.open.iter().for_each(|shown| look(&shown.promotion()));
+    }
+
+    /// Looks at those that were closed last, the earliest first.
+    pub(crate) fn for_each_closed_last(&self, mut look: impl FnMut(&Promotion)) {
+        let last: Vec<_> = self.closed_last().values().cloned().collect();
+        for shown in last {
+            look(&shown.promotion());
+        }
+    }
+
+    fn put(&self, shown: &Arc<PublishedPromotion>) {
+        let id = shown.id();
+        let before = self.promotions.insert(id.clone(), shown.clone());
+        let mut closed_last = self.closed_last();
+        if let Some((_, at)) = before.and_then(|before| before.closed()) {
+            closed_last.remove(&(at, id.clone()));
+        }
+        let Some((_, at)) = shown.closed() else {
+            self.open.insert(id.clone(), shown.clone());
+            return;
+        };
+        self.open.remove(id);
+        closed_last.insert((at, id.clone()), shown.clone());
+        if closed_last.len() > CLOSED_LAST_MAX {
+            closed_last.pop_first();
+        }
+    }
+
+    fn take(&self, shown: &Arc<PublishedPromotion>) {
+        let taken = self
+            .promotions
+            .remove_if(shown.id(), |_, there| Arc::ptr_eq(there, shown));
+        let Some((id, _)) = taken else { return };
+        self.open.remove(&id);
+        if let Some((_, at)) = shown.closed() {
+            self.closed_last().remove(&(at, id));
+        }
+    }
+
+    fn closed_last(&self) -> MutexGuard<'_, ByClosing> {
+        self.closed_last
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }

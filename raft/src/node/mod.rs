@@ -157,6 +157,11 @@ impl Node {
         &self.inner.board
     }
 
+    /// How many order ids, pins and addresses are in the filters that early refusals rest on.
+    pub fn filter_keys(&self) -> u64 {
+        self.groups().shards.met.filters().keys()
+    }
+
     /// Puts a policy in force.
     pub fn set_policy(&self, policy: Policy) {
         self.inner.policy.set(policy);

@@ -329,7 +329,7 @@ impl Comparison {
             let saved = load_part(&head, place..place + 1, &mut snapshot)?;
             let other = &saved.shards[0];
             let is_same = other.digest() == shard.digest()
-                && other.promotions() == shard.promotions()
+                && other.has_same_promotions(shard)
                 && (!self.is_thorough || other == shard);
             if !is_same {
                 self.differing.insert(place, saved);

@@ -69,7 +69,7 @@ impl Shelf {
     fn promotions(&self, index: u64) -> usize {
         let mut reader = self.snapshots.open(index).expect("a snapshot");
         let state = load(&mut reader).expect("a state");
-        state.shards[0].promotions().len()
+        state.shards[0].promotion_count()
     }
 }
 

@@ -37,6 +37,7 @@ impl Collector for NodeCollector {
         super::promotions::encode(&self.service, &mut encoder)?;
         self.encode_interface(&mut encoder)?;
         self.encode_shards(&mut encoder)?;
+        self.encode_kept(&mut encoder)?;
         self.encode_storage(&mut encoder)
     }
 }
@@ -149,6 +150,28 @@ impl NodeCollector {
             "storage_faulted",
             "1 when the store takes no more writes",
             status.fault.is_some().into(),
+        )
+    }
+
+    fn encode_kept(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let node = self.service.node();
+        gauge(
+            encoder,
+            "promotions_kept",
+            "Promotions in memory, in any state",
+            node.board().count() as u64,
+        )?;
+        gauge(
+            encoder,
+            "promotions_open",
+            "Promotions that have neither ended nor been deleted",
+            node.board().open_count() as u64,
+        )?;
+        gauge(
+            encoder,
+            "filter_keys",
+            "Order ids, pins and addresses in the filters of early refusals",
+            node.filter_keys(),
         )
     }
 

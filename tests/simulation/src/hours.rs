@@ -203,7 +203,10 @@ async fn look(stage: &Arc<Stage>, sale: &Sale) {
         promotion_id: sale.promotion.clone(),
     };
     let answer = ask_of_promotion(stage, &sale.promotion, read).await;
-    if let Some(Ok(view)) = answer {
+    if let Some(Err(Refusal::Rejected(_))) = answer {
+        // It was closed, and forgotten since.
+        sale.note(|known| known.closed = Some(stage.clocks().latest()));
+    } else if let Some(Ok(view)) = answer {
         let seen = &view.promotion;
         if let Err(why) = judge_seen(stage, sale, seen) {
             stage
@@ -264,7 +267,8 @@ async fn visit(stage: Arc<Stage>, sale: Arc<Sale>, order: String) {
                 let may_begin = earliest < sale.starts_at || stage.clocks().jumps() != jumps;
                 may_begin && may_be_open
             }
-            Code::Ended => {
+            Code::PromotionNotFound if !stage.retention.is_short() => false,
+            Code::Ended | Code::PromotionNotFound => {
                 let latest = stage.clocks().latest();
                 let may_be_over = before.ends.iter().any(|ends_at| latest >= *ends_at);
                 may_be_over || !is_one_end
@@ -305,6 +309,9 @@ pub fn allows(shard: &Shard, record: &Record) -> bool {
         } => shard
             .promotion(promotion_id)
             .is_some_and(|promotion| promotion.closed.is_none() && is_over(promotion, *at)),
+        Record::PromotionForgotten { promotion, .. } => {
+            shard.promotion(&promotion.id) == Some(promotion)
+        }
         // A guest follows what home says.
         Record::Returned {
             order_id,

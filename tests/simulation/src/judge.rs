@@ -284,7 +284,7 @@ fn difference(one: &Shard, other: &Shard) -> String {
     }
     let told = |shard: &Shard| {
         let units: BTreeSet<_> = shard.pin_units().collect();
-        (shard.promotions().to_vec(), units)
+        (shard.promotions().cloned().collect::<Vec<_>>(), units)
     };
     format!("{:?} and {:?}", told(one), told(other))
 }

@@ -104,7 +104,8 @@ async fn keep(stage: &Arc<Stage>, kept: &Kept) {
 }
 
 async fn ask_something(stage: &Arc<Stage>, kept: &Kept) -> Told {
-    if Random.random_range(0..DELETES_ONE_IN) == 0 {
+    // A history is of one promotion: were it forgotten, a partner would create another of its id.
+    if Random.random_range(0..DELETES_ONE_IN) == 0 && !stage.retention.is_short() {
         stage.doom(&kept.promotion);
         return change(stage, kept, Change::Delete).await;
     }

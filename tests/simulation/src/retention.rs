@@ -61,10 +61,14 @@ impl Retention {
     }
 
     /// Whether a record that is about to be applied forgets nothing too early: no order that was
-    /// given back for less long than it is to be kept, and no other before its promotions have been
-    /// closed for as long. `shards` are what all of them are then; one that is not known may have
-    /// had anything.
+    /// given back, or promotion that was closed, for less long than it is to be kept, and no other
+    /// order before its promotions have been closed for as long. `shards` are what all of them are
+    /// then; one that is not known may have had anything.
     pub fn allows(self, record: &Record, shards: &[Option<Shard>]) -> bool {
+        if let Record::PromotionForgotten { promotion, at } = record {
+            let closed = promotion.closed;
+            return closed.is_some_and(|(_, closed)| at.ms_since(closed) >= self.orders_ms);
+        }
         let Record::Forgotten { orders, at, .. } = record else {
             return true;
         };

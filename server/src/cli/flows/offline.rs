@@ -132,11 +132,7 @@ fn shard_report(shard: &Rebuilt, tally: &Tally) -> ShardReport {
             }
         }
     }
-    let known: HashSet<&str> = counted
-        .promotions()
-        .iter()
-        .map(|one| one.id.as_str())
-        .collect();
+    let known: HashSet<&str> = counted.promotions().map(|one| one.id.as_str()).collect();
     for (id, flows) in tally.promotions().filter(|(id, _)| !known.contains(id)) {
         found.drift.extend(drift(number, id, None, Some(flows)));
     }
@@ -156,7 +152,7 @@ fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
         let promotion = state.promotion(id);
         promotion.map(|promotion| Counters::from_engine(&promotion.counters))
     };
-    let all = counted.promotions().iter().chain(shard.state.promotions());
+    let all = counted.promotions().chain(shard.state.promotions());
     let mut ids: Vec<_> = all.map(|promotion| &promotion.id).collect();
     ids.sort_unstable();
     ids.dedup();
@@ -398,7 +394,7 @@ fn rebuilt_json(rows: &[Row<'_>]) -> Value {
         })
     };
     let promotions = rows.iter().flat_map(|row| {
-        let promotions = row.shard.state.promotions().iter();
+        let promotions = row.shard.state.promotions();
         promotions.map(move |one| promotion(row, one))
     });
     let drift = rows

@@ -99,6 +99,8 @@ pub(crate) enum Change {
     Undone { order: String },
     /// Closed orders were forgotten: their ids may come again.
     Forgotten { orders: Vec<String> },
+    /// A closed promotion was forgotten: its id may come again.
+    PromotionForgotten { promotion: String },
     /// No units moved.
     Nothing,
 }
@@ -209,6 +211,9 @@ impl Change {
             "forgotten" => Change::Forgotten {
                 orders: flow.order_ids.ok_or_else(|| missing("order_ids"))?,
             },
+            "promotion_forgotten" => Change::PromotionForgotten {
+                promotion: promotion()?,
+            },
             _ => Change::Nothing,
         })
     }
@@ -250,6 +255,9 @@ impl Change {
                     .iter()
                     .map(|order| order.order_id.to_string())
                     .collect(),
+            },
+            Record::PromotionForgotten { promotion, .. } => Change::PromotionForgotten {
+                promotion: promotion.id.to_string(),
             },
             Record::Undone { order: None, .. }
             | Record::PromotionClosed { .. }
@@ -341,6 +349,11 @@ impl Tally {
                 for order in orders {
                     self.orders.remove(&order);
                 }
+                Ok(())
+            }
+            Change::PromotionForgotten { promotion } => {
+                self.number(&promotion)?;
+                self.names.remove(&promotion);
                 Ok(())
             }
             Change::Nothing => Ok(()),

@@ -153,3 +153,17 @@ fn where_the_first_flows_are_gone_only_later_promotions_are_told() {
     assert_eq!(tally.promotion("old"), None);
     assert_eq!(counters(&tally, "new"), [5, 3, 2, 0, 2]);
 }
+
+#[test]
+fn the_id_of_a_forgotten_promotion_begins_anew() {
+    let flows = [
+        created("A", 10),
+        granted("o-1", "A", 2),
+        about("confirmed", "o-1"),
+        json!({"type": "forgotten", "order_ids": ["o-1"]}),
+        json!({"type": "promotion_forgotten", "promotion_id": "A"}),
+        created("A", 3),
+    ];
+    assert_eq!(fold(&flows[..5]).unwrap().promotion("A"), None);
+    assert_eq!(counters(&fold(&flows).unwrap(), "A"), [3, 3, 0, 0, 0]);
+}

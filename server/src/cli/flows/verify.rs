@@ -107,7 +107,12 @@ impl Shard {
         let page = self.reader.next(wait).await?;
         let shard = self.reader.shard();
         for line in page.lines() {
-            let folded = Change::from_line(line).and_then(|change| self.tally.fold(change));
+            let change = Change::from_line(line);
+            if let Ok(Change::PromotionForgotten { promotion }) = &change {
+                // It has no counters any more that could be met.
+                self.open.remove(promotion);
+            }
+            let folded = change.and_then(|change| self.tally.fold(change));
             folded.map_err(|error| {
                 Failure::Check(format!(
                     "the flows of shard {shard} contradict themselves: {error}"

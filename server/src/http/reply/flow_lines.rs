@@ -85,6 +85,9 @@ enum Body<'a> {
         order_ids: Vec<&'a OrderId>,
         try_ids: Vec<Hex>,
     },
+    PromotionForgotten {
+        promotion_id: &'a PromotionId,
+    },
     Checkpoint {
         digest: Hex,
     },
@@ -274,6 +277,9 @@ fn body_of(record: &Record) -> Body<'_> {
         Record::Forgotten { orders, tries, .. } => Body::Forgotten {
             order_ids: orders.iter().map(|order| &order.order_id).collect(),
             try_ids: tries.iter().map(|(try_id, _)| Hex(try_id.0)).collect(),
+        },
+        Record::PromotionForgotten { promotion, .. } => Body::PromotionForgotten {
+            promotion_id: &promotion.id,
         },
         Record::Checkpoint { digest, .. } => Body::Checkpoint {
             digest: Hex(*digest),

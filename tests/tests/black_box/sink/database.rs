@@ -304,6 +304,62 @@ fn tables_in_postgresql_follow_a_restore_and_outlive_the_cluster() {
     outlives(DatabaseKind::Postgres);
 }
 
+/// It waits out the shortest retention, once for all who read flows.
+#[test]
+fn forgotten_promotions_stay_in_the_tables_and_an_id_that_comes_again_begins_anew() {
+    let mut node = Node::start();
+    node.cli(&["config", "set", "order_retention_ms=60000"])
+        .ok();
+    for id in ["again", "gone"] {
+        let sale = node.promotion(id).quantity(5).per_pin(3).create();
+        node.grab(id, "alice").of(id, 3).granted();
+        node.order(id).confirm().expect(200);
+        sale.delete().expect(200);
+    }
+    wait_until(2 * WITHIN, "both are forgotten", || {
+        let listed = node.get("/v1/promotions").json();
+        let is_empty = listed["promotions"] == serde_json::json!([]);
+        is_empty.then_some(()).ok_or(listed.to_string())
+    });
+    node.promotion("again").quantity(2).per_pin(3).create();
+    node.grab("new", "alice").of("again", 1).granted();
+    node.kill();
+    let data = node.data_dir().to_str().expect("a path of ours is text");
+    run(Command::new(binary()).args(["flows", "verify", "--data-dir", data])).ok();
+    node.restart();
+    node.get("/v1/promotions/gone?consistency=stale")
+        .refused(404, "promotion_not_found");
+    node.cli(&["flows", "verify"]).ok();
+
+    let kinds = [DatabaseKind::MariaDb, DatabaseKind::Postgres];
+    for database in kinds.into_iter().filter_map(Database::start) {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let sink = Sink::start(&database, &node);
+        wait_for_all(&database, &node);
+        drop(sink);
+        node.offered("again").stop().expect(200);
+        node.offered("again").resume().expect(200);
+        let mut reconciling = database.sink(&node.http_address(), &["--reconcile"]);
+        reconciling.arg(home.path().join("lost.ndjson"));
+        let _sink = Sink::of(reconciling);
+        wait_for_all(&database, &node);
+        let counters = "SELECT promotion_id, remaining, confirmed FROM promotions ORDER BY 1";
+        assert_eq!(
+            database.ask(counters),
+            [["again", "1", "0"], ["gone", "2", "3"]]
+        );
+
+        let rebuild = ["flows", "rebuild", "--from-sql", &database.url()];
+        let password = [("QIANG_DATABASE_PASSWORD", qiang_tests::DATABASE_PASSWORD)];
+        let rebuilt = made_by(&rebuild, &password, &home.path().join("rebuilt"));
+        rebuilt
+            .get("/v1/orders/again")
+            .refused(404, "order_not_found");
+        assert_eq!(rebuilt.order("new").state(), "held");
+        assert_eq!(rebuilt.offered("again").remaining(), 1);
+    }
+}
+
 /// What keeps a sink from its work is named, with what to do about it.
 fn names_causes(kind: DatabaseKind) {
     let Some(database) = Database::start(kind) else {

@@ -94,9 +94,13 @@ const TERMS: [&str; 10] = [
 /// Up to which cursor each promotion was counted when it came into the tables.
 pub(super) type Counted = HashMap<String, u64>;
 
+/// In [`Counted`]: neither its creation was read nor does the cluster still know it, so it has no
+/// row and none of its flows is counted.
+const UNCOUNTED: u64 = u64::MAX;
+
 /// Asks the cluster how a promotion stands: the counters, and up to which cursor they have all
-/// flows, this one at least.
-pub(super) type Ask<'a> = dyn FnMut(&str, u64) -> Result<PromotionRow, Failure> + 'a;
+/// flows, this one at least. `None` if it was forgotten.
+pub(super) type Ask<'a> = dyn FnMut(&str, u64) -> Result<Option<PromotionRow>, Failure> + 'a;
 
 /// The rows of one transaction.
 #[derive(Debug, Default)]
@@ -267,12 +271,25 @@ impl Changes {
                 closed_at: Some(time(&flow.at)),
                 ..PromotionRow::default()
             },
+            "promotion_forgotten" => {
+                // Its row stays, until another promotion of its id takes it.
+                let is_of_it = |from: &u64| *from == UNCOUNTED || *from < flow.cursor;
+                if let Some(id) = &flow.promotion_id
+                    && counted.get(id).is_some_and(is_of_it)
+                {
+                    counted.remove(id);
+                }
+                return Ok(());
+            }
             _ => return self.fold_units(flow, counted, ask),
         };
         let Some(promotion_id) = &flow.promotion_id else {
             return Ok(());
         };
-        if flow.kind == "promotion_created" && !counted.contains_key(promotion_id) {
+        let from = counted.get(promotion_id);
+        if flow.kind == "promotion_created" && from.is_none_or(|from| *from < flow.cursor) {
+            // What is still to be added is of a former promotion of this id.
+            self.promotions.remove(promotion_id);
             counted.insert(promotion_id.clone(), flow.cursor);
             let row = PromotionRow {
                 promotion_id: promotion_id.clone(),
@@ -337,9 +354,10 @@ impl Changes {
         } else {
             // It was created before the flows that were read.
             let base = ask(promotion_id, flow.cursor)?;
-            let from = base.counted_from;
+            let from = base.as_ref().map_or(UNCOUNTED, |base| base.counted_from);
             counted.insert(promotion_id.to_owned(), from);
-            self.new_promotions.insert(promotion_id.to_owned(), base);
+            let row = base.map(|base| (promotion_id.to_owned(), base));
+            self.new_promotions.extend(row);
             from
         };
         if flow.cursor <= from {

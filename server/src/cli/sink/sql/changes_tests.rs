@@ -38,7 +38,7 @@ fn returned(index: u64, order: &str, from: &str) -> Flow {
 fn fold(flows: Vec<Flow>, base: Option<&PromotionRow>) -> Changes {
     let mut changes = Changes::default();
     let mut counted = Counted::new();
-    let mut ask = |_: &str, _| Ok(base.cloned().expect("it is known from the flows"));
+    let mut ask = |_: &str, _| Ok(base.cloned());
     for flow in flows {
         changes.fold(flow, true, &mut counted, &mut ask).unwrap();
     }
@@ -117,4 +117,34 @@ fn an_order_that_goes_on_has_fewer_units_or_another_buyer() {
         later.given_back[&key].quantity, 2,
         "the line is there already"
     );
+}
+
+fn forgotten(index: u64) -> Flow {
+    flow(index, "promotion_forgotten", r#""promotion_id":"A""#)
+}
+
+#[test]
+fn a_promotion_takes_the_row_of_a_forgotten_one_of_its_id() {
+    // A sink that was started anew has not seen it go.
+    for before in [vec![granted(2, "o-1"), forgotten(3)], Vec::new()] {
+        let mut changes = Changes::default();
+        let mut counted = Counted::from([("A".to_owned(), 1 << 16)]);
+        let mut ask = |_: &str, _| panic!("it is known from the flows");
+        for flow in before.into_iter().chain([created(4), granted(5, "o-2")]) {
+            changes.fold(flow, true, &mut counted, &mut ask).unwrap();
+        }
+        let tea = &changes.new_promotions["A"];
+        assert_eq!((tea.original, tea.remaining, tea.granted), (10, 8, 2));
+        assert!(changes.promotions.is_empty(), "{changes:?}");
+    }
+}
+
+#[test]
+fn orders_of_a_promotion_that_nobody_knows_any_more_are_kept_and_not_counted() {
+    let mut flows = vec![granted(2, "o"), returned(3, "o", "held"), forgotten(4)];
+    let changes = fold(flows.clone(), None);
+    assert_eq!(changes.orders["o"].state, "returned");
+    assert!(changes.new_promotions.is_empty() && changes.promotions.is_empty());
+    flows.push(created(5));
+    assert_eq!(fold(flows, None).new_promotions["A"].remaining, 10);
 }

@@ -31,10 +31,16 @@ use crate::settings::cluster_config::ClusterConfig;
 const PROMOTIONS: &str = "SELECT promotion_id, original, added, remaining, held, confirmed, granted, returned, \
     stopped, closed, closed_at, created_at, terms FROM promotions ORDER BY created_at, promotion_id";
 
+/// Without the closed orders of forgotten promotions that have no row, or whose row a later one of
+/// the same id has taken. That came later in the log, and at least the shortest retention later.
 const ORDERS: &str = "SELECT o.order_id, o.state, o.pin, o.ip, o.channel, o.granted_at, o.pay_by, o.confirmed_at, \
     o.returned_at, o.reason, l.promotion_id, l.quantity FROM orders o \
     JOIN order_lines l ON l.order_id = o.order_id \
-    WHERE o.pin IS NOT NULL AND COALESCE(o.reason, '') <> 'undone' ORDER BY o.order_id, l.promotion_id";
+    WHERE o.pin IS NOT NULL AND COALESCE(o.reason, '') <> 'undone' AND NOT EXISTS (\
+    SELECT 1 FROM order_lines f LEFT JOIN promotions p ON p.promotion_id = f.promotion_id \
+    WHERE f.order_id = o.order_id AND o.state <> 'held' AND (p.promotion_id IS NULL \
+    OR o.log_index * 65536 < p.counted_from AND o.granted_at + INTERVAL '1' MINUTE <= p.created_at)) \
+    ORDER BY o.order_id, l.promotion_id";
 
 /// The grants of orders that were changed since, as far as the table has flows.
 const CHANGED: &str = "SELECT order_id, at, flow FROM flows WHERE type = 'granted' \

@@ -66,7 +66,7 @@ impl Writer {
         let has_gap = common.values().any(|common| common.has_gap);
         let flows = keep_lost(database, &common, lost)?;
         let (orders, lines, gone) = self.orders(database, last, has_gap)?;
-        let (promotions, closed) = self.promotions(database)?;
+        let (promotions, closed) = self.promotions(database, last)?;
 
         database.execute("BEGIN")?;
         for (shard, Common { cursor, .. }) in &common {
@@ -197,23 +197,24 @@ impl Writer {
         Ok((orders, lines, gone))
     }
 
-    /// Every promotion of the tables as the cluster has it, and those that it does not know.
+    /// Every promotion of the tables as the cluster has it, and those that came after log entry
+    /// `last` and that it does not know. An older one was forgotten, and stays here.
     fn promotions(
         &self,
         database: &mut dyn Database,
+        last: u64,
     ) -> Result<(Vec<PromotionRow>, Vec<String>), End> {
         let (mut known, mut gone) = (Vec::new(), Vec::new());
-        for row in database.read("SELECT promotion_id FROM promotions")? {
-            let promotion_id = row.into_iter().next().flatten().unwrap_or_default();
-            let path = format!("/v1/promotions/{}", in_url(&promotion_id));
-            match self.runtime.block_on(self.client.refusal(&path))? {
-                Some(refusal) if refusal["code"] == "promotion_not_found" => {
-                    gone.push(promotion_id);
-                }
-                Some(refusal) => {
-                    return Err(Failure::from_problem(503, refusal.to_string().as_bytes()).into());
-                }
-                None => known.push(self.ask(&promotion_id, 0)?),
+        let end = end_of_entry(last);
+        let all = format!("SELECT promotion_id, counted_from > {end} FROM promotions");
+        for row in database.read(&all)? {
+            let [Some(promotion_id), Some(is_new)] = &row[..] else {
+                continue;
+            };
+            if !self.is_unknown(promotion_id)? {
+                known.extend(self.ask(promotion_id, 0)?);
+            } else if matches!(is_new.as_str(), "1" | "t") {
+                gone.push(promotion_id.clone());
             }
         }
         Ok((known, gone))

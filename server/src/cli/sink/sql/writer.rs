@@ -297,22 +297,38 @@ impl Writer {
     }
 
     /// How a promotion stands that was created before the flows that were read: as a replica has it
-    /// that is as far as these.
-    pub(super) fn ask(&self, promotion_id: &str, reached: u64) -> Result<PromotionRow, Failure> {
+    /// that is as far as these. `None` if the cluster has no such promotion any more.
+    pub(super) fn ask(
+        &self,
+        promotion_id: &str,
+        reached: u64,
+    ) -> Result<Option<PromotionRow>, Failure> {
         let path = format!("/v1/promotions/{}?consistency=stale", in_url(promotion_id));
         let until = Instant::now() + REPLICA_WITHIN;
         loop {
             let why = match self.runtime.block_on(self.client.get(&path)) {
                 Ok(answer) => match PromotionRow::of_view(&answer.json()?) {
-                    Some(row) if row.counted_from >= reached => return Ok(row),
+                    Some(row) if row.counted_from >= reached => return Ok(Some(row)),
                     _ => format!("no replica that is asked has promotion {promotion_id} as it is"),
                 },
+                // A replica may not know of it yet; the leader tells.
+                Err(_) if self.is_unknown(promotion_id).unwrap_or(false) => return Ok(None),
                 Err(failure) => failure.to_string(),
             };
             if Instant::now() >= until {
                 return Err(Failure::Server(why));
             }
             thread::sleep(LOOK_EVERY / 20);
+        }
+    }
+
+    /// Whether the leader says that there is no such promotion.
+    pub(super) fn is_unknown(&self, promotion_id: &str) -> Result<bool, Failure> {
+        let path = format!("/v1/promotions/{}", in_url(promotion_id));
+        match self.runtime.block_on(self.client.refusal(&path))? {
+            None => Ok(false),
+            Some(refusal) if refusal["code"] == "promotion_not_found" => Ok(true),
+            Some(refusal) => Err(Failure::from_problem(503, refusal.to_string().as_bytes())),
         }
     }
 }

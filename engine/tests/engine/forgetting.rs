@@ -1,0 +1,266 @@
+//! What an actor forgets is gone for readers, followers and filters too, and not before it is
+//! committed.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use proptest::prelude::*;
+
+use qiang_engine::actor::{Actor, Effect};
+use qiang_engine::batch::Batch;
+use qiang_engine::limits::FORGET_BITE;
+use qiang_engine::order::ReturnReason;
+use qiang_engine::seen::Met;
+use qiang_engine::shard::{Moment, PublishedPromotion, Retention, Showing};
+use qiang_engine::{Command, Place, PromotionId, Replica, Shard, UnixMs};
+
+use crate::support::{create, grab, order_id, pin, promotion_id};
+
+/// An actor of one shard, with what it shows and what it has proposed.
+struct Host {
+    actor: Actor<()>,
+    met: Met,
+    shown: BTreeMap<PromotionId, Arc<PublishedPromotion>>,
+    proposed: VecDeque<Vec<u8>>,
+    moment: Moment,
+}
+
+impl Host {
+    fn follower() -> Self {
+        let met = Met::new(1, 1);
+        Host {
+            actor: Actor::new(Replica::new(1, 1), 0, met.clone()),
+            met,
+            shown: BTreeMap::new(),
+            proposed: VecDeque::new(),
+            moment: Moment::at(UnixMs(1_000)),
+        }
+    }
+
+    fn leader() -> Self {
+        let mut host = Self::follower();
+        host.begin_stint();
+        host
+    }
+
+    /// All that is pending is taken back.
+    fn begin_stint(&mut self) {
+        let index = self.actor.applied_index() + 1;
+        self.actor.handle_blank(index, Some(index)).unwrap();
+        self.proposed.clear();
+    }
+
+    fn shard(&self) -> &Shard {
+        &self.actor.replica().shards[0]
+    }
+
+    /// A turn of commands, and for each `None` of chores that keep nothing; whether these have more
+    /// to forget.
+    fn turn(&mut self, steps: impl IntoIterator<Item = Option<Command>>) -> bool {
+        let mut has_more = false;
+        self.actor.begin_turn(self.moment);
+        for step in steps {
+            match step {
+                Some(command) => self.actor.handle_command(Place(0), &command, ()).unwrap(),
+                None => has_more = self.actor.run_chores(Retention::of(0)).unwrap(),
+            }
+        }
+        self.actor.end_turn(true);
+        self.act();
+        has_more
+    }
+
+    fn hear(&mut self, bytes: &[u8]) {
+        let index = self.actor.applied_index() + 1;
+        self.actor.handle_batch(index, bytes).unwrap();
+        self.act();
+    }
+
+    fn commit_all(&mut self) {
+        while let Some(bytes) = self.proposed.pop_front() {
+            self.hear(&bytes);
+        }
+    }
+
+    fn act(&mut self) {
+        let mut effects = Vec::new();
+        self.actor.take_effects(&mut effects);
+        for effect in effects {
+            match effect {
+                Effect::Propose { bytes, .. } => self.proposed.push_back(bytes),
+                Effect::Publish(changes) => {
+                    for change in changes {
+                        change.publish(|shown, showing| self.show(shown, showing));
+                    }
+                }
+                Effect::Reply { .. } => {}
+            }
+        }
+    }
+
+    fn show(&mut self, shown: &Arc<PublishedPromotion>, showing: Showing) {
+        match showing {
+            Showing::Begins => drop(self.shown.insert(shown.id().clone(), shown.clone())),
+            Showing::Ends => self.shown.retain(|_, there| !Arc::ptr_eq(there, shown)),
+        }
+    }
+
+    fn shows(&self, committed: &Shard) {
+        assert_eq!(self.shown.len(), committed.promotion_count());
+        for (id, shown) in &self.shown {
+            assert_eq!(Some(&shown.promotion()), committed.promotion(id));
+            if self.shard().promotion(id).is_none() {
+                assert!(shown.is_unsettled(), "{id} is about to go");
+            }
+            assert!(self.actor.pending() > 0 || !shown.is_unsettled(), "{id}");
+        }
+    }
+
+    /// Has so many orders granted and given back.
+    fn close_orders(&mut self, count: usize) {
+        let orders = (0..count).map(|number| format!("o-{number}"));
+        self.turn([Some(create("A", 1_000))]);
+        self.turn(
+            orders
+                .flat_map(|order| [buy(&order, "A"), cancel(&order)])
+                .map(Some),
+        );
+        self.commit_all();
+    }
+
+    fn may_have_met(&self, order: &str) -> bool {
+        let filters = self.met.filters();
+        let (orders, buyers) = (filters.orders(), filters.buyers(Place(0)));
+        orders.may_have(orders.order(&order_id(order))) && buyers.may_have(buyers.pin(&pin(order)))
+    }
+}
+
+fn buy(order: &str, promotion: &str) -> Command {
+    Command::Grab(grab(order, order, "203.0.113.9", &[(promotion, 1)]))
+}
+
+fn cancel(order: &str) -> Command {
+    Command::Cancel {
+        order_id: order_id(order),
+        reason: ReturnReason::User,
+        refund: false,
+        promotion_ids: Vec::new(),
+        lead: None,
+    }
+}
+
+fn delete(promotion: &str) -> Command {
+    let promotion_id = promotion_id(promotion);
+    Command::DeletePromotion { promotion_id }
+}
+
+#[derive(Debug, Clone)]
+enum Event {
+    Turn(Vec<Option<Command>>),
+    Commit,
+    TakeBack,
+    /// A replica that hears nothing else gets what is committed.
+    Snapshot,
+}
+
+fn events() -> impl Strategy<Value = Vec<Event>> {
+    let name = || prop::sample::select(vec!["A", "B", "C"]);
+    let command = prop_oneof![
+        3 => (name(), 1..9u64).prop_map(|(name, units)| create(name, units)),
+        3 => name().prop_map(delete),
+        1 => name().prop_map(|name| buy(name, name)),
+        2 => name().prop_map(cancel),
+    ];
+    let steps = prop::collection::vec(prop::option::weighted(0.7, command), 1..6);
+    let event = prop_oneof![
+        6 => steps.prop_map(Event::Turn),
+        5 => Just(Event::Commit),
+        1 => Just(Event::TakeBack),
+        1 => Just(Event::Snapshot),
+    ];
+    prop::collection::vec(event, 1..60)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 1_000, ..ProptestConfig::default() })]
+
+    #[test]
+    fn readers_see_what_is_committed_while_ids_go_and_come_again(events in events()) {
+        let (mut leader, mut follower) = (Host::leader(), Host::follower());
+        let mut late = Host::follower();
+        for event in events {
+            match event {
+                Event::Turn(steps) => {
+                    leader.turn(steps);
+                }
+                Event::Commit => {
+                    if let Some(bytes) = leader.proposed.pop_front() {
+                        leader.hear(&bytes);
+                        follower.hear(&bytes);
+                    }
+                }
+                Event::TakeBack => leader.begin_stint(),
+                Event::Snapshot => {
+                    let mut saved = Vec::new();
+                    follower.actor.replica().save(&mut saved).unwrap();
+                    let loaded = Replica::load(&mut saved.as_slice(), 2).unwrap();
+                    late.actor.handle_snapshot(1, loaded).unwrap();
+                    late.act();
+                    late.shows(follower.shard());
+                }
+            }
+            leader.shows(follower.shard());
+            follower.shows(follower.shard());
+            prop_assert!(leader.actor.pending() > 0 || leader.shard() == follower.shard());
+        }
+    }
+}
+
+#[test]
+fn no_promotion_is_forgotten_before_every_node_can_read_that() {
+    let mut host = Host::leader();
+    host.moment.protocol = 12;
+    host.turn([Some(create("A", 1)), Some(delete("A")), None]);
+    assert_eq!(host.shard().promotion_count(), 1);
+    host.moment.protocol = 13;
+    host.turn([None]);
+    assert_eq!(host.shard().promotion_count(), 0);
+}
+
+#[test]
+fn chores_ask_to_go_on_until_all_is_forgotten_and_take_it_in_bites() {
+    let mut host = Host::leader();
+    host.close_orders(5 * FORGET_BITE);
+    let names = (0..4_000).map(|number| format!("P-{number}"));
+    host.turn(
+        names
+            .flat_map(|name| [create(&name, 1), delete(&name)])
+            .map(Some),
+    );
+    host.commit_all();
+    while host.turn([None]) {}
+    assert_eq!(host.shard().order_count(), 0);
+    assert_eq!(host.shard().promotion_count(), 1);
+    for bytes in &host.proposed {
+        assert!(Batch::decode(bytes).unwrap().records().count() <= FORGET_BITE);
+    }
+}
+
+#[test]
+fn filters_lose_forgotten_orders_once_that_is_committed_and_no_others() {
+    let mut host = Host::leader();
+    host.close_orders(20_000);
+    host.turn([Some(buy("held-0", "A"))]);
+    while host.turn([None]) {}
+    for number in 1..100 {
+        host.actor.renew_filters();
+        host.turn([Some(buy(&format!("held-{number}"), "A"))]);
+    }
+    assert!(host.may_have_met("o-7"), "it may be taken back");
+    host.commit_all();
+    host.actor.renew_filters();
+    assert!(!host.may_have_met("o-7"));
+    host.turn([Some(buy("held-100", "A"))]);
+    assert!((0..=100).all(|number| host.may_have_met(&format!("held-{number}"))));
+    assert_eq!(host.met.filters().keys(), 2 * 101 + 1);
+}
