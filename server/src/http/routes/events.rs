@@ -8,7 +8,6 @@
 
 mod news;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,7 +22,7 @@ use crate::http::reply::streamed::{Block, STALLED_AFTER};
 use crate::http::request::query::Query;
 
 pub(crate) use self::news::News;
-use self::news::{MESSAGES_MAX, changes};
+use self::news::{Known, MESSAGES_MAX};
 
 /// How often states are looked at, which is how late a message may be.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -64,8 +63,18 @@ pub(crate) fn listen(http: &Http, query: Option<&str>, headers: &HeaderMap) -> O
 
 /// Tells a listener what comes after number `heard`, until it leaves or reads nothing any more.
 async fn tell(mut news: watch::Receiver<News>, mut heard: u64, to: mpsc::Sender<Block>) {
+    // Nothing is looked at while nobody listens, so the news may be of long ago.
+    let (came, mut looked_at) = (Instant::now(), news.borrow().looked_at.subscribe());
+    if looked_at.wait_for(|at| *at >= came).await.is_err() {
+        return;
+    }
+    let since = if heard == 0 {
+        news.borrow().last()
+    } else {
+        heard
+    };
     loop {
-        let next = news.borrow_and_update().after(heard);
+        let next = news.borrow_and_update().after(heard, since);
         let block = if let Some((block, last)) = next {
             heard = last;
             block
@@ -92,17 +101,23 @@ pub(crate) async fn run_looks(http: Arc<Http>) {
 }
 
 async fn look_on(http: &Http) {
-    let mut known = HashMap::new();
+    let mut known = Known::default();
     loop {
         let began = Instant::now();
         if http.news.receiver_count() > 0 {
             let states = http.service.node().promotion_states().await;
             let now = http.service.now();
+            let state_of = |id: &_| Some(http.service.board().get(id)?.state(now));
+            let (changes, past) = known.look(states, state_of);
             // Part by part, for whoever reads waits meanwhile.
-            for part in changes(&mut known, states).chunks(MESSAGES_MAX) {
+            for part in changes.chunks(MESSAGES_MAX) {
                 let add = |news: &mut News| part.iter().for_each(|change| news.add(change, now));
                 http.news.send_modify(add);
             }
+            http.news.send_if_modified(|news| {
+                news.end_look(&past, began);
+                false
+            });
         }
         let pause = PAUSE_MAX.min(PAUSE_TO_LOOK * began.elapsed());
         sleep(LOOK_EVERY.max(pause)).await;

@@ -61,6 +61,43 @@ fn who_comes_back_with_its_last_id_hears_what_has_changed_and_nothing_else() {
 }
 
 #[test]
+fn a_new_listener_hears_how_things_stand_and_not_how_they_stood_when_the_last_one_left() {
+    let node = Node::start();
+    let sale = node.promotion("A").create();
+    for _ in 0..3 {
+        node.listen().hears("active A");
+        sale.stop().expect(200);
+        node.listen().hears("stopped A");
+        sale.resume().expect(200);
+    }
+}
+
+#[test]
+fn every_end_is_told_to_who_listens_and_only_the_last_thousand_to_who_comes_later() {
+    let node = Node::start();
+    let mut listener = node.listen();
+    let ids: Vec<String> = (0..1_040).map(|number| format!("P{number}")).collect();
+    let mut all_hear = |event: &str, change: &(dyn Fn(&str) + Sync)| {
+        std::thread::scope(|scope| {
+            for ids in ids.chunks(40) {
+                scope.spawn(move || ids.iter().for_each(|id| change(id)));
+            }
+        });
+        let heard: BTreeSet<_> = ids.iter().filter_map(|_| listener.hear()).collect();
+        assert_eq!(
+            heard,
+            ids.iter().map(|id| format!("{event} {id}")).collect()
+        );
+    };
+    all_hear("active", &|id| drop(node.promotion(id).create()));
+    all_hear("ended", &|id| drop(node.offered(id).delete().expect(200)));
+    node.promotion("last").create();
+    let mut later = node.listen();
+    let before = std::iter::from_fn(|| later.hear()).take_while(|heard| heard != "active last");
+    assert_eq!(before.count(), 1_000);
+}
+
+#[test]
 fn who_goes_on_at_another_node_hears_how_everything_stands() {
     let mut cluster = Cluster::of_four();
     cluster.node(2).promotion("A").quantity(1).create();

@@ -2,21 +2,28 @@
 //! order in which they were seen.
 //!
 //! Invariant: whoever has heard all up to some number, and then what comes after it, knows the
-//! state of every promotion, however many changes it has missed.
+//! state of every promotion that is looked at, however many changes it has missed. Of one that is
+//! *past*, which is looked at no more, the last message is kept a while for those who listened
+//! before.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt::Write;
 use std::ops::Bound;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use qiang_engine::promotion::PromotionState;
 use qiang_engine::{PromotionId, UnixMs};
 use serde::Serialize;
+use tokio::sync::watch;
 
 use crate::http::reply::time::Time;
 
 /// Messages that a listener is told at once.
 pub(super) const MESSAGES_MAX: usize = 256;
+
+/// How long the last message of a past promotion waits for listeners that are slow or away.
+const PAST_KEPT: Duration = Duration::from_mins(10);
 
 /// A change of a promotion's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,26 +33,43 @@ pub(super) struct Change {
     state: PromotionState,
 }
 
-/// What has changed since `known`, which is brought up to date.
-pub(super) fn changes(
-    known: &mut HashMap<PromotionId, PromotionState>,
-    states: Vec<(PromotionId, PromotionState)>,
-) -> Vec<Change> {
-    let mut changes = Vec::new();
-    for (promotion_id, state) in states {
-        let before = known.get(&promotion_id).copied();
-        // Nothing has become of it yet.
-        if before == Some(state) || state == PromotionState::Scheduled {
-            continue;
+/// The states that the last look found.
+#[derive(Debug, Default)]
+pub(super) struct Known(HashMap<PromotionId, PromotionState>);
+
+impl Known {
+    /// Takes in the next look: what has changed, and which promotions are past. `state_of` tells
+    /// what became of these.
+    pub(super) fn look(
+        &mut self,
+        states: Vec<(PromotionId, PromotionState)>,
+        state_of: impl Fn(&PromotionId) -> Option<PromotionState>,
+    ) -> (Vec<Change>, Vec<PromotionId>) {
+        let mut changes = Vec::new();
+        let mut note = |promotion_id: &PromotionId, before, state| {
+            if before != Some(state) {
+                changes.push(Change {
+                    promotion_id: promotion_id.clone(),
+                    event: event(before, state),
+                    state,
+                });
+            }
+        };
+        let has_started = |state: &PromotionState| *state != PromotionState::Scheduled;
+        let mut before = std::mem::replace(&mut self.0, HashMap::with_capacity(states.len()));
+        for (id, state) in states.into_iter().filter(|(_, state)| has_started(state)) {
+            // One that was closed during the look comes twice.
+            let known = before.remove(&id).or_else(|| self.0.get(&id).copied());
+            note(&id, known, state);
+            self.0.insert(id, state);
         }
-        known.insert(promotion_id.clone(), state);
-        changes.push(Change {
-            promotion_id,
-            event: event(before, state),
-            state,
-        });
+        for (id, known) in &before {
+            if let Some(state) = state_of(id).filter(has_started) {
+                note(id, Some(*known), state);
+            }
+        }
+        (changes, before.into_keys().collect())
     }
-    changes
 }
 
 /// What the public contract calls it when a promotion comes into a state.
@@ -64,7 +88,17 @@ pub(crate) struct News {
     origin: String,
     last: u64,
     numbers: HashMap<PromotionId, u64>,
-    messages: BTreeMap<u64, String>,
+    messages: BTreeMap<u64, Message>,
+    /// Since when promotions are past, and the numbers of their messages; the earliest first.
+    past: VecDeque<(Instant, PromotionId, u64)>,
+    /// When the last look began that is all in here.
+    pub(super) looked_at: watch::Sender<Instant>,
+}
+
+#[derive(Debug)]
+struct Message {
+    text: String,
+    is_past: bool,
 }
 
 /// The data of a message.
@@ -83,6 +117,8 @@ impl News {
             last: 0,
             numbers: HashMap::new(),
             messages: BTreeMap::new(),
+            past: VecDeque::new(),
+            looked_at: watch::Sender::new(Instant::now()),
         }
     }
 
@@ -99,8 +135,36 @@ impl News {
         if let Some(before) = before {
             self.messages.remove(&before);
         }
-        let message = format!("event: {}\ndata: {data}\n\n", change.event);
-        self.messages.insert(self.last, message);
+        let text = format!("event: {}\ndata: {data}\n\n", change.event);
+        let is_past = false;
+        self.messages.insert(self.last, Message { text, is_past });
+    }
+
+    /// All changes of the look that `began` then were added, and it found these promotions past.
+    pub(super) fn end_look(&mut self, past: &[PromotionId], began: Instant) {
+        for id in past {
+            if let Some(number) = self.numbers.get(id)
+                && let Some(message) = self.messages.get_mut(number)
+            {
+                message.is_past = true;
+                self.past.push_back((began, id.clone(), *number));
+            }
+        }
+        let old = self
+            .past
+            .partition_point(|(since, ..)| *since + PAST_KEPT <= began);
+        for (_, id, number) in self.past.drain(..old) {
+            // Otherwise there has been news of it since.
+            if self.messages.remove(&number).is_some() {
+                self.numbers.remove(&id);
+            }
+        }
+        self.looked_at.send_replace(began);
+    }
+
+    /// The number of the latest message.
+    pub(super) fn last(&self) -> u64 {
+        self.last
     }
 
     /// The number that an id stands for; 0, which is before everything, if it is not of here.
@@ -112,12 +176,14 @@ impl News {
 
     /// The next messages after `number`, as [server-sent
     /// events](https://html.spec.whatwg.org/multipage/server-sent-events.html), and the number of
-    /// the last; `None` if there are none.
-    pub(super) fn after(&self, number: u64) -> Option<(Bytes, u64)> {
+    /// the last; `None` if there are none. Of past promotions only those after `since`.
+    pub(super) fn after(&self, number: u64, since: u64) -> Option<(Bytes, u64)> {
         let after = (Bound::Excluded(number), Bound::Unbounded);
         let (mut text, mut last) = (String::new(), None);
-        for (number, message) in self.messages.range(after).take(MESSAGES_MAX) {
-            write!(text, "id: {}-{number}\n{message}", self.origin)
+        let messages = self.messages.range(after);
+        let messages = messages.filter(|(number, message)| !message.is_past || **number > since);
+        for (number, message) in messages.take(MESSAGES_MAX) {
+            write!(text, "id: {}-{number}\n{}", self.origin, message.text)
                 .expect("memory takes every text");
             last = Some(*number);
         }
@@ -126,107 +192,5 @@ impl News {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use PromotionState::{Active, Deleted, Ended, Scheduled, SoldOut, Stopped};
-
-    fn id(text: &str) -> PromotionId {
-        PromotionId::new(text).unwrap()
-    }
-
-    /// News of these looks at promotions, one after the other.
-    fn news_of(looks: &[&[(&str, PromotionState)]]) -> News {
-        let (mut known, mut news) = (HashMap::new(), News::new("1-5".to_owned()));
-        for look in looks {
-            let states = look.iter().map(|(name, state)| (id(name), *state));
-            for change in changes(&mut known, states.collect()) {
-                news.add(&change, UnixMs(7));
-            }
-        }
-        news
-    }
-
-    /// Ids, events and promotions after `number`.
-    fn told(news: &News, number: u64) -> Vec<String> {
-        let text = news.after(number).map_or(Bytes::new(), |(text, _)| text);
-        let text = String::from_utf8(text.to_vec()).unwrap();
-        let messages = text.split_terminator("\n\n").map(|message| {
-            let lines: Vec<&str> = message.lines().collect();
-            let data: serde_json::Value =
-                serde_json::from_str(&lines[2]["data: ".len()..]).unwrap();
-            let promotion = data["promotion_id"].as_str().unwrap();
-            format!(
-                "{} {} {promotion}",
-                &lines[0]["id: ".len()..],
-                &lines[1]["event: ".len()..]
-            )
-        });
-        messages.collect()
-    }
-
-    #[test]
-    fn every_change_of_state_has_its_name() {
-        let mut known = HashMap::new();
-        let mut seen = |state| {
-            let changes = changes(&mut known, vec![(id("A"), state)]);
-            changes.first().map(|change| change.event)
-        };
-        for (state, event) in [
-            (Scheduled, None),
-            (Active, Some("active")),
-            (Active, None),
-            (SoldOut, Some("sold_out")),
-            (Active, Some("restocked")),
-            (Stopped, Some("stopped")),
-            (Active, Some("active")),
-            (Ended, Some("ended")),
-            (Deleted, Some("ended")),
-        ] {
-            assert_eq!(seen(state), event, "{state:?}");
-        }
-    }
-
-    #[test]
-    fn a_message_is_an_event_with_an_id_and_the_state() {
-        let (text, last) = news_of(&[&[("A", Deleted)]]).after(0).unwrap();
-        let expected = "id: 1-5-1\nevent: ended\ndata: {\"promotion_id\":\"A\",\"state\":\"deleted\",\"at\":\"1970-01-01T00:00:00.007Z\"}\n\n";
-        assert_eq!((&text[..], last), (expected.as_bytes(), 1));
-    }
-
-    #[test]
-    fn of_each_promotion_the_last_change_is_told_and_only_to_who_has_not_heard_it() {
-        let news = news_of(&[
-            &[("A", Active), ("B", Active)],
-            &[("A", SoldOut), ("B", Active)],
-            &[("A", Active), ("B", Active)],
-        ]);
-        assert_eq!(told(&news, 0), ["1-5-2 active B", "1-5-4 restocked A"]);
-        assert_eq!(told(&news, 2), ["1-5-4 restocked A"]);
-        assert_eq!(news.after(4), None);
-    }
-
-    #[test]
-    fn an_id_from_elsewhere_is_before_everything() {
-        let news = news_of(&[]);
-        for (id, number) in [
-            ("1-5-17", 17),
-            ("1-6-17", 0),
-            ("1-55", 0),
-            ("", 0),
-            ("1-5-x", 0),
-        ] {
-            assert_eq!(news.number_of(id), number, "{id}");
-        }
-    }
-
-    #[test]
-    fn much_is_told_in_parts() {
-        let many: Vec<String> = (0..=MESSAGES_MAX)
-            .map(|number| format!("P{number}"))
-            .collect();
-        let many: Vec<_> = many.iter().map(|name| (name.as_str(), Active)).collect();
-        let news = news_of(&[&many]);
-        let (_, last) = news.after(0).unwrap();
-        assert_eq!(told(&news, last).len(), 1);
-    }
-}
+#[path = "news_tests.rs"]
+mod tests;
