@@ -108,6 +108,11 @@ impl<'a> GroupShape<'a> {
             replicas: shown(&replicas, status),
         }
     }
+
+    /// Its leader has lost the quorum. Followers that still hear it do not know that.
+    pub(super) fn is_led_without_quorum(&self) -> bool {
+        self.leader.is_some() && self.has_quorum == Some(false)
+    }
 }
 
 /// The group's replicas on nodes that were heard and belong to the cluster's present life.

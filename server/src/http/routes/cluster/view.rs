@@ -221,7 +221,7 @@ impl Known {
         &self,
         id: u64,
         heard: &Heard,
-        mut groups: impl Iterator<Item = &'g GroupShape<'g>>,
+        mut groups: impl Iterator<Item = &'g GroupShape<'g>> + Clone,
     ) -> &'static str {
         if self.cluster.removed.contains(&id) {
             return "removed";
@@ -236,6 +236,7 @@ impl Known {
             let mut groups = report.groups.iter();
             groups.any(|group| group.group == name && group.hosted)
         };
+        let lacks_quorum = groups.clone().any(GroupShape::is_led_without_quorum);
         let mut lacks_a_vote = || {
             groups.any(|group| group.planned_voters.contains(&id) && !group.voters.contains(&id))
         };
@@ -245,7 +246,7 @@ impl Known {
             _ if report.draining => "draining",
             _ if matches!(duty, Some(Duty::NoLeading | Duty::Leaving)) => "draining",
             _ if !hears(META) => "joining",
-            _ if readiness(report).is_err() => "degraded",
+            _ if lacks_quorum || readiness(report).is_err() => "degraded",
             _ if lacks_a_vote() => "joining",
             _ => "ready",
         }
