@@ -1,53 +1,107 @@
-// What surrounds every view: the way to the others, the node that answers, and what everybody has to know first.
+// What surrounds every view: the way to the others, the node that answers, and what everybody has
+// to know first.
 
-import { explain } from "./dialog.js";
-import { element } from "./dom.js";
-import { badge, button } from "./parts.js";
-import { linkTo } from "./place.js";
-import { askForToken } from "./token.js";
+import { element, redraw } from "./base/dom.js";
+import { linkTo } from "./base/place.js";
+import { time, ZONE } from "./base/time.js";
+import { lacksQuorum } from "./cluster/health.js";
+import { badge, button, heading, link, paragraph } from "./parts/parts.js";
+import { explain } from "./parts/refusal.js";
+import { askForToken } from "./parts/token.js";
+import { switchLanguage, t } from "./texts/language.js";
 
-const TABS = { promotions: "Promotions", orders: "Orders", cluster: "Cluster", config: "Configuration" };
+/**
+ * @typedef {object} Known
+ * @property {{ value: unknown, at: number, isOld?: boolean }} [loaded] What the view shows.
+ * @property {Config} [config]
+ * @property {Cluster} [cluster]
+ * @property {import("./base/api.js").Problem} [problem] That of the last round.
+ * @property {string} [done] What was changed last.
+ */
 
-export const tabs = ({ view }) =>
-  Object.entries(TABS).map(([name, label]) => {
-    const here = name === view || (name === "promotions" && view === "promotion");
-    return element("a", { href: linkTo(name), "aria-current": here && "page" }, label);
-  });
+const TABS = /** @type {const} */ (["promotions", "day", "orders", "cluster", "config"]);
 
-/** The node that answers, and how it is. */
-export function nodeName({ cluster, trouble }) {
-  const node = cluster?.nodes.find(({ id }) => id === cluster.told_by);
-  if (!node) return [];
-  return [`${node.name} in ${node.dc} `, badge(trouble?.problem.isSilence ? "silent" : node.state)];
-}
-
-export const notices = ({ config, trouble, done, cluster }) => [
-  config?.degraded &&
-    element(
-      "p",
-      { class: "notice degraded" },
-      element("strong", {}, "Degraded: "),
-      `limits are lowered to ${config.degraded_percent} %, and more grabs are refused. `,
-      element("a", { href: linkTo("config") }, "Configuration"),
-    ),
-  trouble && element("div", { class: "notice trouble" }, ...explainTrouble(trouble, cluster)),
-  done && element("p", { class: "notice done" }, done),
+/** @type {(view: View, place: Place, known: Known) => Child} */
+export const page = (view, place, known) => [
+  element(
+    "header",
+    {},
+    element("a", { class: "brand", href: linkTo("promotions") }, "qiang ", element("span", { lang: "zh" }, "抢")),
+    element("nav", {}, tabs(place)),
+    paragraph("node", nodeName(known)),
+    button(t("language.other"), speakTheOther),
+  ),
+  element("div", { role: "status" }, notices(known, place)),
+  element(
+    "main",
+    { class: known.loaded?.isOld && "old" },
+    known.loaded ? view.show(known.loaded.value, place) : [heading(view.title(place)), whyNothing(known)],
+  ),
+  element("footer", {}, t("frame.zone", { zone: ZONE })),
 ];
 
-function explainTrouble({ problem, seen }, cluster) {
-  const age = seen && element("p", {}, `What you see is from ${seen.toLocaleString("sv")}; the page goes on asking.`);
-  if (problem.isSilence) {
-    return [element("p", {}, element("strong", {}, problem.message), ". ", ...otherNodes(cluster)), age];
-  }
-  const isAboutToken = problem.status === 401 || problem.code === "forbidden";
-  return [explain(problem), age, isAboutToken && button("Enter a token", () => askForToken({ again: true }))];
+function speakTheOther() {
+  switchLanguage();
+  redraw();
 }
 
-/** Consoles of the other nodes, if this one was opened at an address by which nodes know each other. */
-function otherNodes(cluster) {
-  const addresses = (cluster?.nodes ?? []).map((node) => node.http_address);
-  if (!addresses.includes(location.host)) return [];
-  const others = addresses.filter((address) => address !== location.host);
-  const link = (address) => element("a", { href: `${location.protocol}//${address}/console${location.hash}` }, address);
-  return others.length ? ["Other nodes: ", ...others.flatMap((address) => [link(address), " "])] : [];
+/** @param {Place} place */
+function tabs({ view }) {
+  const here = TABS.find((name) => name === view) ?? "promotions";
+  return TABS.map((name) =>
+    element("a", { href: linkTo(name), "aria-current": name === here && "page" }, t(`${name}.title`)),
+  );
+}
+
+/** @param {Known} known */
+function nodeName({ cluster, problem }) {
+  const node = cluster?.nodes.find(({ id }) => id === cluster.told_by);
+  return node && [t("frame.node", node), " ", badge(problem?.isSilence ? "unreachable" : node.state)];
+}
+
+/** @param {Known} known */
+const isCutOff = ({ cluster, problem }) => cluster && !problem?.isSilence && lacksQuorum(cluster);
+
+/** @param {Known} known */
+const whyNothing = (known) =>
+  paragraph("empty", t(isCutOff(known) ? "frame.needs_quorum" : known.problem ? "frame.unread" : "frame.loading"));
+
+/** @type {(known: Known, place: Place) => Child} */
+function notices(known, { view }) {
+  const { config, loaded, done } = known;
+  // The cluster's page says more about a quorum.
+  const wrong = isCutOff(known) && view !== "cluster" ? noQuorum() : trouble(known);
+  const age = loaded?.isOld && paragraph(null, t("frame.old", { time: time(loaded.at) }));
+  return [
+    config?.degraded && paragraph("notice warning", t("frame.lowered", config), " ", link(t("config.title"), "config")),
+    wrong && element("div", { class: "notice trouble" }, wrong, age),
+    done && paragraph("notice done", done),
+  ];
+}
+
+const noQuorum = () => [
+  element("strong", {}, t("quorum.lost")),
+  paragraph(null, t("quorum.in_short"), " ", link(t("quorum.what_to_do"), "cluster")),
+];
+
+/** @param {Known} known */
+const trouble = ({ problem, cluster }) =>
+  problem && [
+    explain(problem),
+    problem.isSilence && cluster && otherNodes(cluster),
+    problem.isAboutToken && button(t("token.enter"), () => askForToken({ again: true })),
+  ];
+
+/**
+ * Consoles of the other nodes, if this one was opened at an address by which nodes know each other.
+ * @param {Cluster} cluster
+ */
+function otherNodes({ nodes }) {
+  const others = nodes.map((node) => node.http_address).filter((address) => address !== location.host);
+  if (others.length === 0 || others.length === nodes.length) return null;
+  const links = others.map((address) => [
+    " ",
+    element("a", { href: `${location.protocol}//${address}/console${location.hash}` }, address),
+  ]);
+  return paragraph(null, t("frame.other_nodes"), links);
 }

@@ -1,38 +1,42 @@
 // Which view the address names, and keeping it fresh while somebody looks.
 //
-// Invariant: one round of requests at a time, and what is on the screen stays until something newer has come.
+// Invariant: one round of requests at a time, and what is on the screen stays until something newer
+// has come.
 
-import { api } from "./api.js";
-import * as cluster from "./cluster.js";
-import * as config from "./config.js";
-import { element, show } from "./dom.js";
-import { nodeName, notices, tabs } from "./frame.js";
-import * as orders from "./orders.js";
-import { heading } from "./parts.js";
-import { placeOf } from "./place.js";
-import * as promotion from "./promotion.js";
-import * as promotions from "./promotions.js";
-import { askForToken } from "./token.js";
+import { api, Problem } from "./base/api.js";
+import { element, show } from "./base/dom.js";
+import { placeOf } from "./base/place.js";
+import { now } from "./base/time.js";
+import * as config from "./cluster/config.js";
+import { lacksQuorum } from "./cluster/health.js";
+import * as cluster from "./cluster/view.js";
+import { page } from "./frame.js";
+import * as orders from "./orders/view.js";
+import { askForToken } from "./parts/token.js";
+import * as day from "./promotions/day.js";
+import * as promotions from "./promotions/list.js";
+import * as promotion from "./promotions/one.js";
+import * as sheet from "./promotions/sheet.js";
+import { t } from "./texts/language.js";
 
-/** Each has a `title`, what it `load`s for a place, and how it `show`s that. */
-const VIEWS = { promotions, promotion, orders, cluster, config };
+/** @type {Record<string, View>} */
+const VIEWS = { promotions, promotion, sheet, day, orders, cluster, config };
 
 /** The pause between two rounds, in milliseconds: a sale that begins is seen within a second. */
 const PAUSE_MS = 1000;
 
-/** After a round that took long, the pause is this many times as long as the round: no page keeps a node busy. */
+/** After a long round the pause is this many times as long: no page keeps a node busy. */
 const PAUSE_RATIO = 2;
 
 /** How long the page says that something was done, in milliseconds. */
 const DONE_SHOWN_MS = 6000;
 
-/**
- * What is known: `loaded` for the view, the `config` and the `cluster` for all of them, the `trouble` of the last round, and
- * what was `done` last.
- */
-const known = { loaded: null, config: null, cluster: null, trouble: null, done: null };
+const root = document.body.appendChild(element("div", { class: "page" }));
 
-let place = null;
+/** @type {import("./frame.js").Known} */
+const known = {};
+
+let place = placeOf("");
 let reading = new AbortController();
 let nextRound = 0;
 
@@ -42,55 +46,58 @@ async function refresh() {
   if (document.hidden) return;
   reading = new AbortController();
   const { signal } = reading;
-  const began = new Date();
-  const asked = [VIEWS[place.view].load(place, signal), api.config(signal), api.clusterAsKnownHere(signal)];
-  const [view, config, cluster] = await Promise.allSettled(asked);
+  const began = performance.now();
+  // A follower does not know that its leader has lost the quorum: in doubt all nodes are asked.
+  const isInDoubt = known.problem || place.view === "cluster" || (known.cluster && lacksQuorum(known.cluster));
+  // The frame does not wait for the view: without a quorum that is refused only after seconds.
+  const [view, ...frame] = await Promise.allSettled([
+    VIEWS[place.view].load(place, signal),
+    api.config(signal).then((config) => Object.assign(known, { config })),
+    api.cluster({ local: !isInDoubt }, signal).then((cluster) => Object.assign(known, { cluster })),
+  ]);
   if (signal.aborted) return;
-  known.config = config.value ?? known.config;
-  known.cluster = cluster.value ?? known.cluster;
-  if (view.status === "fulfilled") known.loaded = { value: view.value, at: began };
+  if (view.status === "fulfilled") known.loaded = { value: view.value, at: now() };
+  else if (known.loaded) known.loaded.isOld = true;
   // A view may have nothing to ask for: then the others tell whether the node answers.
-  const problem = [view, config, cluster].find(({ status }) => status === "rejected")?.reason;
-  known.trouble = problem ? { problem, seen: view.status === "rejected" && known.loaded?.at } : null;
-  if (problem?.status === 401) askForToken();
-  nextRound = setTimeout(refresh, Math.max(PAUSE_MS, (Date.now() - began) * PAUSE_RATIO));
+  const failed = [view, ...frame].find((asked) => asked.status === "rejected");
+  known.problem = failed && Problem.of(failed.reason);
+  if (known.problem?.status === 401) askForToken();
+  // A round that failed has waited, not worked, and the end of an outage is to be seen soon.
+  const workedMs = failed ? 0 : performance.now() - began;
+  nextRound = setTimeout(refresh, Math.max(PAUSE_MS, workedMs * PAUSE_RATIO));
   draw();
 }
 
 function draw() {
   const view = VIEWS[place.view];
-  const title = view.title(place);
-  document.title = `${title} · qiang`;
-  show(document.getElementById("views"), tabs(place));
-  show(document.getElementById("node"), nodeName(known));
-  show(document.getElementById("notices"), notices(known));
-  const content = known.loaded
-    ? view.show(known.loaded.value, place)
-    : [heading(title), element("p", { class: "empty" }, known.trouble ? "Nothing to show." : "Loading…")];
-  show(document.getElementById("view"), content);
+  document.title = `${view.title(place)} · qiang`;
+  document.documentElement.lang = t("language.tag");
+  show(root, page(view, place, known));
 }
 
-/** The address has changed: another view begins anew, another page or filter of the same one replaces what is there. */
+/** Another view begins anew; another page or filter of the same one replaces what is there. */
 function move() {
   const before = place;
   place = placeOf(location.hash);
   if (!Object.hasOwn(VIEWS, place.view)) place.view = "promotions";
-  if (before?.view !== place.view || before?.id !== place.id) {
-    known.loaded = null;
-    known.trouble = null;
+  if (before.view !== place.view || before.id !== place.id) {
+    known.loaded = known.problem = undefined;
     draw();
     // Whoever does not see the page hears where they are now.
-    if (before) document.querySelector("h1").focus();
+    if (before.view) document.querySelector("h1")?.focus();
   }
   refresh();
 }
 
 addEventListener("hashchange", move);
+addEventListener("redraw", draw);
 document.addEventListener("visibilitychange", refresh);
 addEventListener("token", () => askForToken({ again: true }));
 addEventListener("done", ({ detail }) => {
   known.done = detail;
-  setTimeout(() => known.done === detail && (known.done = null), DONE_SHOWN_MS);
+  setTimeout(() => {
+    if (known.done === detail) known.done = undefined;
+  }, DONE_SHOWN_MS);
   refresh();
 });
 // Countdowns go on while a node is silent.

@@ -20,6 +20,7 @@
 
 mod audit;
 mod authority;
+mod browser;
 mod buyers;
 mod callers;
 mod cli;
@@ -50,6 +51,7 @@ use std::io::Write;
 
 pub use audit::{Audit, audit};
 pub use authority::Authority;
+pub use browser::Browser;
 pub use buyers::{Buyers, Gap, Sale};
 pub use callers::Callers;
 pub use cli::{Run, run, run_unread, run_within};

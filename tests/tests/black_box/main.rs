@@ -3,6 +3,7 @@
 
 mod cluster;
 mod command_line;
+mod console;
 mod http;
 mod node;
 mod redis;

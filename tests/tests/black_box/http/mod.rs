@@ -6,6 +6,5 @@ mod bad_input;
 mod both_ways;
 mod client_tls;
 mod connections;
-mod console;
 mod health;
 mod openapi;

@@ -12,9 +12,17 @@ const PAGE: &str = "index.html";
 
 /// The files, each with its text.
 pub(crate) static FILES: &[(&str, &str)] = embedded![
-    "index.html" "style.css" "icon.svg"
-    "api.js" "cluster.js" "config.js" "dialog.js" "dom.js" "format.js" "frame.js" "main.js" "orders.js" "pace.js"
-    "parts.js" "place.js" "promotion.js" "promotion_form.js" "promotions.js" "rate.js" "token.js"
+    "index.html" "style.css" "icon.svg" "main.js" "frame.js"
+    "texts/en.js" "texts/language.js" "texts/zh.js"
+    "base/api.js" "base/dom.js" "base/format.js" "base/place.js" "base/time.js"
+    "parts/dialog.js" "parts/download.js" "parts/fields.js" "parts/parts.js" "parts/rate.js"
+    "parts/refusal.js" "parts/token.js"
+    "picture/chart.js" "picture/picture.js"
+    "promotions/actions.js" "promotions/cells.js" "promotions/day.js" "promotions/doubts.js"
+    "promotions/find.js" "promotions/form.js" "promotions/list.js" "promotions/one.js"
+    "promotions/pace.js" "promotions/sheet.js" "promotions/sheet_rows.js"
+    "orders/actions.js" "orders/view.js"
+    "cluster/config.js" "cluster/health.js" "cluster/view.js"
 ];
 
 /// A route of the console.

@@ -1,20 +1,14 @@
-//! The web console: its files as a browser gets them, and the page as a browser shows it.
+//! The web console: its files as a browser gets them.
 //!
 //! Invariant: whatever the page does, it does through routes that the node has,
 //! and it speaks with nobody else.
 
-use qiang_tests::{Answer, Node, Raw, not_tested};
-use rustix::process::getuid;
+use qiang_tests::{Answer, Node, Raw};
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::time::Duration;
 
 /// Ample for a busy machine.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-
-/// How long the page is given in a browser, in milliseconds by the page's own
-/// clock. Requests stop that clock.
-const SHOWN_AFTER_MS: u32 = 1000;
 
 #[test]
 fn the_console_is_served_with_all_that_it_refers_to() {
@@ -84,7 +78,7 @@ fn every_request_of_the_console_has_its_route() {
     for (path, file) in elsewhere {
         assert!(!file.text.contains("fetch("), "{path} asks by itself");
     }
-    let requests = requests(&files["/console/api.js"].text);
+    let requests = requests(&files["/console/base/api.js"].text);
     assert!(requests.len() > 15, "{requests:?}");
     for (method, path) in requests {
         // A route tells its methods to whoever comes with none of them.
@@ -98,37 +92,8 @@ fn every_request_of_the_console_has_its_route() {
     }
 }
 
-#[test]
-fn a_browser_shows_every_view() {
-    let node = Node::start();
-    node.promotion("phone")
-        .quantity(50)
-        .with("title", "<b>Phone</b>")
-        .create();
-    node.grab("o-1", "alice").of("phone", 2).granted();
-    let views = [
-        ("promotions", "&lt;b&gt;Phone&lt;/b&gt;"),
-        ("promotion?id=phone", "<span>48<small> of 50</small></span>"),
-        ("orders?pin=alice", "phone × 2"),
-        ("orders?order=o-1", "<dd>alice</dd>"),
-        ("orders?order=o-2", "<code>order_not_found</code>"),
-        ("cluster", "Every shard is led"),
-        ("config", "<dt>grab_concurrency</dt><dd>20,000</dd>"),
-    ];
-    for (view, shown) in views {
-        let page = match browse(&format!("http://{}/console#{view}", node.http_address())) {
-            Ok(page) => page,
-            Err(why) => return not_tested(&why),
-        };
-        assert!(
-            page.contains(shown),
-            "{view} does not show {shown}:\n{page}"
-        );
-    }
-}
-
 /// The page and every file that it, or one of those, refers to, by path.
-fn files(node: &Node) -> BTreeMap<String, Answer> {
+pub(super) fn files(node: &Node) -> BTreeMap<String, Answer> {
     let mut files = BTreeMap::new();
     let mut wanted = vec!["/console".to_owned()];
     while let Some(path) = wanted.pop() {
@@ -137,13 +102,25 @@ fn files(node: &Node) -> BTreeMap<String, Answer> {
         }
         let file = node.get(&path);
         assert_eq!(file.status, 200, "{file}");
-        let quoted = file.text.split('"');
-        let named =
-            quoted.filter_map(|text| text.strip_prefix("console/").or(text.strip_prefix("./")));
-        wanted.extend(named.map(|name| format!("/console/{name}")));
+        wanted.extend(
+            file.text
+                .split('"')
+                .filter_map(|text| referred(&path, text)),
+        );
         files.insert(path, file);
     }
     files
+}
+
+/// The path of the file that a quoted text in the file at `path` names, if it names one.
+fn referred(path: &str, text: &str) -> Option<String> {
+    let (folder, _) = path.rsplit_once('/')?;
+    match text.split_once('/')? {
+        ("console", _) => Some(format!("/{text}")),
+        (".", name) => Some(format!("{folder}/{name}")),
+        ("..", name) => referred(folder, &format!("./{name}")),
+        _ => None,
+    }
 }
 
 /// Methods and paths of all `ask("METHOD", `PATH`…)` of a script; what is filled in
@@ -175,34 +152,4 @@ fn raw(node: &Node, method: &str, path: &str) -> Answer {
         .request(method, path, "")
         .read(ANSWER_WITHIN)
         .answer()
-}
-
-/// What a browser shows at an address, as HTML; `Err` says why there is none.
-fn browse(address: &str) -> Result<String, String> {
-    let profile = tempfile::tempdir().expect("a temporary directory");
-    let mut browser = Command::new("chromium");
-    browser.args([
-        "--headless",
-        "--disable-gpu",
-        "--no-first-run",
-        "--disable-background-networking",
-        "--dump-dom",
-    ]);
-    browser.arg(format!("--user-data-dir={}", profile.path().display()));
-    browser.arg(format!("--virtual-time-budget={SHOWN_AFTER_MS}"));
-    if getuid().is_root() {
-        // It does not start as root otherwise.
-        browser.arg("--no-sandbox");
-    }
-    let run = browser
-        .arg(address)
-        .output()
-        .map_err(|error| format!("chromium cannot be run: {error}"))?;
-    let page = String::from_utf8_lossy(&run.stdout).into_owned();
-    assert!(
-        run.status.success(),
-        "{}",
-        String::from_utf8_lossy(&run.stderr)
-    );
-    Ok(page)
 }

@@ -1,0 +1,135 @@
+// The cluster's configuration: one document, changed by compare-and-set, with its history.
+
+import { api } from "../base/api.js";
+import { element } from "../base/dom.js";
+import { count } from "../base/format.js";
+import { DAY_MS, span } from "../base/time.js";
+import { openDialog } from "../parts/dialog.js";
+import { button, facts, heading, moment, numbers, paragraph, subheading, table } from "../parts/parts.js";
+import { rateFields, rateOf, rateText } from "../parts/rate.js";
+import { t, textIfKnown } from "../texts/language.js";
+
+export const title = () => t("config.title");
+
+/**
+ * @param {Place} _place
+ * @param {AbortSignal} signal
+ */
+export async function load(_place, signal) {
+  const [config, { versions }] = await Promise.all([api.config(signal), api.configHistory(signal)]);
+  return { config, versions };
+}
+
+/** @param {Loaded<typeof load>} loaded */
+export function show({ config, versions }) {
+  const rows = versions.map((past, at) => ({
+    key: past.version,
+    cells: [
+      t("config.version", past),
+      past.at ? moment(past.at) : t("config.from_the_beginning"),
+      versions[at + 1] && changes(versions[at + 1], past),
+      past.version === config.version
+        ? t("config.in_force")
+        : button(t("rollback.button"), () => rollback(config, past)),
+    ],
+  }));
+  const deed = config.degraded ? "restore" : "lower";
+  return [
+    heading(
+      title(),
+      button(t(`${deed}.button`), () => lower(config, deed)),
+      button(t("word.change"), () => change(config), "main"),
+    ),
+    paragraph("lead", inForce(config)),
+    facts(members(config)),
+    subheading(t("config.history")),
+    table(t("config.history"), [t("word.version"), t("config.since"), t("config.changed"), numbers("")], rows),
+  ];
+}
+
+/**
+ * The document as people read it, also members that only a newer node knows.
+ * @type {(config: Config) => [string, string][]}
+ */
+const members = ({ version, at, rate, ...others }) =>
+  Object.entries({ ...others, rate: rate ? rateText(rate) : t("word.no_limit") }).map(([name, value]) => [
+    textIfKnown(`setting.${name}`) ?? name,
+    valueText(name, value),
+  ]);
+
+/** @type {(name: string, value: unknown) => string} */
+function valueText(name, value) {
+  if (typeof value === "boolean") return t(value ? "word.yes" : "word.no");
+  if (typeof value === "number") return name.endsWith("_ms") ? span(value) : count(value);
+  return String(value);
+}
+
+/** @type {(before: Config, after: Config) => Child} */
+function changes(before, after) {
+  const was = new Map(members(before));
+  return members(after)
+    .filter(([name, value]) => value !== was.get(name))
+    .map(([name, value]) => element("div", {}, t("word.named", { name, text: `${was.get(name) ?? "–"} → ${value}` })));
+}
+
+/** @param {Config} config */
+const inForce = (config) => t("config.done", config);
+
+/**
+ * The switch for a bad night.
+ * @type {(config: Config, deed: "lower" | "restore") => Node}
+ */
+const lower = (config, deed) =>
+  openDialog({
+    title: t(`${deed}.title`),
+    about: [t(`${deed}.about`, config)],
+    action: t(`${deed}.button`),
+    danger: deed === "lower",
+    send: () => api.putConfig({ ...config, degraded: deed === "lower" }),
+    done: inForce,
+  });
+
+const WHOLE = { type: "number", min: 1, required: true };
+const DAYS = { type: "number", min: 0, step: "any", required: true };
+
+/** @param {Config} config */
+const change = (config) =>
+  openDialog({
+    title: t("config.change"),
+    about: [t("config.replaces", config)],
+    fields: [
+      { name: "grab_concurrency", label: t("setting.grab_concurrency"), value: config.grab_concurrency, ...WHOLE },
+      {
+        name: "degraded_percent",
+        label: t("setting.degraded_percent"),
+        value: config.degraded_percent,
+        max: 100,
+        ...WHOLE,
+      },
+      { legend: t("setting.rate"), fields: rateFields(config.rate, t("hint.no_limit")) },
+      { name: "order_retention_ms", label: t("config.order_days"), value: config.order_retention_ms / DAY_MS, ...DAYS },
+      { name: "flow_retention_ms", label: t("config.flow_days"), value: config.flow_retention_ms / DAY_MS, ...DAYS },
+    ],
+    action: t("config.action"),
+    send: (values) =>
+      api.putConfig({
+        ...config,
+        grab_concurrency: Number(values.grab_concurrency),
+        degraded_percent: Number(values.degraded_percent),
+        rate: rateOf(values),
+        order_retention_ms: Math.round(Number(values.order_retention_ms) * DAY_MS),
+        flow_retention_ms: Math.round(Number(values.flow_retention_ms) * DAY_MS),
+      }),
+    done: inForce,
+  });
+
+/** @type {(present: Config, past: Config) => Node} */
+const rollback = (present, past) =>
+  openDialog({
+    title: t("rollback.title", past),
+    about: [t("rollback.about", present), changes(present, past)],
+    action: t("rollback.button"),
+    danger: true,
+    send: () => api.rollbackConfig({ version: past.version, expected_version: present.version }),
+    done: inForce,
+  });

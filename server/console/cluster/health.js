@@ -1,0 +1,112 @@
+// What is wrong with the cluster, what to do about it, and what is being changed.
+//
+// Invariant: nothing is said to be under way that cannot go on. The cluster's document keeps its
+// plans for a node that is dead.
+
+import { element } from "../base/dom.js";
+import { list, paragraph, stateName, subheading } from "../parts/parts.js";
+import { t } from "../texts/language.js";
+
+/** The place of a node that votes and leads nothing. */
+export const WITNESS_DC = "witness";
+
+/** States of nodes that take no part. */
+const AWAY = ["unreachable", "faulted", "fenced", "removed"];
+
+/** @param {ClusterNode} node */
+export const isAway = ({ state }) => AWAY.includes(state);
+
+/** @param {Cluster} cluster */
+export const lacksQuorum = ({ shards }) => shards.some(({ has_quorum }) => has_quorum === false);
+
+/** @param {Cluster} cluster */
+export const groupsOf = ({ shards, meta }) => [...shards, meta];
+
+/**
+ * `shards 0–7, 9 and meta`.
+ * @param {{ shard?: number }[]} groups
+ */
+export function groupNames(groups) {
+  const numbers = groups.flatMap(({ shard }) => shard ?? []);
+  const starts = numbers.filter((shard) => !numbers.includes(shard - 1));
+  const ends = numbers.filter((shard) => !numbers.includes(shard + 1));
+  const runs = starts.map((start, at) => (start === ends[at] ? `${start}` : `${start}–${ends[at]}`)).join(", ");
+  if (!runs) return t("groups.meta");
+  return t(numbers.length < groups.length ? "groups.shards_and_meta" : "groups.shards", { runs });
+}
+
+/** @type {(cluster: Cluster, unready: string | null) => Child} */
+export function health(cluster, unready) {
+  const { nodes, second_life } = cluster;
+  const idle = groupsOf(cluster).filter((group) => !group.has_quorum || group.stopped);
+  const unwell = nodes.filter(({ state }) => !["ready", "draining", "removed"].includes(state));
+  const alike = Map.groupBy(unwell, ({ state, fault, fenced }) =>
+    [stateName(state), fault, fenced].filter(Boolean).join(": "),
+  );
+  const wrong = [
+    second_life && t("health.second_life", second_life),
+    idle.length > 0 && t("health.idle", { groups: groupNames(idle) }),
+    ...new Set(idle.map(({ stopped }) => stopped)),
+    ...[...alike].map(([state, nodes]) => t("health.nodes", { nodes: ids(nodes), state })),
+    idle.length === 0 && unready && t("health.unready", { reason: unready }),
+  ].filter(Boolean);
+  if (wrong.length === 0) return paragraph("notice well", t("health.well"));
+  const sells = !second_life && idle.every(({ shard }) => shard === undefined);
+  const first = lacksQuorum(cluster) ? t("quorum.lost") : sells && t("health.sells");
+  return [
+    element("div", { class: `notice ${sells ? "warning" : "trouble"}` }, element("strong", {}, first), list(wrong)),
+    lacksQuorum(cluster) && !second_life && wayBack(cluster),
+  ];
+}
+
+/** @param {ClusterNode[]} nodes */
+const ids = (nodes) => nodes.map(({ id }) => id).join(", ");
+
+/**
+ * The steps to a quorum. Recovery is spelt out only where the other data centre is silent and
+ * nobody else: a node that hears none may itself be the one that is cut off.
+ * @param {Cluster} cluster
+ */
+function wayBack({ nodes, told_by }) {
+  const own = nodes.find(({ id }) => id === told_by);
+  const voters = nodes.filter(({ voter }) => voter);
+  const away = voters.filter(isAway);
+  // A majority is there, and elects a leader by itself.
+  if (!own || isAway(own) || away.length * 2 < voters.length) return null;
+  const others = voters.filter(({ dc }) => dc !== own.dc && dc !== WITNESS_DC);
+  const isCentreLost =
+    own.dc !== WITNESS_DC && others.length === away.length && others.every(({ state }) => state === "unreachable");
+  const command = element("pre", {}, `qiang raft recover --dc ${own.dc} --server ${own.http_address}`);
+  const steps = [
+    t("quorum.bring_back", { nodes: ids(away) }),
+    isCentreLost ? [t("quorum.recover", { dc: others[0].dc }), command] : t("quorum.recover_with_care"),
+  ];
+  return [subheading(t("quorum.what_to_do")), list(steps, "panel")];
+}
+
+/**
+ * What the cluster's document asks for and the nodes have not brought about yet.
+ * @param {Cluster} cluster
+ */
+export function changes(cluster) {
+  const away = cluster.nodes.filter(isAway).map(({ id }) => id);
+  const led = groupsOf(cluster).filter(({ has_quorum }) => has_quorum);
+  const all = led.flatMap((group) => changesOf(group, away).map((text) => ({ shard: group.shard, text })));
+  const told = [...Map.groupBy(all, ({ text }) => text)].map(([text, groups]) =>
+    t("word.named", { name: groupNames(groups), text }),
+  );
+  for (const node of cluster.nodes) if (node.duty === "leaving") told.push(t("plan.removed", node));
+  return told.length > 0 && [subheading(t("plan.title")), list(told, "panel")];
+}
+
+/** @type {(group: Group, away: number[]) => string[]} */
+function changesOf({ leader, planned_leader: planned, voters, planned_voters, learners }, away) {
+  const coming = planned_voters.filter((id) => !voters.includes(id));
+  const told = [
+    ...coming.map((id) => t(away.includes(id) ? "plan.replica_waits" : "plan.replica_comes", { id })),
+    ...voters.filter((id) => !planned_voters.includes(id)).map((id) => t("plan.replica_leaves", { id })),
+    ...learners.filter((id) => !away.includes(id)).map((id) => t("plan.listens", { id })),
+  ];
+  if (!planned || planned === leader) return told;
+  return [t(away.includes(planned) ? "plan.stands_in" : "plan.leadership_goes", { leader, planned }), ...told];
+}

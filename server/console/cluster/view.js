@@ -1,0 +1,137 @@
+// The cluster: its nodes by data centre, who leads the shards, and what can safely be changed from
+// a page.
+
+import { api } from "../base/api.js";
+import { element } from "../base/dom.js";
+import { count, sum } from "../base/format.js";
+import { openDialog } from "../parts/dialog.js";
+import { badge, button, heading, numbers, paragraph, small, subheading, table } from "../parts/parts.js";
+import { t } from "../texts/language.js";
+import { changes, groupNames, groupsOf, health, isAway, lacksQuorum, WITNESS_DC } from "./health.js";
+
+export const title = () => t("cluster.title");
+
+/**
+ * @param {Place} _place
+ * @param {AbortSignal} signal
+ */
+export async function load(_place, signal) {
+  const why = api.ready(signal).then(
+    () => null,
+    (problem) => String(problem.message),
+  );
+  const [cluster, { moves }, unready] = await Promise.all([api.cluster({}, signal), api.moves(signal), why]);
+  return { cluster, moves, unready };
+}
+
+/** @param {Loaded<typeof load>} loaded */
+export const show = ({ cluster, moves, unready }) => [
+  heading(title(), cluster.meta.has_quorum && button(t("rebalance.button"), () => rebalance(moves))),
+  health(cluster, unready),
+  changes(cluster),
+  [...new Set(cluster.nodes.map(({ dc }) => dc))].sort().map((dc) => dataCentre(cluster, dc)),
+  subheading(t("groups.title")),
+  groupTable(groupsOf(cluster)),
+  paragraph("note", t("cluster.command_line")),
+];
+
+/** @type {(cluster: Cluster, dc: string) => Node} */
+function dataCentre(cluster, dc) {
+  const nodes = cluster.nodes.filter((node) => node.dc === dc);
+  const name = t("cluster.dc", { dc });
+  const isPreferred = dc === cluster.preferred_dc;
+  const canChange = cluster.meta.has_quorum;
+  const canLead = canChange && !isPreferred && dc !== WITNESS_DC && !nodes.every(isAway);
+  const columns = [
+    t("node.node"),
+    t("word.state"),
+    t("node.duty"),
+    ...[t("node.leads"), t("node.replicas"), t("node.lag")].map(numbers),
+    t("word.version"),
+    numbers(""),
+  ];
+  const rows = nodes.map((node) => ({
+    key: node.id,
+    cells: [
+      [t("node.numbered", node), small(`${node.name} · ${node.http_address}`)],
+      badge(node.state),
+      node.duty ? t(`duty.${node.duty}`) : "–",
+      ...[lacksQuorum(cluster) ? 0 : node.leads, node.replicas, node.lag].map(count),
+      node.version ?? "–",
+      canChange && [
+        node.duty === "serves" && button(t("drain.button"), () => drain(node, "drain")),
+        node.duty === "drained" && button(t("undrain.button"), () => drain(node, "undrain")),
+      ],
+    ],
+  }));
+  return element(
+    "section",
+    { class: "centre" },
+    subheading(
+      [name, " ", isPreferred && small(t("cluster.preferred"))],
+      canLead && button(t("move.button"), () => moveLeaders(dc)),
+    ),
+    table(name, columns, rows),
+  );
+}
+
+/** @param {Group} group */
+const stateOf = ({ stopped, has_quorum, deciding }) =>
+  stopped ? "faulted" : !has_quorum ? "no_quorum" : deciding ? "serves" : "starting";
+
+/**
+ * A row for shards that are led together and in the same state: all, unless something is wrong.
+ * @param {Group[]} groups
+ */
+function groupTable(groups) {
+  const alike = Map.groupBy(groups, (group) => `${group.log} ${group.leader} ${stateOf(group)}`);
+  const rows = [...alike].map(([key, groups]) => {
+    const [first] = groups;
+    // Whoever led last leads nothing without a quorum.
+    const leader = first.has_quorum ? t("node.numbered", { id: first.leader }) : t("word.none");
+    const figures = [first.term, first.last_index, first.lag, sum(groups.map(({ orders }) => orders))].map(count);
+    return { key, cells: [groupNames(groups), badge(stateOf(first)), leader, ...figures, first.voters.join(", ")] };
+  });
+  const figures = [t("groups.term"), t("groups.entries"), t("node.lag"), t("orders.title")].map(numbers);
+  const columns = [t("groups.group"), t("word.state"), t("groups.leader"), ...figures, t("groups.voters")];
+  return table(t("groups.title"), columns, rows);
+}
+
+/** @param {string} dc */
+const moveLeaders = (dc) =>
+  openDialog({
+    title: t("move.title", { dc }),
+    about: [t("move.about")],
+    action: t("move.action", { dc }),
+    send: () => api.preferDataCentre(dc),
+    done: () => t("move.done", { dc }),
+  });
+
+/** @type {(node: ClusterNode, deed: "drain" | "undrain") => Node} */
+const drain = (node, deed) =>
+  openDialog({
+    title: t(`${deed}.title`, node),
+    about: [t(`${deed}.about`, node)],
+    action: t(`${deed}.button`),
+    send: () => api.drainNode(node.id, deed === "drain"),
+    done: () => t(`${deed}.done`, node),
+  });
+
+/** @param {Schemas["Moves"]["moves"]} moves */
+function rebalance(moves) {
+  const alike = Map.groupBy(moves, ({ add, remove, lead }) => JSON.stringify([add, remove, lead]));
+  const rows = [...alike.values()].map((moves) => {
+    const [{ add, remove, lead }] = moves;
+    const names = groupNames(moves.map(({ group }) => (group === "meta" ? {} : { shard: Number(group) })));
+    const leader = lead ? `${lead.from ?? "–"} → ${lead.to}` : "–";
+    return { cells: [names, add.join(", ") || "–", remove.join(", ") || "–", leader] };
+  });
+  const columns = [t("groups.group"), t("rebalance.to"), t("rebalance.from"), t("groups.leader")];
+  openDialog({
+    title: t("rebalance.title"),
+    about: rows.length ? [t("rebalance.about"), table(t("rebalance.about"), columns, rows)] : [t("rebalance.nothing")],
+    action: rows.length > 0 && t("rebalance.button"),
+    send: api.rebalance,
+    done: () => t("rebalance.done"),
+  });
+}

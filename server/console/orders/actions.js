@@ -1,0 +1,81 @@
+// What can be done with an order.
+
+import { api } from "../base/api.js";
+import { fromField, now, toField } from "../base/time.js";
+import { openDialog } from "../parts/dialog.js";
+import { timeField } from "../parts/fields.js";
+import { button } from "../parts/parts.js";
+import { mistake } from "../parts/refusal.js";
+import { t } from "../texts/language.js";
+
+/** @type {(order: Order, among: Query) => Child} */
+export function actions(order, among) {
+  if (order.state === "returned") return null;
+  const deed = order.state === "held" ? "cancel" : "refund";
+  return [
+    order.state === "held" && button(t("confirm.button"), () => confirm(order, among), "main"),
+    button(t("word.change"), () => change(order, among)),
+    button(t(`${deed}.button`), () => giveBack(order, among, deed), "danger"),
+  ];
+}
+
+/** @type {(order: Order, among: Query) => Node} */
+const confirm = ({ order_id: id }, among) =>
+  openDialog({
+    title: t("confirm.title", { id }),
+    about: [t("confirm.about")],
+    action: t("confirm.action"),
+    send: () => api.confirmOrder(id, among),
+    done: () => t("confirm.done", { id }),
+  });
+
+/** @type {(order: Order, among: Query) => void} */
+function change(order, among) {
+  const { order_id: id, state, items, pin, pay_by } = order;
+  const kept = items.map(({ promotion_id: label, quantity: value }, at) => {
+    return { name: `kept.${at}`, label, value, type: "number", min: 0, max: value, required: true };
+  });
+  const restock = { name: "restock", label: t("order.restock"), type: "checkbox", checked: true };
+  openDialog({
+    title: t("change.title", { id }),
+    about: [state === "confirmed" && t("refund.about")],
+    fields: [
+      { legend: t("order.keeps"), fields: [...kept, restock] },
+      { name: "pin", label: t("order.pin"), value: pin, required: true, hint: t("order.hand_on") },
+      ...(state === "held" ? [timeField("pay_by", t("order.pay_by"), pay_by)] : []),
+    ],
+    action: t("word.save"),
+    send: (values) => api.changeOrder(id, among, changesOf(order, values)),
+    done: () => t("change.done", { id }),
+  });
+}
+
+/** @type {(order: Order, values: Values) => Schemas["OrderChange"]} */
+function changesOf({ state, items, pin, pay_by }, values) {
+  const left = items.map(({ promotion_id }, at) => ({ promotion_id, quantity: Number(values[`kept.${at}`]) }));
+  const fewer = left.filter(({ quantity }, at) => quantity < items[at].quantity);
+  const due = toField(values.pay_by) !== toField(pay_by) && fromField(values.pay_by);
+  if (due && Date.parse(due) <= now()) throw mistake("pay_by", t("mistake.past"));
+  return {
+    ...(fewer.length > 0 && { items: fewer, refund: state === "confirmed", restock: Boolean(values.restock) }),
+    ...(values.pin !== pin && { pin: values.pin }),
+    ...(due && { pay_by: due }),
+  };
+}
+
+/** @type {(order: Order, among: Query, deed: "cancel" | "refund") => void} */
+function giveBack({ order_id: id }, among, deed) {
+  const options = { user: t("reason.user"), stock: t("reason.stock"), downstream: t("reason.downstream") };
+  openDialog({
+    title: t(`${deed}.title`, { id }),
+    about: [t("order.goes_back"), t(`${deed}.about`)],
+    fields: [{ name: "reason", label: t("order.reason"), options, value: "user" }],
+    action: t(`${deed}.action`),
+    danger: true,
+    send: (values) => {
+      const reason = /** @type {keyof typeof options} */ (values.reason);
+      return api.cancelOrder(id, among, { reason, refund: deed === "refund" });
+    },
+    done: () => t("order.returned", { id }),
+  });
+}

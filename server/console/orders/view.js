@@ -1,0 +1,139 @@
+// Orders as a list, and one of them: what became of it, and what can still be done.
+
+import { api, Problem } from "../base/api.js";
+import { element, valuesOf } from "../base/dom.js";
+import { count, money } from "../base/format.js";
+import { linkTo } from "../base/place.js";
+import { fromField } from "../base/time.js";
+import { downloadButton } from "../parts/download.js";
+import {
+  badge,
+  facts,
+  heading,
+  link,
+  moment,
+  momentAndHowFar,
+  numbers,
+  pages,
+  paragraph,
+  searchField,
+  small,
+  stateChoice,
+  subheading,
+  table,
+} from "../parts/parts.js";
+import { explain } from "../parts/refusal.js";
+import { t } from "../texts/language.js";
+import { actions } from "./actions.js";
+
+/** Orders on one page. */
+const ROWS = 100;
+
+const STATES = ["held", "confirmed", "returned"];
+
+/** @param {Place} place */
+export const title = ({ order }) => order ?? t("orders.title");
+
+/**
+ * An order id that old data has twice is told apart by a promotion of it.
+ * @param {Place} place
+ */
+const among = ({ promotion }) => ({ promotion_id: promotion });
+
+/** @param {Place} place */
+const filterOf = ({ promotion, pin, state }) => ({ promotion_id: promotion, pin, state });
+
+/**
+ * The list, or the order, or the problem with what was asked for: that leaves room to ask again.
+ * @param {Place} place
+ * @param {AbortSignal} signal
+ */
+export async function load(place, signal) {
+  const { order: asked, after } = place;
+  try {
+    if (asked) return { asked, order: await api.order(asked, among(place), signal) };
+    return {
+      asked,
+      list: await api.orders({ ...filterOf(place), pay_before: fromField(place.due), after, limit: ROWS }, signal),
+    };
+  } catch (thrown) {
+    const problem = Problem.of(thrown);
+    if (![400, 404, 409, 410].includes(problem.status)) throw problem;
+    return { asked, problem };
+  }
+}
+
+/** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
+export const show = ({ asked, list, order, problem }, place) => [
+  heading(t("orders.title"), list && downloadButton("orders", filterOf(place))),
+  search(place),
+  asked === place.order && [list && listed(list), order && found(order, place), problem && explain(problem)],
+  pages(place, list?.next),
+];
+
+/** @param {Schemas["Orders"]} page */
+function listed({ orders, next }) {
+  if (orders.length === 0) return paragraph("empty", t(next ? "orders.none_so_far" : "orders.none"));
+  const rows = orders.map((order) => ({
+    key: order.order_id,
+    cells: [
+      link(order.order_id, "orders", { order: order.order_id }),
+      [badge(order.state), order.reason && small(t(`reason.${order.reason}`))],
+      order.pin ?? "–",
+      order.items.map((item) => `${item.promotion_id} × ${count(item.quantity)}`).join(", "),
+      moment(order.granted_at),
+      order.state === "held" && moment(order.pay_by),
+    ],
+  }));
+  const columns = [
+    t("order.id"),
+    t("word.state"),
+    t("order.pin"),
+    t("order.items"),
+    t("order.granted"),
+    t("order.pay_by"),
+  ];
+  return table(t("orders.title"), columns, rows);
+}
+
+/** @param {Place} place */
+function search({ order, promotion, pin, state, due }) {
+  /** @param {Event} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    const { order, promotion, ...others } = valuesOf(event.currentTarget);
+    location.hash = linkTo("orders", { order, promotion, ...(!order && others) });
+  };
+  return element(
+    "form",
+    { class: "filters", role: "search", onsubmit },
+    searchField("order", t("order.id"), order),
+    searchField("promotion", t("terms.id"), promotion),
+    searchField("pin", t("order.pin"), pin),
+    stateChoice(STATES, state),
+    element("label", {}, t("orders.due"), element("input", { name: "due", type: "datetime-local", value: due })),
+    element("button", { class: "main" }, t("orders.look_up")),
+  );
+}
+
+/** @type {(order: Order, place: Place) => Child} */
+function found(order, place) {
+  const { order_id, state, pin, pay_by } = order;
+  const rows = order.items.map(({ promotion_id: id, quantity, price_cents = 0, currency }) => ({
+    cells: [link(id, "promotion", { id }), count(quantity), currency ? money(price_cents, currency) : "–"],
+  }));
+  return [
+    subheading([order_id, " ", badge(state)], actions(order, among(place))),
+    facts([
+      [t("order.pin"), pin && link(pin, "orders", { pin })],
+      [t("order.ip"), order.ip],
+      [t("order.channel"), order.channel && t(`channel.${order.channel}`)],
+      [t("order.granted"), moment(order.granted_at)],
+      [t("order.pay_by"), state === "held" && pay_by && momentAndHowFar(pay_by)],
+      [t("order.closed"), order.closed_at && moment(order.closed_at)],
+      [t("order.reason"), order.reason && t(`reason.${order.reason}`)],
+    ]),
+    rows.length > 0 &&
+      table(t("order.items"), [t("word.promotion"), numbers(t("terms.quantity")), numbers(t("order.price"))], rows),
+  ];
+}

@@ -1,0 +1,43 @@
+// The fields of dialogs.
+
+import { element, show } from "../base/dom.js";
+import { fromField, howFar, toField, ZONE } from "../base/time.js";
+import { choice, small } from "./parts.js";
+
+/** The last moment that a node takes. It also keeps browsers from offering years of six digits. */
+const LATEST = "2499-12-30T00:00";
+
+/**
+ * A field for a time, which says in which zone that is and how far away.
+ * @type {(name: string, label: string, at: Maybe<Moment>, whenEmpty?: string) => Field}
+ */
+export const timeField = (name, label, at, whenEmpty) => ({
+  name,
+  label,
+  type: "datetime-local",
+  step: 1,
+  max: LATEST,
+  value: toField(at),
+  required: !whenEmpty,
+  hint: (typed) => [fromField(typed) ? howFar(typed) : whenEmpty, ZONE].filter(Boolean).join(" · "),
+});
+
+/** @type {(field: Field | Fieldset) => Node} */
+export function drawField(field) {
+  if (!("name" in field)) return drawFieldset(field);
+  const { label, hint, options, ...attributes } = field;
+  if (field.type === "checkbox") return element("label", { class: "choice" }, element("input", attributes), label);
+  const input = options
+    ? choice(field.name, label, options, field.value)
+    : element("input", { autocomplete: "off", ...attributes });
+  const below = small();
+  const oninput = () => show(below, typeof hint === "function" ? hint(input.value) : hint);
+  oninput();
+  return element("label", { oninput }, label, input, hint && below);
+}
+
+/** @param {Fieldset} fieldset */
+const drawFieldset = ({ legend, fields, folded }) =>
+  folded
+    ? element("details", {}, element("summary", {}, legend), element("div", { class: "fields" }, fields.map(drawField)))
+    : element("fieldset", {}, element("legend", {}, legend), fields.map(drawField));

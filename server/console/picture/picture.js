@@ -1,0 +1,129 @@
+// The picture of a sale, or of all together: when it sold out, who came too late, who never paid,
+// and four charts over the same time. The page keeps nothing of it: all is in one answer of a node.
+
+import { api, Problem } from "../base/api.js";
+import { element } from "../base/dom.js";
+import { count, sum } from "../base/format.js";
+import { linkTo } from "../base/place.js";
+import { clockOf, dateOf, HOUR_MS, MINUTE_MS, now, span, time } from "../base/time.js";
+import { paragraph, small, subheading, tiles } from "../parts/parts.js";
+import { explain } from "../parts/refusal.js";
+import { t, textIfKnown } from "../texts/language.js";
+import { bars, curve } from "./chart.js";
+
+/** Steps of a chart, at most: bars of a whole day can be seen, and each second of the rush. */
+const STEPS = { whole: 120, part: 360 };
+
+/** The rush: from before the first grab until after the last unit, or for so long at most. */
+const RUSH_MS = { before: 10_000, after: 30_000, longest: 5 * MINUTE_MS };
+
+/** A click on a chart shows so many of its steps to either side. */
+const ZOOM_STEPS = 5;
+
+/** @typedef {"whole" | "rush" | "hour" | "minutes"} Range */
+
+/**
+ * A refusal is returned, not thrown: a sale can be seen and stopped without its picture.
+ * @type {(whole: Query, place: Place, signal: AbortSignal) => Promise<Timeline | Problem>}
+ */
+export async function loadPicture(whole, place, signal) {
+  try {
+    const part = await timesOf(whole, place, signal);
+    return await api.timeline({ ...whole, ...part, steps: part.from ? STEPS.part : STEPS.whole }, signal);
+  } catch (thrown) {
+    return Problem.of(thrown);
+  }
+}
+
+/** @type {(whole: Query, place: Place, signal: AbortSignal) => Promise<Query>} */
+async function timesOf(whole, { range, from, to }, signal) {
+  if (from && to) return { from, to };
+  // From a whole step, or the first bar would shrink while one looks.
+  if (range === "hour") return between(Math.ceil(now() / 10_000) * 10_000 - HOUR_MS, now());
+  if (range === "minutes") return between(now() - 5 * MINUTE_MS, now());
+  if (range !== "rush") return {};
+  const { first_granted_at, sold_out_at } = await api.timeline({ ...whole, steps: 2 }, signal);
+  if (!first_granted_at) return {};
+  const first = Date.parse(first_granted_at);
+  const last = sold_out_at ? Date.parse(sold_out_at) + RUSH_MS.after : Infinity;
+  return between(first - RUSH_MS.before, Math.min(last, first + RUSH_MS.longest, now()));
+}
+
+/** @type {(from: number, to: number) => Query} */
+const between = (from, to) => ({ from: new Date(from).toJSON(), to: new Date(to).toJSON() });
+
+/** @type {(timeline: Timeline | Problem, place: Place, ranges: Range[]) => Child} */
+export function picture(timeline, { view, range = "whole", from, to, ...shown }, ranges) {
+  const links = ranges.map((name) =>
+    element(
+      "a",
+      { href: linkTo(view, { ...shown, range: name }), "aria-current": !from && name === range && "true" },
+      t(`range.${name}`),
+    ),
+  );
+  /** @param {Child} [times] */
+  const top = (times) => subheading([t("picture.title"), " ", small(times)], element("nav", {}, links));
+  if (timeline instanceof Problem) return [top(), explain(timeline)];
+  if (!timeline.from || !timeline.to) return [top(), paragraph("panel note", t("picture.nothing"))];
+  const { step_ms: stepMs, steps, missing_nodes } = timeline;
+  /** @param {number} at */
+  const zoom = (at) =>
+    location.assign(
+      linkTo(view, { ...shown, ...between(at - ZOOM_STEPS * stepMs, Math.min(at + ZOOM_STEPS * stepMs, now())) }),
+    );
+  const axis = { from: Date.parse(timeline.from), stepMs, steps: steps.orders.length, zoom: stepMs > 1000 && zoom };
+  const until = dateOf(timeline.to) === dateOf(timeline.from) ? clockOf(timeline.to) : time(timeline.to);
+  return [
+    top(`${time(timeline.from)} – ${until}`),
+    missing_nodes.length > 0 && paragraph("notice warning", t("picture.missing", { nodes: missing_nodes.join(", ") })),
+    answers(timeline),
+    charts(steps, axis),
+  ];
+}
+
+/**
+ * What is asked next morning.
+ * @param {Timeline} timeline
+ */
+function answers({ promotion_id, first_granted_at, sold_out_at, totals }) {
+  const { sold_out = 0, ended = 0 } = totals.refused;
+  // More may be granted than there ever were, which must not look like overselling.
+  const back = totals.expired + totals.cancelled + totals.refunded;
+  const took = sold_out_at && first_granted_at && span(Date.parse(sold_out_at) - Date.parse(first_granted_at));
+  const soldOut =
+    sold_out_at && element("time", { datetime: sold_out_at }, clockOf(sold_out_at), " ", small(dateOf(sold_out_at)));
+  return tiles([
+    promotion_id
+      ? [t("picture.sold_out"), soldOut ?? "–", took ? t("picture.took", { span: took }) : t("picture.not_sold_out")]
+      : [t("picture.grabs"), count(totals.orders + sum(Object.values(totals.refused))), t("picture.grabs_means")],
+    [t("picture.granted"), count(totals.granted), t("picture.granted_means", { back })],
+    [t("picture.too_late"), count(sold_out + ended), t("picture.too_late_means")],
+    [t("picture.never_paid"), count(totals.expired), t("picture.never_paid_means")],
+  ]);
+}
+
+const ENDINGS = /** @type {const} */ (["confirmed", "expired", "cancelled", "refunded"]);
+
+/** @type {(steps: Timeline["steps"], axis: import("./chart.js").Axis) => Node} */
+function charts(steps, axis) {
+  /** @type {(name: string, values: number[]) => import("./chart.js").Series} */
+  const series = (name, values) => ({ name, label: textIfKnown(`series.${name}`) ?? name, values });
+  const [left, taken, ...back] = [steps.remaining, steps.granted, steps.expired, steps.cancelled, steps.refunded].map(
+    ([first = 0]) => first,
+  );
+  // A sale may be over within its first step: the curve begins with what there was before.
+  const before = left + taken - sum(back);
+  const refusals = Object.entries(steps.refused).map(([reason, values]) => series(reason, values));
+  return element(
+    "div",
+    { class: "charts" },
+    curve(t("counter.remaining"), series("remaining", steps.remaining), Math.max(before, 0), axis),
+    bars(t("chart.granted"), [series("orders", steps.orders)], axis),
+    bars(t("chart.refused"), refusals, axis),
+    bars(
+      t("chart.endings"),
+      ENDINGS.map((name) => series(name, steps[name])),
+      axis,
+    ),
+  );
+}

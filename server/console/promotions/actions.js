@@ -1,0 +1,86 @@
+// What can be done with a promotion.
+
+import { api } from "../base/api.js";
+import { fromField } from "../base/time.js";
+import { openDialog } from "../parts/dialog.js";
+import { timeField } from "../parts/fields.js";
+import { button, link } from "../parts/parts.js";
+import { t } from "../texts/language.js";
+import { changePromotion, checkEnd, createPromotion } from "./form.js";
+
+/** @param {Promotion} promotion */
+export function actions(promotion) {
+  const { state } = promotion;
+  const deed = state === "stopped" ? "resume" : "stop";
+  return [
+    link(t("orders.title"), "orders", { promotion: promotion.promotion_id }, "button"),
+    button(t("duplicate.button"), () => createPromotion(promotion)),
+    state === "ended" && button(t("go_on.button"), () => goOn(promotion)),
+    !["ended", "deleted"].includes(state) && [
+      button(t("add.button"), () => addQuantity(promotion)),
+      button(t("word.change"), () => changePromotion(promotion)),
+      button(t(`${deed}.button`), () => confirm(promotion, deed), deed === "resume" ? "main" : undefined),
+    ],
+    state !== "deleted" && [
+      button(t("call_off.button"), () => callOff(promotion), "danger"),
+      button(t("delete.button"), () => confirm(promotion, "delete"), "danger"),
+    ],
+  ];
+}
+
+/** @type {(promotion: Promotion, deed: "stop" | "resume" | "delete") => Node} */
+const confirm = ({ promotion_id: id, remaining, held }, deed) =>
+  openDialog({
+    title: t(`${deed}.title`, { id }),
+    about: [t(`${deed}.about`, { remaining, held })],
+    action: t(`${deed}.action`),
+    danger: deed !== "resume",
+    send: () => api[`${deed}Promotion`](id),
+    done: () => t(`${deed}.done`, { id }),
+  });
+
+/**
+ * It names the version that was seen: two people who restock at once do not add twice.
+ * @param {Promotion} promotion
+ */
+const addQuantity = ({ promotion_id: id, remaining, version }) =>
+  openDialog({
+    title: t("add.title", { id }),
+    about: [t("add.about", { remaining })],
+    fields: [{ name: "add_quantity", label: t("add.label"), type: "number", required: true, min: -remaining }],
+    action: t("add.action"),
+    send: (values) => api.changePromotion(id, { add_quantity: Number(values.add_quantity), expected_version: version }),
+    done: ({ remaining }) => t("add.done", { id, remaining }),
+  });
+
+/** @param {Promotion} promotion */
+const goOn = ({ promotion_id: id, remaining }) =>
+  openDialog({
+    title: t("go_on.title", { id }),
+    about: [t("go_on.about", { remaining })],
+    fields: [timeField("ends_at", t("terms.ends"), null, t("hint.never"))],
+    action: t("go_on.button"),
+    send: ({ ends_at }) => api.changePromotion(id, checkEnd({ ends_at: fromField(ends_at) })),
+    done: () => t("resume.done", { id }),
+  });
+
+/** @param {Promotion} promotion */
+const callOff = ({ promotion_id: id, held, confirmed }) =>
+  openDialog({
+    title: t("call_off.title", { id }),
+    about: [t("call_off.about", { held, confirmed })],
+    fields: [{ name: "refund", label: t("call_off.refund"), type: "checkbox" }],
+    action: t("call_off.action"),
+    danger: true,
+    // A large one takes many calls. They go on as long as each gets further.
+    send: async ({ refund }, tell) => {
+      for (let before = Infinity; ; ) {
+        const { held, confirmed } = await api.callOffPromotion(id, { refund: Boolean(refund) });
+        const left = refund ? held + confirmed : held;
+        if (left === 0 || left >= before) return left;
+        tell(t("call_off.progress", { left }));
+        before = left;
+      }
+    },
+    done: (left) => t(left ? "call_off.again" : "call_off.done", { id, left }),
+  });

@@ -1,0 +1,48 @@
+// Parts of a promotion as several views show them.
+
+import { element } from "../base/dom.js";
+import { count, money } from "../base/format.js";
+import { countdown, now } from "../base/time.js";
+import { link, moment, small } from "../parts/parts.js";
+import { t } from "../texts/language.js";
+
+/** @param {Promotion} promotion */
+export const named = ({ promotion_id: id, title }) => [link(id, "promotion", { id }), small(title)];
+
+/**
+ * What remains of all units, as numbers and as a bar.
+ * @type {(counters: Pick<Promotion, "original" | "added" | "remaining">) => Child}
+ */
+export function stock({ original, added, remaining }) {
+  const all = original + added;
+  const bar = element("progress", { max: Math.max(all, 1), value: remaining, "aria-hidden": "true" });
+  return [element("span", {}, count(remaining), " ", small(t("counter.of", { all }))), bar];
+}
+
+/** @param {Terms} terms */
+export const prices = ({ price }) =>
+  price
+    ? [
+        money(price.promotion_cents, price.currency),
+        small(element("s", {}, money(price.original_cents, price.currency))),
+      ]
+    : "–";
+
+/** @param {Maybe<number>} units */
+export const limit = (units) => (units ? count(units) : t("word.no_limit"));
+
+/** @param {Doubt[]} doubts */
+export const flags = (doubts) => doubts.map((doubt) => element("small", { class: "doubt" }, t(`doubt.${doubt}`)));
+
+/**
+ * What comes next, the start or the end of the sale.
+ * @type {(promotion: Promotion) => [what: string, left: string, at?: Child]}
+ */
+export function saleTime({ state, starts_at, ends_at }) {
+  if (state === "ended" || state === "deleted")
+    return [t("terms.ends"), t(`state.${state}`), state === "ended" && ends_at && moment(ends_at)];
+  const isToCome = starts_at && Date.parse(starts_at) > now();
+  const at = isToCome ? starts_at : ends_at;
+  if (!at) return [t("terms.ends"), t("word.never")];
+  return [t(isToCome ? "counter.starts_in" : "counter.ends_in"), countdown(Date.parse(at) - now()), moment(at)];
+}

@@ -1,0 +1,101 @@
+// One day: its sales in the order in which they start, and the picture of all of them together.
+
+import { element } from "../base/dom.js";
+import { count } from "../base/format.js";
+import { linkTo } from "../base/place.js";
+import { clockOf, dateOf, howFar, now } from "../base/time.js";
+import { badge, heading, link, moment, numbers, pages, paragraph, small, subheading, table } from "../parts/parts.js";
+import { loadPicture, picture } from "../picture/picture.js";
+import { t } from "../texts/language.js";
+import { flags, limit, named, prices, stock } from "./cells.js";
+import { doubtsOf } from "./doubts.js";
+import { byStart, findPromotions, pageOf, startOf } from "./find.js";
+
+export const title = () => t("day.title");
+
+/**
+ * The beginning of a day, or of one so many days later. Not every day has 24 hours.
+ * @type {(date: string, later?: number) => string}
+ */
+function midnight(date, later = 0) {
+  const day = new Date(`${date}T00:00`);
+  day.setDate(day.getDate() + later);
+  return day.toJSON();
+}
+
+/**
+ * @param {Place} place
+ * @param {AbortSignal} signal
+ */
+export async function load(place, signal) {
+  const date = place.date && midnight(place.date) ? place.date : dateOf(now());
+  const [from, to] = [midnight(date), midnight(date, 1)];
+  /** @param {Promotion} promotion */
+  const isOfTheDay = (promotion) => {
+    const { state, ends_at } = promotion;
+    const goesOn = ends_at ? ends_at > from : state !== "ended";
+    return state !== "deleted" && startOf(promotion) < to && (goesOn || startOf(promotion) >= from);
+  };
+  const soFar = { from, to: new Date(Math.min(Date.parse(to), now())).toJSON() };
+  const [found, timeline] = await Promise.all([
+    findPromotions({}, isOfTheDay, signal),
+    from < soFar.to && loadPicture(soFar, place, signal),
+  ]);
+  const { own = [], earlier = [] } = Object.groupBy(found.sort(byStart), (one) =>
+    startOf(one) < from ? "earlier" : "own",
+  );
+  return { date, own, earlier, timeline };
+}
+
+/** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
+export function show({ date, own, earlier, timeline }, place) {
+  const { rows, next } = pageOf([...own, ...earlier], place.after);
+  const figures = [t("counter.remaining"), t("counter.confirmed"), t("terms.sale_price"), t("terms.per_pin")];
+  const columns = [t("word.promotion"), t("word.state"), t("terms.starts"), ...figures.map(numbers), t("terms.ends")];
+  return [
+    heading(new Date(midnight(date)).toLocaleDateString(t("language.tag"), { dateStyle: "full" }), otherDays(date)),
+    timeline && picture(timeline, place, date === dateOf(now()) ? ["whole", "hour", "minutes"] : ["whole"]),
+    subheading([
+      t("day.own", { count: own.length }),
+      " ",
+      earlier.length > 0 && small(t("day.earlier", { count: earlier.length })),
+    ]),
+    rows.length
+      ? table(
+          title(),
+          columns,
+          rows.map((promotion) => row(promotion, date)),
+        )
+      : paragraph("empty", t("day.none")),
+    pages(place, next),
+  ];
+}
+
+/** @param {string} date */
+function otherDays(date) {
+  /** @param {{ target: HTMLInputElement }} event */
+  const onchange = ({ target }) => location.replace(linkTo("day", { date: target.value }));
+  return [
+    link(t("day.before"), "day", { date: dateOf(midnight(date, -1)) }, "button"),
+    element("input", { name: "date", type: "date", value: date, "aria-label": title(), onchange }),
+    link(t("day.after"), "day", { date: dateOf(midnight(date, 1)) }, "button"),
+  ];
+}
+
+/** @type {(promotion: Promotion, date: string) => { key: string, cells: Child[] }} */
+function row(promotion, date) {
+  const { state, price, limits, ends_at } = promotion;
+  /** @param {string} at */
+  const when = (at) => [dateOf(at) === date ? element("strong", {}, clockOf(at)) : moment(at), " ", small(howFar(at))];
+  const cells = [
+    named(promotion),
+    [badge(state), state === "scheduled" && flags(doubtsOf({ price, limits }))],
+    when(startOf(promotion)),
+    stock(promotion),
+    count(promotion.confirmed),
+    prices(promotion),
+    limit(limits.per_pin),
+    ends_at ? when(ends_at) : state !== "ended" && t("word.never"),
+  ];
+  return { key: promotion.promotion_id, cells };
+}

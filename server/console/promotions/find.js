@@ -1,0 +1,45 @@
+// Searching and sorting promotions, which the API leaves to its callers.
+
+import { api } from "../base/api.js";
+
+/** Promotions on one page. */
+export const ROWS = 100;
+
+/** Promotions asked for at a time: a slow line has them in time. */
+const AT_ONCE = 250;
+
+/**
+ * Those that match, in the order of their ids, until there are `enough`.
+ * @param {{ state?: string, after?: string | null, enough?: number }} asked
+ * @param {(promotion: Promotion) => boolean} matches
+ * @param {AbortSignal} signal
+ */
+export async function findPromotions({ state, after, enough = Infinity }, matches, signal) {
+  const found = [];
+  let limit = Math.min(enough, AT_ONCE);
+  do {
+    const page = await api.promotions({ state, after, limit }, signal);
+    found.push(...page.promotions.filter(matches));
+    after = page.next;
+    limit = AT_ONCE;
+  } while (after && found.length < enough);
+  return found;
+}
+
+/**
+ * When it went on sale or will: never before it was there.
+ * @param {Promotion} promotion
+ */
+export const startOf = ({ starts_at, created_at }) => (starts_at && starts_at > created_at ? starts_at : created_at);
+
+/** @type {(one: Promotion, other: Promotion) => number} */
+export const byStart = (one, other) => Date.parse(startOf(one)) - Date.parse(startOf(other));
+
+/**
+ * One page of a whole list. `after` and `next` count the rows before a page.
+ * @type {<Row>(all: Row[], after?: string) => { rows: Row[], next: number | null }}
+ */
+export function pageOf(all, after) {
+  const end = (Number(after) || 0) + ROWS;
+  return { rows: all.slice(end - ROWS, end), next: end < all.length ? end : null };
+}

@@ -1,0 +1,214 @@
+// The terms of a promotion as a form: of a new one, and what may change of one that is there.
+//
+// Invariant: a change sends only what was changed, so that it takes back nothing that others
+// changed meanwhile.
+
+import { api } from "../base/api.js";
+import { valuesOf } from "../base/dom.js";
+import { digits, money, toAmount, toCents, toNumber } from "../base/format.js";
+import { linkTo } from "../base/place.js";
+import { DAY_MS, fromField, MINUTE_MS, now } from "../base/time.js";
+import { openDialog } from "../parts/dialog.js";
+import { timeField } from "../parts/fields.js";
+import { rateFields, rateOf } from "../parts/rate.js";
+import { mistake } from "../parts/refusal.js";
+import { t } from "../texts/language.js";
+import { questions } from "./doubts.js";
+
+/** @type {Schemas["Channel"][]} */
+const CHANNELS = ["app", "wechat", "qq", "web"];
+
+/** @type {Terms} */
+const SUGGESTED = { limits: { ipv6_prefix: 64 } };
+
+const UNITS = { type: "number", min: 1, max: 2 ** 31 };
+const AMOUNT = { type: "number", min: 0, step: "any" };
+const MINUTES = { ...AMOUNT, max: (30 * DAY_MS) / MINUTE_MS, required: true };
+
+/** @param {Promotion} [model] The promotion that it is a copy of. */
+export function createPromotion(model) {
+  const terms = model ?? SUGGESTED;
+  const skus = terms.sku_ids?.join(", ");
+  /** @param {Values} values */
+  const promotionOf = (values) => ({
+    promotion_id: values.promotion_id,
+    quantity: Number(values.quantity),
+    // Those of the model may have commas within them.
+    sku_ids: values.sku_ids === skus ? terms.sku_ids : values.sku_ids.split(/\s*[,，、;；]\s*/).filter(Boolean),
+    kind: Number(values.kind),
+    ...checkEnd(termsOf(values)),
+  });
+  openDialog({
+    title: model ? t("duplicate.title", { id: model.promotion_id }) : t("create.button"),
+    fields: [
+      { name: "promotion_id", label: t("terms.id"), required: true, maxlength: 128 },
+      titleField(terms),
+      { name: "quantity", label: t("terms.quantity"), value: terms.quantity, required: true, ...UNITS },
+      { name: "sku_ids", label: t("terms.skus"), value: skus, placeholder: t("hint.commas") },
+      startField(terms),
+      ...laterFields(terms, {
+        name: "kind",
+        label: t("terms.kind"),
+        type: "number",
+        min: 0,
+        value: terms.kind,
+        hint: t("hint.kind"),
+      }),
+    ],
+    action: t("create.action"),
+    doubts: (values) => questions(promotionOf(values)),
+    send: (values) => api.createPromotion(promotionOf(values)),
+    done: ({ promotion_id: id }) => {
+      location.hash = linkTo("promotion", { id });
+      return t("create.done", { id });
+    },
+  });
+}
+
+/** @param {Promotion} promotion */
+export function changePromotion(promotion) {
+  const { promotion_id: id, starts_at } = promotion;
+  // Once it has started its start stays.
+  const mayMove = starts_at && Date.parse(starts_at) > now();
+  /** @type {(values: Values) => Terms} */
+  const changed = (values) => {
+    const after = checkEnd(termsOf(values));
+    const changes = differences(before, after);
+    // The node merges limits, too.
+    return changes.limits ? { ...changes, limits: differences(before.limits, after.limits) } : changes;
+  };
+  const dialog = openDialog({
+    title: t("change.title", { id }),
+    fields: [titleField(promotion), ...(mayMove ? [startField(promotion)] : []), ...laterFields(promotion)],
+    action: t("word.save"),
+    doubts: (values) => [...questions(changed(values)), ...raised(promotion, changed(values))],
+    send: (values) => api.changePromotion(id, changed(values)),
+    done: () => t("change.done", { id }),
+  });
+  const before = termsOf(valuesOf(dialog.querySelector("form")));
+}
+
+/**
+ * Refuses an end at which nothing would be sold.
+ * @type {<T extends Terms>(terms: T) => T}
+ */
+export function checkEnd(terms) {
+  const { starts_at, ends_at } = terms;
+  if (ends_at && Date.parse(ends_at) <= now()) throw mistake("ends_at", t("mistake.past"));
+  if (ends_at && starts_at && ends_at <= starts_at) throw mistake("ends_at", t("mistake.before_the_start"));
+  return terms;
+}
+
+/** @type {<T extends object>(before: T, after: T) => Partial<T>} */
+function differences(before, after) {
+  const changes = { ...after };
+  for (const name in after) if (JSON.stringify(after[name]) === JSON.stringify(before[name])) delete changes[name];
+  return changes;
+}
+
+/** @type {(before: Terms, changes: Terms) => string[]} */
+function raised({ price: before }, { price: after }) {
+  if (!before || !after || after.promotion_cents <= before.promotion_cents) return [];
+  const [from, to] = [before, after].map((price) => money(price.promotion_cents, price.currency));
+  return [t("question.raised", { from, to })];
+}
+
+/** @param {Terms} terms */
+const titleField = ({ title }) => ({ name: "title", label: t("terms.title"), value: title });
+
+/** @param {Terms} terms */
+const startField = ({ starts_at }) => timeField("starts_at", t("terms.starts"), starts_at, t("hint.at_once"));
+
+/** @type {(terms: Terms, ...seldom: Field[]) => (Field | Fieldset)[]} */
+function laterFields(
+  { ends_at, limits, rate, price, channels = CHANNELS, payment_timeout_ms = 20 * MINUTE_MS },
+  ...seldom
+) {
+  /** @param {keyof Schemas["Limits"]} name */
+  const limit = (name) => ({ name: `limits.${name}`, label: t(`terms.${name}`), value: limits?.[name], ...UNITS });
+  /** @type {(name: "promotion_cents" | "original_cents", label: string) => Field} */
+  const amount = (name, label) => ({
+    name: `price.${name}`,
+    label,
+    value: price && toAmount(price[name], price.currency),
+    ...AMOUNT,
+  });
+  return [
+    timeField("ends_at", t("terms.ends"), ends_at, t("hint.never")),
+    { legend: t("form.limits"), fields: [limit("per_pin"), limit("per_order"), limit("per_ip")] },
+    {
+      legend: t("form.price"),
+      fields: [
+        amount("promotion_cents", t("terms.sale_price")),
+        amount("original_cents", t("terms.usual_price")),
+        { name: "price.currency", label: t("terms.currency"), value: price?.currency ?? "CNY", maxlength: 3 },
+      ],
+    },
+    {
+      legend: t("terms.channels"),
+      fields: CHANNELS.map((name) => ({
+        name,
+        label: t(`channel.${name}`),
+        type: "checkbox",
+        checked: channels.includes(name),
+      })),
+    },
+    {
+      legend: t("form.more"),
+      folded: true,
+      fields: [
+        {
+          name: "payment_timeout_ms",
+          label: t("terms.minutes_to_pay"),
+          value: payment_timeout_ms / MINUTE_MS,
+          ...MINUTES,
+        },
+        { ...limit("unpaid_per_pin"), hint: t("hint.unpaid") },
+        ...rateFields(rate, t("hint.rate")),
+        { ...limit("ipv6_prefix"), max: 128, hint: t("hint.ipv6") },
+        ...seldom,
+      ],
+    },
+  ];
+}
+
+/**
+ * The terms as the API takes them. What is empty is null.
+ * @param {Values} values
+ */
+function termsOf(values) {
+  const channels = CHANNELS.filter((name) => values[name]);
+  if (channels.length === 0) throw mistake("channels", t("mistake.no_channel"));
+  return {
+    title: values.title,
+    starts_at: fromField(values.starts_at),
+    ends_at: fromField(values.ends_at),
+    limits: {
+      per_order: toNumber(values["limits.per_order"]),
+      per_pin: toNumber(values["limits.per_pin"]),
+      per_ip: toNumber(values["limits.per_ip"]),
+      unpaid_per_pin: toNumber(values["limits.unpaid_per_pin"]),
+      ipv6_prefix: toNumber(values["limits.ipv6_prefix"]),
+    },
+    rate: rateOf(values),
+    payment_timeout_ms: Math.round(Number(values.payment_timeout_ms) * MINUTE_MS),
+    channels,
+    price: priceOf(values),
+  };
+}
+
+/** @param {Values} values */
+function priceOf(values) {
+  const names = ["price.promotion_cents", "price.original_cents"];
+  if (names.every((name) => !values[name])) return null;
+  const currency = values["price.currency"].toUpperCase();
+  if (!/^[A-Z]{3}$/.test(currency)) throw mistake("price.currency", t("mistake.currency"));
+  const [promotion_cents, original_cents] = names.map((name) => {
+    if (!values[name]) throw mistake(name, t("mistake.half_a_price"));
+    const cents = toCents(values[name], currency);
+    const isExact = Number(toAmount(cents, currency)) === Number(values[name]);
+    if (!isExact) throw mistake(name, t("mistake.digits", { currency, digits: digits(currency) }));
+    return cents;
+  });
+  return { promotion_cents, original_cents, currency };
+}

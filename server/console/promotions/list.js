@@ -1,0 +1,118 @@
+// All promotions, live: found by state and by what their id, title or SKUs contain.
+
+import { element, valuesOf } from "../base/dom.js";
+import { count } from "../base/format.js";
+import { linkTo } from "../base/place.js";
+import { downloadButton } from "../parts/download.js";
+import {
+  badge,
+  button,
+  choice,
+  heading,
+  link,
+  momentAndHowFar,
+  numbers,
+  pages,
+  paragraph,
+  searchField,
+  stateChoice,
+  table,
+} from "../parts/parts.js";
+import { t } from "../texts/language.js";
+import { named, prices, stock } from "./cells.js";
+import { byStart, findPromotions, pageOf, ROWS, startOf } from "./find.js";
+import { createPromotion } from "./form.js";
+import { readPace } from "./pace.js";
+
+const STATES = ["scheduled", "active", "sold_out", "stopped", "ended", "deleted"];
+
+export const title = () => t("promotions.title");
+
+/**
+ * @param {Place} place
+ * @param {AbortSignal} signal
+ */
+export async function load(place, signal) {
+  const { rows, next } = place.sort
+    ? pageOf(await findSorted(place, signal), place.after)
+    : await findPage(place, signal);
+  return { promotions: rows, next, readings: readPace(rows), asked: place };
+}
+
+/** @type {(place: Place) => (promotion: Promotion) => boolean} */
+function matching({ search = "" }) {
+  const text = search.toLowerCase();
+  return ({ promotion_id, title, sku_ids }) =>
+    [promotion_id, title, ...sku_ids].join("\n").toLowerCase().includes(text);
+}
+
+/** @type {(place: Place, signal: AbortSignal) => Promise<Promotion[]>} */
+async function findSorted(place, signal) {
+  const found = await findPromotions({ state: place.state }, matching(place), signal);
+  found.sort(byStart);
+  return place.sort === "latest" ? found.reverse() : found;
+}
+
+/**
+ * In the order of ids a page is found without reading all.
+ * @type {(place: Place, signal: AbortSignal) => Promise<{ rows: Promotion[], next?: string }>}
+ */
+async function findPage(place, signal) {
+  const found = await findPromotions({ ...place, enough: ROWS + 1 }, matching(place), signal);
+  return { rows: found.slice(0, ROWS), next: found[ROWS] && found[ROWS - 1].promotion_id };
+}
+
+/** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
+export function show({ promotions, next, readings, asked }, place) {
+  const figures = [
+    t("counter.remaining"),
+    t("counter.held"),
+    t("counter.confirmed"),
+    t("counter.tried"),
+    t("counter.pace"),
+    t("terms.sale_price"),
+  ];
+  const columns = [t("word.promotion"), t("word.state"), ...figures.map(numbers), t("terms.starts")];
+  const rows = promotions.map((promotion) => ({
+    key: promotion.promotion_id,
+    cells: [
+      named(promotion),
+      badge(promotion.state),
+      stock(promotion),
+      ...[promotion.held, promotion.confirmed, promotion.attempts, readings.get(promotion.promotion_id)?.pace].map(
+        count,
+      ),
+      prices(promotion),
+      momentAndHowFar(startOf(promotion)),
+    ],
+  }));
+  const none = place.state || place.search || place.after ? "promotions.no_match" : "promotions.none";
+  return [
+    heading(
+      title(),
+      downloadButton("promotions", { state: place.state }),
+      link(t("sheet.title"), "sheet", {}, "button"),
+      button(t("create.button"), () => createPromotion(), "main"),
+    ),
+    filters(place, asked !== place),
+    rows.length ? table(title(), columns, rows) : paragraph("empty", t(none)),
+    pages(place, next),
+  ];
+}
+
+/** @type {(place: Place, isSearching: boolean) => Node} */
+function filters({ state, search, sort }, isSearching) {
+  /** @param {Event} event */
+  const refine = (event) => {
+    event.preventDefault();
+    location.replace(linkTo("promotions", valuesOf(event.currentTarget)));
+  };
+  return element(
+    "form",
+    { class: "filters", role: "search", oninput: refine, onsubmit: refine },
+    searchField("search", t("promotions.search"), search),
+    stateChoice(STATES, state),
+    choice("sort", t("sort.label"), { "": t("sort.id"), earliest: t("sort.earliest"), latest: t("sort.latest") }, sort),
+    isSearching && paragraph("note", t("promotions.searching")),
+  );
+}

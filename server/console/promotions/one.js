@@ -1,0 +1,73 @@
+// One promotion: how it stands, how it sold, and all its terms.
+
+import { api } from "../base/api.js";
+import { count, money } from "../base/format.js";
+import { span } from "../base/time.js";
+import { badge, facts, heading, moment, momentAndHowFar, paragraph, subheading, tiles } from "../parts/parts.js";
+import { rateText } from "../parts/rate.js";
+import { loadPicture, picture } from "../picture/picture.js";
+import { t } from "../texts/language.js";
+import { actions } from "./actions.js";
+import { limit, saleTime, stock } from "./cells.js";
+import { startOf } from "./find.js";
+
+/** @param {Place} place */
+export const title = ({ id = "" }) => id;
+
+/**
+ * @param {Place} place
+ * @param {AbortSignal} signal
+ */
+export async function load(place, signal) {
+  const { id = "" } = place;
+  const [promotion, timeline] = await Promise.all([
+    api.promotion(id, signal),
+    loadPicture({ promotion_id: id }, place, signal),
+  ]);
+  return { promotion, timeline };
+}
+
+/** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
+export const show = ({ promotion, timeline }, place) => [
+  heading(promotion.promotion_id, actions(promotion)),
+  paragraph("lead", badge(promotion.state), promotion.title),
+  tiles([
+    [t("counter.remaining"), stock(promotion)],
+    [t("counter.held"), count(promotion.held), t("counter.held_means")],
+    [t("counter.confirmed"), count(promotion.confirmed), t("counter.confirmed_means")],
+    saleTime(promotion),
+  ]),
+  picture(timeline, place, ["whole", "rush", "hour", "minutes"]),
+  subheading(t("terms.terms")),
+  terms(promotion),
+];
+
+/** @param {Promotion} promotion */
+function terms(promotion) {
+  const { limits, price, rate, ends_at } = promotion;
+  return facts([
+    [t("terms.starts"), momentAndHowFar(startOf(promotion))],
+    [t("terms.ends"), ends_at ? momentAndHowFar(ends_at) : t("word.never")],
+    [t("terms.time_to_pay"), span(promotion.payment_timeout_ms)],
+    [t("terms.channels"), promotion.channels.map((name) => t(`channel.${name}`)).join(", ")],
+    [t("terms.per_pin"), limit(limits.per_pin)],
+    [t("terms.per_order"), limit(limits.per_order)],
+    [t("terms.per_ip"), limit(limits.per_ip)],
+    [t("terms.unpaid_per_pin"), limit(limits.unpaid_per_pin)],
+    [t("counter.original"), count(promotion.original)],
+    [t("counter.added"), count(promotion.added)],
+    [t("counter.granted"), count(promotion.granted)],
+    [t("counter.returned"), count(promotion.returned)],
+    [t("terms.sale_price"), price && money(price.promotion_cents, price.currency)],
+    [t("terms.usual_price"), price && money(price.original_cents, price.currency)],
+    [t("terms.price_now"), price && money(promotion.current_price_cents ?? 0, price.currency)],
+    [t("terms.skus"), promotion.sku_ids.join(", ")],
+    [t("terms.rate"), rate ? rateText(rate) : t("terms.rate_of_the_cluster")],
+    [t("counter.attempts"), count(promotion.attempts)],
+    [t("terms.ipv6_prefix"), String(limits.ipv6_prefix ?? 128)],
+    [t("terms.kind"), String(promotion.kind)],
+    [t("terms.created"), moment(promotion.created_at)],
+    [t("terms.shard"), String(promotion.shard)],
+    [t("word.version"), String(promotion.version)],
+  ]);
+}

@@ -1,0 +1,171 @@
+// Promotions from a spreadsheet: a node reads the file, and the page shows what each row would do.
+//
+// Invariant: what is created is what the preview showed, and nothing is while a row is bad, unless
+// somebody says to skip those.
+
+import { api, Problem } from "../base/api.js";
+import { element, redraw, valuesOf } from "../base/dom.js";
+import { ZONE } from "../base/time.js";
+import { openDialog } from "../parts/dialog.js";
+import { save } from "../parts/download.js";
+import { button, choice, heading, link, pages, paragraph, small, subheading } from "../parts/parts.js";
+import { explain } from "../parts/refusal.js";
+import { t } from "../texts/language.js";
+import { pageOf } from "./find.js";
+import { doubtsOfRow, rowTable } from "./sheet_rows.js";
+
+/** @typedef {import("./sheet_rows.js").Row} Row */
+
+/** What a node takes in one request. It hangs up on more, which a browser tells as silence. */
+const BYTES_MAX = 1 << 20;
+
+/** Rows that are created by one request, at most. */
+const ROWS_AT_ONCE = 200;
+
+/** @type {Values} How the file is to be read. */
+let settings = { time_zone: ZONE, currency: "CNY" };
+
+/** @type {{ file?: File, sheets?: string[] }} */
+let chosen = {};
+
+/** @type {{ rows?: Row[], ignored?: Preview["ignored"], problem?: Problem }} */
+let read = {};
+
+let reading = new AbortController();
+
+export const title = () => t("sheet.title");
+
+/** The file is read when it is chosen, not every second. */
+export const load = async () => null;
+
+/** @type {View["show"]} */
+export const show = (_, place) => [
+  heading(title(), button(t("sheet.template"), saveTemplate)),
+  element(
+    "label",
+    { class: "drop" },
+    element("strong", {}, chosen.file?.name ?? t("sheet.choose")),
+    small(t(chosen.file ? "sheet.choose_again" : "sheet.about")),
+    element("input", { name: "file", type: "file", onchange: choose }),
+  ),
+  element(
+    "form",
+    { class: "filters", onchange: changeSettings },
+    element("label", {}, t("sheet.zone"), element("input", { name: "time_zone", value: settings.time_zone })),
+    element(
+      "label",
+      {},
+      t("terms.currency"),
+      element("input", { name: "currency", value: settings.currency, size: 4 }),
+    ),
+    chosen.sheets && sheetChoice(chosen.sheets),
+  ),
+  read.problem && element("div", { class: "notice trouble", role: "alert" }, explain(read.problem)),
+  read.rows ? preview(read.rows, place) : chosen.file && !read.problem && paragraph("empty", t("frame.loading")),
+];
+
+/** Excel takes a file for UTF-8 by the mark at its beginning. */
+const saveTemplate = () => save(`${t("promotions.title")}.csv`, new Blob([`\ufeff${t("sheet.headings")}\r\n`]));
+
+/** @param {string[]} sheets */
+function sheetChoice(sheets) {
+  const options = { "": "–", ...Object.fromEntries(sheets.map((name) => [name, name])) };
+  return element("label", {}, t("sheet.sheet"), choice("sheet", t("sheet.sheet"), options, settings.sheet));
+}
+
+/** @param {{ target: HTMLInputElement }} event */
+function choose({ target }) {
+  chosen = { file: target.files?.[0] };
+  settings.sheet = "";
+  // So that the same file can be chosen again, once it is corrected.
+  target.value = "";
+  readFile();
+}
+
+/** @param {Event} event */
+function changeSettings(event) {
+  settings = valuesOf(event.currentTarget);
+  readFile();
+}
+
+async function readFile() {
+  reading.abort();
+  reading = new AbortController();
+  const { signal } = reading;
+  read = {};
+  location.hash = "sheet";
+  redraw();
+  if (!chosen.file) return;
+  try {
+    if (chosen.file.size > BYTES_MAX) throw new Problem({ code: "file_too_large" });
+    const bytes = await chosen.file.arrayBuffer().catch(() => Promise.reject(new Problem({ code: "file_changed" })));
+    read = await api.previewSheet(settings, new Blob([bytes]), signal);
+  } catch (thrown) {
+    if (signal.aborted) return;
+    const problem = Problem.of(thrown);
+    read = { problem };
+    chosen.sheets = problem.told.sheets ?? chosen.sheets;
+    if (problem.isAboutToken) dispatchEvent(new Event("token"));
+  }
+  redraw();
+}
+
+/** @type {(rows: Row[], place: Place) => Child} */
+function preview(rows, place) {
+  const outcomes = Map.groupBy(rows, ({ outcome }) => outcome);
+  const [good, bad] = [outcomes.get("valid") ?? [], outcomes.get("refused") ?? []];
+  const summary = [...outcomes].map(([outcome, { length }]) => t(`sheet.${outcome}`, { count: length }));
+  const ignored = read.ignored?.map(({ heading, cell }) => `${heading} (${cell})`).join(", ");
+  // What has to be corrected comes first, however long the file is.
+  const page = pageOf([...bad, ...rows.filter(({ outcome }) => outcome !== "refused")], place.after);
+  return [
+    subheading(
+      summary.join(" · "),
+      outcomes.has("created") && link(t("sheet.see_them"), "promotions", { sort: "latest" }, "button"),
+      good.length > 0 && button(t("sheet.create", { count: good.length }), () => askToCreate(good, bad.length), "main"),
+    ),
+    ignored && paragraph("notice warning", t("sheet.ignored", { columns: ignored })),
+    rowTable(page.rows),
+    pages(place, page.next),
+  ];
+}
+
+/** @type {(rows: Row[], bad: number) => Node} */
+const askToCreate = (rows, bad) =>
+  openDialog({
+    title: t("sheet.create", { count: rows.length }),
+    about: [t("sheet.as_shown")],
+    fields: bad
+      ? [{ name: "skip_bad", label: t("sheet.skip_bad", { count: bad }), type: "checkbox", required: true }]
+      : [],
+    action: t("create.action"),
+    doubts: () =>
+      [...Map.groupBy(rows.flatMap(doubtsOfRow), (doubt) => doubt)].map(([doubt, { length }]) =>
+        t("sheet.doubt", { doubt: t(`doubt.${doubt}`), count: length }),
+      ),
+    send: async (_, tell) => {
+      for (let at = 0; at < rows.length; at += ROWS_AT_ONCE) {
+        tell(t("sheet.created", { count: at }));
+        await create(rows.slice(at, at + ROWS_AT_ONCE));
+      }
+    },
+    done: () => t("sheet.created", { count: rows.filter(({ outcome }) => outcome === "created").length }),
+  });
+
+/**
+ * Creates them, and writes into each row what became of it.
+ * @param {Row[]} rows
+ */
+async function create(rows) {
+  const lines = new Blob(rows.map(({ promotion }) => `${JSON.stringify(promotion)}\n`));
+  if (lines.size > BYTES_MAX && rows.length > 1) {
+    for (const row of rows) await create([row]);
+    return;
+  }
+  for (const [at, result] of (await api.importPromotions(lines)).entries()) {
+    if ("outcome" in result) rows[at].outcome = result.outcome;
+    // It stays a row to be created: an import may be repeated.
+    else if (result.status >= 429) throw new Problem(result);
+    else Object.assign(rows[at], { outcome: "refused", problems: [result] });
+  }
+}

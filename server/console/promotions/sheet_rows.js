@@ -1,0 +1,60 @@
+// The rows of a spreadsheet as a node has understood them, and what is wrong with them.
+
+import { element } from "../base/dom.js";
+import { count } from "../base/format.js";
+import { badge, link, moment, momentAndHowFar, numbers, small, table } from "../parts/parts.js";
+import { t, textIfKnown } from "../texts/language.js";
+import { flags, limit, prices } from "./cells.js";
+import { doubtsOf } from "./doubts.js";
+
+/** @typedef {Preview["rows"][number]} Read */
+/** @typedef {Omit<Read, "outcome"> & { outcome: Read["outcome"] | "created" }} Row */
+
+/**
+ * The node's, and the page's own: a start may have passed since the file was read.
+ * @param {Row} row
+ */
+export const doubtsOfRow = ({ warnings, promotion }) => [...new Set([...warnings, ...doubtsOf(promotion ?? {})])];
+
+/** @param {Row[]} rows */
+export function rowTable(rows) {
+  const { bad, good } = Object.groupBy(rows, ({ outcome }) => (outcome === "refused" ? "bad" : "good"));
+  const first = [t("word.promotion"), numbers(t("sheet.row")), t("sheet.outcome")];
+  const figures = [t("terms.quantity"), t("terms.sale_price"), t("terms.per_pin")].map(numbers);
+  return [
+    bad && table(t("state.refused"), [...first, t("sheet.problem")], bad.map(badRow)),
+    good && table(t("promotions.title"), [...first, ...figures, t("terms.starts"), t("terms.ends")], good.map(goodRow)),
+  ];
+}
+
+/** @param {Row} row */
+const badRow = ({ row, promotion_id, outcome, problems }) => ({
+  cells: [element("strong", {}, promotion_id ?? "–"), String(row), badge(outcome), problems.map(problemText)],
+});
+
+/** @param {Row["problems"][number]} problem */
+function problemText({ code, cell, heading, text, detail }) {
+  const what = textIfKnown(`cell.${code}`, { detail }) ?? textIfKnown(`refusal.${code}`) ?? detail;
+  const where = cell && [element("strong", {}, cell), " ", heading, " ", text && element("code", {}, text), " "];
+  return element("div", {}, where, element("span", { class: "problem" }, what));
+}
+
+/** @param {Row} row */
+function goodRow(row) {
+  /** @type {Terms} */
+  const terms = row.promotion ?? {};
+  const { promotion_id: id = "", title, sku_ids, quantity, starts_at, ends_at, limits } = terms;
+  const isToCome = row.outcome === "valid";
+  const skus = sku_ids?.[0] && `SKU ${sku_ids.slice(0, 3).join(", ")}${sku_ids.length > 3 ? ", …" : ""}`;
+  const cells = [
+    [isToCome ? element("strong", {}, id) : link(id, "promotion", { id }), small(title), small(skus)],
+    String(row.row),
+    [badge(row.outcome), isToCome && flags(doubtsOfRow(row))],
+    count(quantity),
+    prices(terms),
+    limit(limits?.per_pin),
+    starts_at ? momentAndHowFar(starts_at) : t("word.at_once"),
+    ends_at ? moment(ends_at) : t("word.never"),
+  ];
+  return { cells };
+}

@@ -1,0 +1,39 @@
+// The reader's language, and texts in it.
+//
+// Invariant: whatever the console says in words of its own stands in en.js and zh.js.
+
+import { en } from "./en.js";
+import { zh } from "./zh.js";
+
+/** @type {Record<string, Partial<Record<string, string>>>} */
+const TEXTS = { en, zh };
+
+/** Where the language is kept once somebody has chosen one. Until then it is the browser's. */
+const CHOSEN = "qiang.language";
+
+const wished = [localStorage.getItem(CHOSEN) ?? "", ...navigator.languages].map((tag) => tag.split("-")[0]);
+let language = wished.find((name) => Object.hasOwn(TEXTS, name)) ?? "en";
+
+export function switchLanguage() {
+  language = language === "en" ? "zh" : "en";
+  localStorage.setItem(CHOSEN, language);
+}
+
+/** @typedef {Record<string, unknown>} Fillings */
+
+/**
+ * A text, with `{name}` filled in. `{name|unit|units}` is a number with the word that fits it.
+ * @type {(key: keyof typeof en, fillings?: Fillings) => string}
+ */
+export const t = (key, fillings) => textIfKnown(key, fillings) ?? key;
+
+/**
+ * The text for a word of a node, which may know more words than this page.
+ * @type {(key: string, fillings?: Fillings) => string | undefined}
+ */
+export const textIfKnown = (key, fillings = {}) =>
+  TEXTS[language][key]?.replace(/\{(\w+)(?:\|(.*?)\|(.*?))?\}/g, (_, name, one, many) => {
+    const value = fillings[name] ?? "–";
+    const text = typeof value === "number" ? value.toLocaleString("en") : String(value);
+    return one ? `${text} ${value === 1 ? one : many}` : text;
+  });

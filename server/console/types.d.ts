@@ -1,0 +1,69 @@
+// The types that JSDoc comments name. Those of the API are made from openapi.json by
+// `npm run check`, so the console cannot read a member that no answer has.
+
+type Schemas = import("./node_modules/.openapi.js").components["schemas"];
+
+type Cluster = Schemas["Cluster"];
+type ClusterNode = Schemas["Node"];
+type Config = Schemas["Config"];
+type Group = Schemas["Group"];
+type NewPromotion = Schemas["NewPromotion"];
+type Order = Schemas["Order"];
+type Preview = Schemas["Sheet"];
+type Promotion = Schemas["Promotion"];
+type Timeline = Schemas["Timeline"];
+
+/** What a promotion is given, or a part of that. */
+type Terms = Partial<NewPromotion>;
+
+/** Terms that are seldom meant. */
+type Doubt = Preview["rows"][number]["warnings"][number];
+
+type Maybe<T> = T | null | undefined;
+
+/** A moment: RFC 3339, or milliseconds since 1970. */
+type Moment = string | number;
+
+/** What an element may hold. Lists are flattened, and what is null or false is left out. */
+type Child = Maybe<Node | string | false> | Child[];
+
+/** The view, and what it is asked to show. */
+type Place = { view: string } & Partial<Record<string, string>>;
+
+/** Parameters of an address or a request. Empty ones are left out. */
+type Query = Record<string, Maybe<string | number | boolean>>;
+
+interface View {
+  title(place: Place): string;
+  load(place: Place, signal: AbortSignal): Promise<unknown>;
+  show(loaded: unknown, place: Place): Child;
+}
+
+/** What a view's `load` has found. */
+type Loaded<Load extends View["load"]> = Awaited<ReturnType<Load>>;
+
+/** A field of a dialog. It has the name of the API's member, so that a refusal finds it. */
+interface Field {
+  name: string;
+  label: string;
+  /** Stands below it. A function is asked again whenever the field changes. */
+  hint?: string | ((value: string) => string);
+  /** Makes it a choice: labels by value. */
+  options?: Record<string, string>;
+  [attribute: string]: unknown;
+}
+
+interface Fieldset {
+  legend: string;
+  fields: Field[];
+  /** It is seldom needed, and shown when its legend is pressed. */
+  folded?: boolean;
+}
+
+/** What fields hold, by name. A box that is not ticked holds the empty text. */
+type Values = Record<string, string>;
+
+interface WindowEventMap {
+  /** Something was changed; the text says what. */
+  done: CustomEvent<string>;
+}

@@ -1,0 +1,58 @@
+//! What the console says while nodes die.
+
+use qiang_tests::{Browser, Cluster};
+
+#[test]
+fn the_console_tells_of_a_dead_leader_and_leads_from_a_lost_quorum_to_recovery() {
+    let Some(page) = Browser::speaking("en") else {
+        return;
+    };
+    let mut cluster = Cluster::of_four();
+    cluster.node(1).promotion("phone").create();
+    page.open(cluster.node(3), "cluster")
+        .sees("Every shard is led");
+
+    cluster.node_mut(1).kill();
+    page.sees("The cluster sells, but needs attention.")
+        .sees("leads while node 1 is away")
+        .does_not_see("leadership goes");
+
+    cluster.node_mut(2).kill();
+    page.sees("No quorum")
+        .press("Promotions")
+        .sees("This cannot be read without a quorum.");
+    page.press("What to do")
+        .sees("Node 1, 2: unreachable")
+        .sees("Node 3, 4: not serving")
+        .does_not_see("lowered");
+
+    let command = page.until("return front.querySelector('pre').innerText");
+    let survivor = cluster.node(3);
+    assert_eq!(
+        command,
+        format!(
+            "qiang raft recover --dc b --server {}",
+            survivor.http_address()
+        )
+    );
+    survivor
+        .cli(&["raft", "recover", "--dc", "b", "--yes"])
+        .ok();
+    page.press("Promotions").sees("phone on sale");
+}
+
+#[test]
+fn a_follower_tells_of_the_lost_quorum_although_it_hears_its_leader() {
+    let Some(page) = Browser::speaking("en") else {
+        return;
+    };
+    let mut cluster = Cluster::of_four();
+    for id in [3, 4] {
+        cluster.node_mut(id).kill();
+    }
+    page.open(cluster.node(2), "promotions")
+        .sees("This cannot be read without a quorum.");
+    page.press("What to do")
+        .sees("Node 1, 2: not serving")
+        .sees("Bring back node 3, 4");
+}
