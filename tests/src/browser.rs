@@ -14,7 +14,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// Ample for a browser that starts on a busy machine.
-const WITHIN: Duration = Duration::from_secs(120);
+const WITHIN: Duration = Duration::from_mins(2);
 
 /// Chromium reads commands from descriptor 3 and answers on 4. As root it has no sandbox.
 const START: &str = r#"[ "$(id -u)" = 0 ] && set -- --no-sandbox "$@"

@@ -145,7 +145,7 @@ fn rush(node: &Client, callers: usize, buyers: usize) {
 
 /// When the last phone went, as the flows have it.
 fn last_grant(node: &Client) -> String {
-    wait_until(Duration::from_secs(60), "all grants are flows", || {
+    wait_until(Duration::from_mins(1), "all grants are flows", || {
         let lines = node.get("/v1/flows?promotion_id=phone&limit=10000").text;
         let flows = lines.lines().flat_map(serde_json::from_str::<Value>);
         let last = flows
