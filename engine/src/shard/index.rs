@@ -16,7 +16,8 @@ pub(super) const PARTS: usize = 256;
 /// Places behind the last home, for entries pushed right.
 const SPILL: usize = 16;
 
-/// Homes of a part that has any. It grows when less than one in eight is left.
+/// Homes of a part that has any. It grows when less than one in eight is left, and shrinks when
+/// less than one in eight is taken.
 const HOMES_MIN: usize = 16;
 
 /// Cache lines from an entry's home on that a search or an insertion most often looks at.
@@ -228,11 +229,19 @@ impl Part {
         self.entries.copy_within(place + 1..=place + length, place);
         self.entries[place + length] = GAP;
         self.used -= 1;
+        if self.homes > HOMES_MIN && self.used * 8 < self.homes {
+            self.resize(self.homes / 4);
+        }
     }
 
-    /// Makes the part half as large again, every entry as near to its new home as order allows.
+    /// Makes the part half as large again.
     fn grow(&mut self) {
-        self.homes = HOMES_MIN.max(self.homes + self.homes / 2);
+        self.resize(self.homes + self.homes / 2);
+    }
+
+    /// Gives it so many homes, every entry as near to its new one as order allows.
+    fn resize(&mut self, homes: usize) {
+        self.homes = HOMES_MIN.max(homes);
         let mut entries = vec![GAP; self.homes + SPILL];
         let mut free = 0;
         for entry in self.entries.iter().filter(|entry| **entry != GAP) {
@@ -281,6 +290,7 @@ mod tests {
             }
         }
         assert!(slots.len() < 10, "{} are left", slots.len());
+        assert!(index.parts.iter().all(|part| part.homes <= 80));
     }
 
     #[test]

@@ -12,6 +12,7 @@
 mod apply;
 mod attempts;
 mod change_order;
+mod chunk;
 mod close_order;
 mod decide;
 mod decide_promotion;

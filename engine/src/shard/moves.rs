@@ -4,6 +4,8 @@
 
 use std::net::IpAddr;
 
+use fxhash::FxHashMap;
+
 use super::apply::ApplyError;
 use super::holders::Of;
 use super::index::Vacancy;
@@ -163,9 +165,9 @@ impl Shard {
             }
         }
         self.texts.remove(order.id);
-        self.more_lines.remove(&slot);
-        self.carts.remove(&slot);
-        self.as_granted.remove(&slot);
+        remove_and_shrink(&mut self.more_lines, slot);
+        remove_and_shrink(&mut self.carts, slot);
+        remove_and_shrink(&mut self.as_granted, slot);
         self.unsettled.remove(&slot);
         self.orders.remove(slot);
     }
@@ -292,5 +294,12 @@ impl Shard {
             }
             true
         })
+    }
+}
+
+/// Takes out what a map has of an order; one that is mostly empty gives memory back.
+fn remove_and_shrink<T>(map: &mut FxHashMap<u32, T>, slot: u32) {
+    if map.remove(&slot).is_some() && map.len() < map.capacity() / 16 {
+        map.shrink_to(2 * map.len());
     }
 }

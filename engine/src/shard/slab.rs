@@ -1,13 +1,17 @@
 //! Slots addressed by 32-bit numbers, in chunks that never move: growing copies nothing, so no
 //! request waits for a large table to be copied.
 
+use super::chunk::Chunk;
+
 /// Slots of one chunk.
 const CHUNK_SLOTS: usize = 1024;
 
 /// A slab of `T`. A freed slot is handed out again.
 #[derive(Debug, Clone)]
 pub(super) struct Slab<T> {
-    chunks: Vec<Box<[T]>>,
+    chunks: Vec<Chunk<T>>,
+    /// What a free slot holds.
+    nothing: T,
     used: u32,
     free: Vec<u32>,
 }
@@ -17,6 +21,7 @@ impl<T: Copy + Default> Slab<T> {
     pub(super) fn new() -> Self {
         Slab {
             chunks: Vec::new(),
+            nothing: T::default(),
             used: 0,
             free: Vec::new(),
         }
@@ -28,12 +33,12 @@ impl<T: Copy + Default> Slab<T> {
             slot
         } else {
             if self.used as usize == self.chunks.len() * CHUNK_SLOTS {
-                self.chunks
-                    .push(vec![T::default(); CHUNK_SLOTS].into_boxed_slice());
+                self.chunks.push(Chunk::default());
             }
             self.used += 1;
             self.used - 1
         };
+        self.chunks[slot as usize / CHUNK_SLOTS].take_place(CHUNK_SLOTS);
         *self.get_mut(slot) = value;
         slot
     }
@@ -41,6 +46,7 @@ impl<T: Copy + Default> Slab<T> {
     /// Frees a slot; its content becomes the default.
     pub(super) fn remove(&mut self, slot: u32) -> T {
         let value = std::mem::take(self.get_mut(slot));
+        self.chunks[slot as usize / CHUNK_SLOTS].free_place();
         self.free.push(slot);
         value
     }
@@ -48,13 +54,14 @@ impl<T: Copy + Default> Slab<T> {
     /// The content of a slot.
     pub(super) fn get(&self, slot: u32) -> &T {
         let slot = slot as usize;
-        &self.chunks[slot / CHUNK_SLOTS][slot % CHUNK_SLOTS]
+        let items = &self.chunks[slot / CHUNK_SLOTS].items;
+        items.get(slot % CHUNK_SLOTS).unwrap_or(&self.nothing)
     }
 
-    /// The content of a slot, to change.
+    /// The content of a slot that is taken, to change.
     pub(super) fn get_mut(&mut self, slot: u32) -> &mut T {
         let slot = slot as usize;
-        &mut self.chunks[slot / CHUNK_SLOTS][slot % CHUNK_SLOTS]
+        &mut self.chunks[slot / CHUNK_SLOTS].items[slot % CHUNK_SLOTS]
     }
 
     /// One past the highest slot ever handed out.
@@ -65,5 +72,24 @@ impl<T: Copy + Default> Slab<T> {
     /// How many slots are taken.
     pub(super) fn len(&self) -> usize {
         self.used as usize - self.free.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chunk_goes_back_with_its_last_slot_and_comes_again() {
+        let mut slab = Slab::new();
+        let slots: Vec<u32> = (0..3 * CHUNK_SLOTS).map(|_| slab.insert(7_u8)).collect();
+        for slot in &slots[1..] {
+            slab.remove(*slot);
+        }
+        let lengths: Vec<usize> = slab.chunks.iter().map(|chunk| chunk.items.len()).collect();
+        assert_eq!(lengths, [CHUNK_SLOTS, 0, 0]);
+        assert_eq!((slab.get(0), slab.get(slab.end() - 1)), (&7, &0));
+        let again = slab.insert(8);
+        assert_eq!((again, slab.get(again)), (slab.end() - 1, &8));
     }
 }

@@ -1,5 +1,7 @@
 //! Short byte strings packed by length, addressed by 32 bits: an id of 16 bytes costs 16 bytes.
 
+use super::chunk::Chunk;
+
 /// Widths of most classes are multiples of this, so at most three bytes of a text are padding.
 const STEP: usize = 4;
 
@@ -32,7 +34,7 @@ pub(super) struct Text(u32);
 
 #[derive(Debug, Clone)]
 struct Class {
-    chunks: Vec<Box<[u8]>>,
+    chunks: Vec<Chunk<u8>>,
     used: u32,
     free: Vec<u32>,
 }
@@ -118,9 +120,7 @@ impl Texts {
         let class = &mut self.classes[number];
         let index = class.free.pop().unwrap_or_else(|| {
             if class.used as usize == class.chunks.len() * CHUNK_TEXTS {
-                class
-                    .chunks
-                    .push(vec![0; CHUNK_TEXTS * width].into_boxed_slice());
+                class.chunks.push(Chunk::default());
                 self.crowded |= class.chunks.len() * CHUNK_TEXTS >= self.class_texts_max;
             }
             assert!(
@@ -133,6 +133,8 @@ impl Texts {
         let at = index as usize;
         let mut offset = at % CHUNK_TEXTS * width;
         let chunk = &mut class.chunks[at / CHUNK_TEXTS];
+        chunk.take_place(CHUNK_TEXTS * width);
+        let chunk = &mut chunk.items;
         let (class, padding) = match number.checked_sub(SHORT_CLASSES) {
             None => (number, width - bytes.len()),
             Some(long) => {
@@ -159,7 +161,8 @@ impl Texts {
         let class = text.class();
         let width = width_of(class);
         let offset = text.index() % CHUNK_TEXTS * width;
-        let place = &self.classes[class].chunks[text.index() / CHUNK_TEXTS][offset..][..width];
+        let chunk = &self.classes[class].chunks[text.index() / CHUNK_TEXTS];
+        let place = &chunk.items[offset..][..width];
         if class < SHORT_CLASSES {
             &place[..width - text.padding()]
         } else {
@@ -170,7 +173,9 @@ impl Texts {
     /// Frees the place of `text`.
     pub(super) fn remove(&mut self, text: Text) {
         let index = u32::try_from(text.index()).expect("an index has 26 bits");
-        self.classes[text.class()].free.push(index);
+        let class = &mut self.classes[text.class()];
+        class.chunks[text.index() / CHUNK_TEXTS].free_place();
+        class.free.push(index);
     }
 }
 
@@ -193,6 +198,8 @@ mod tests {
             texts.remove(text);
         }
         assert_eq!(texts.len(), 0);
+        let mut chunks = texts.classes.iter().flat_map(|class| &class.chunks);
+        assert!(chunks.all(|chunk| chunk.items.is_empty()));
     }
 
     #[test]
