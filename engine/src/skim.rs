@@ -63,7 +63,7 @@ impl<'a> Rest<'a> {
         self.0.split_off(..length)
     }
 
-    /// A number as bincode writes it: small ones in a byte, others behind one that tells their size.
+    /// A number as bincode writes it: a small one in a byte, others behind one that tells the size.
     fn take_number(&mut self) -> Option<u64> {
         Some(match self.take()? {
             [251] => u16::from_le_bytes(self.take()?).into(),

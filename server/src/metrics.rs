@@ -68,7 +68,7 @@ impl Metrics {
         let durations = Known::<RouteLabel, Durations>::default();
         let grabs = Known::<ResultLabel, Count>::default();
         let refused_connections = Counter::default();
-        // Shown from the start: a rate over them has a beginning then, and no first burst is missed.
+        // Shown from the start: a rate over them has a beginning, and no first burst is missed.
         for result in [
             "granted",
             "sold_out",

@@ -124,8 +124,9 @@ impl Series {
         self.0.retain(|cell| cell.end() > second);
     }
 
-    /// Keeps as seconds the newest `seconds_kept` in which anything happened, and those in `spared`;
-    /// as minutes [`MINUTES_KEPT`]; the rest as days. It asks no clock, which may be wrong.
+    /// Keeps as seconds the newest `seconds_kept` in which anything happened, and those in
+    /// `spared`; as minutes [`MINUTES_KEPT`]; the rest as days. It asks no clock, which may be
+    /// wrong.
     pub(super) fn age(&mut self, seconds_kept: usize, spared: &Range<Second>) {
         if self.0.len() <= seconds_kept {
             return;
