@@ -475,9 +475,12 @@ impl Stage {
 /// Plays one seed to its end.
 pub async fn play(seed: u64, shape: Shape) -> Trace {
     let home = home();
-    let stage = Stage::new(Trace::new(seed), home.path(), Retention::any(), |_| {
-        any_speed()
-    });
+    let stage = Stage::new(
+        Trace::new(seed, home.path()),
+        home.path(),
+        Retention::any(),
+        |_| any_speed(),
+    );
     let kept = stage.retention;
     stage.trace.note(format_args!("{kept:?}"));
     if let Err(why) = play_on(&stage, shape).await {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::hash::Hasher;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use fxhash::FxHasher;
@@ -17,6 +18,8 @@ pub struct Trace(Arc<Mutex<Inner>>);
 struct Inner {
     seed: u64,
     began: Instant,
+    /// Where the files of the run are. Errors name it, and no seed chooses it.
+    home: String,
     lines: Vec<String>,
     hash: FxHasher,
     violation: Option<String>,
@@ -24,10 +27,11 @@ struct Inner {
 }
 
 impl Trace {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64, home: &Path) -> Self {
         Trace(Arc::new(Mutex::new(Inner {
             seed,
             began: Instant::now(),
+            home: home.display().to_string(),
             lines: Vec::new(),
             hash: FxHasher::default(),
             violation: None,
@@ -43,6 +47,7 @@ impl Trace {
     pub(crate) fn note(&self, what: impl fmt::Display) {
         let mut inner = self.lock();
         let line = format!("{:>9.3} {what}", inner.began.elapsed().as_secs_f64());
+        let line = line.replace(&inner.home, "~");
         inner.hash.write(line.as_bytes());
         inner.lines.push(line);
     }

@@ -1,6 +1,7 @@
 //! Schedules that chance would not find soon, told in full: a leader is deposed and does not know
 //! it, while somebody asks it what remains; or one can decide nothing any more, and everybody still
-//! hears it; or it comes back when others have taken every place; or a voter never comes back.
+//! hears it; or it comes back when others have taken every place; or a voter never comes back;
+//! or one clock is wrong by days.
 //!
 //! Invariant: what a leader tells after its successor has sold is not from before that sale.
 
@@ -52,7 +53,12 @@ async fn play<T>(
     schedule: impl AsyncFnOnce(&Arc<Stage>) -> Result<T, String>,
 ) -> Result<T, String> {
     let home = home();
-    let stage = Stage::new(Trace::new(seed), home.path(), Retention::long(), speed);
+    let stage = Stage::new(
+        Trace::new(seed, home.path()),
+        home.path(),
+        Retention::long(),
+        speed,
+    );
     let played = async {
         form(&stage).await?;
         create_offers(&stage).await?;
