@@ -151,3 +151,7 @@ pub const CLOCK_STANDS_MS: u64 = 5_000;
 const _: () = assert!(PAYMENT_TIMEOUT_MS_MAX < u32::MAX as u64);
 const _: () = assert!(QUANTITY_MAX * ITEMS_MAX as u64 <= u64::MAX / 4);
 const _: () = assert!(TIME_MS_MAX + PAYMENT_TIMEOUT_MS_MAX < 1 << 48);
+
+/// How far the clocks of nodes may differ and still be right, in milliseconds: half of the second
+/// within which starts, ends and deadlines are promised.
+pub const CLOCK_TOLERANCE_MS: u64 = 500;

@@ -95,6 +95,7 @@ impl Handler for Answers {
             Kind::Report => to.answer(&reply(&Ok(node.report()))),
             Kind::Introduce => to.answer(&reply::<Introduction>(&Ok(node.introduction()))),
             Kind::Beat => to.answer(&reply(&beat(&node, from, &payload))),
+            Kind::Clock => to.answer(&reply(&Ok(node.inner.clock.wall()))),
             Kind::Append => to.answer_with(async move { reply(&append(&node, &payload).await) }),
             Kind::Vote => to.answer_with(async move { reply(&vote(&node, &payload, false).await) }),
             Kind::PreVote => {

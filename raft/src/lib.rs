@@ -33,6 +33,7 @@ pub use cluster::state::{ConfigRefusal, ConfigVersion, MetaState};
 pub use commands::board::Board;
 pub use control::operate::Stale;
 pub use control::recover::{RecoverError, Recovered};
+pub use group::agreed_time::JUMP_BELIEVED_AFTER;
 pub use group::flow_reader::{Flow, FlowError, FlowQuery};
 pub use group::keeper::ROOM_FOR_THE_LOG;
 pub use group::status::GroupStatus;

@@ -23,9 +23,10 @@ use crate::commands::actor_task::{ActorContext, ActorTask, run_actor_task, run_c
 use crate::commands::board::Board;
 use crate::commands::early_refusal::EarlyRefusals;
 use crate::commands::router::Router;
-use crate::control::beats::run_beats;
+use crate::control::beats::{CLOCKS_PROTOCOL, run_beats};
 use crate::control::reconcile::run_reconciler;
 use crate::control::recover::second_life::run_search;
+use crate::group::agreed_time::AgreedTime;
 use crate::group::flow_reader::FlowReader;
 use crate::group::groups::{Groups, group_error};
 use crate::group::keeper::run_keeper;
@@ -65,23 +66,26 @@ impl Node {
     ) -> Result<Self, StartError> {
         let store = open_store(&options, &world).await?;
         bring_over(&store).await?;
-        let known = known_nodes(&store, &options).await?;
+        let known = known_state(&store, &options).await?;
         let policy = PolicyCell::new(policy);
         let board = Board::default();
         let lease = Lease::of(options.timing);
-        let timekeeper = Timekeeper::new(store.dir(), world.clock.now());
+        let clock = AgreedTime::new(store.identity().node_id, world.clock);
+        let timekeeper = Timekeeper::new(store.dir(), clock.now());
         let around = ActorContext {
             board: board.clone(),
             policy: policy.clone(),
             lease: lease.clone(),
-            clock: world.clock.clone(),
+            clock: clock.clone(),
+            waits_for_clocks: known.protocol >= CLOCKS_PROTOCOL,
             steady_time: timekeeper.time(),
         };
         let stop = Arc::new(AtomicBool::new(false));
         let (shards, actor) = start_actor(&around, &stop);
         let credentials = Credentials::of(&store);
         credentials.set_protocols(options.protocols.clone());
-        credentials.set_known(known);
+        let Cluster { nodes, removed, .. } = &*known.cluster;
+        credentials.set_known(nodes.keys().chain(removed).copied().collect());
         let groups = Arc::new(Groups::new(
             store.identity().node_id,
             options.info.clone(),
@@ -110,20 +114,20 @@ impl Node {
             groups.clone(),
             options.snapshot_entries,
             policy.clone(),
-            world.clock.clone(),
+            clock.clone(),
             timekeeper,
         );
         let tasks = vec![spawn(keeper)];
         let early = EarlyRefusals {
             board: board.clone(),
             policy: policy.clone(),
-            clock: world.clock.clone(),
+            clock: clock.clone(),
             lease,
         };
         let inner = Inner {
             router: Arc::new(Router::new(groups.clone(), early)),
-            started_at: world.clock.now(),
-            clock: world.clock,
+            started_at: clock.now(),
+            clock,
             tls: world.tls,
             options,
             groups,
@@ -381,15 +385,15 @@ async fn bring_over(store: &Store) -> Result<(), StartError> {
     joined.map_err(|error| StartError::Logs(error.to_string()))
 }
 
-/// The nodes that this node's disk knows, as long as the node is where the cluster knows it.
-async fn known_nodes(store: &Store, options: &NodeOptions) -> Result<Vec<u64>, StartError> {
+/// What this node's disk knows of the cluster, as long as the node is where the cluster knows it.
+async fn known_state(store: &Store, options: &NodeOptions) -> Result<MetaState, StartError> {
     let known = MetaState::in_store(store).await;
     let known = known.map_err(|error| group_error(&name(META_GROUP), &error))?;
     let (spoken, newest) = (known.protocol, *options.protocols.end());
     if spoken > newest {
         return Err(StartError::OlderProgram { spoken, newest });
     }
-    let Cluster { nodes, removed, .. } = &*known.cluster;
+    let nodes = &known.cluster.nodes;
     let own = nodes.get(&store.identity().node_id);
     match own.map(|member| &member.info.dc) {
         Some(dc) if *dc != options.info.dc && nodes.len() > 1 => Err(StartError::OtherDc {
@@ -397,7 +401,7 @@ async fn known_nodes(store: &Store, options: &NodeOptions) -> Result<Vec<u64>, S
             known: dc.clone(),
             given: options.info.dc.clone(),
         }),
-        _ => Ok(nodes.keys().chain(removed).copied().collect()),
+        _ => Ok(known),
     }
 }
 

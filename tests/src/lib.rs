@@ -46,6 +46,7 @@ mod redis;
 mod story;
 mod wait;
 mod walk;
+mod wrong_clock;
 
 use std::io::Write;
 
@@ -76,6 +77,7 @@ pub use redis::{Redis, RedisServer};
 pub use story::{GrabDraft, OrderHandle, PromotionDraft, PromotionHandle, in_url};
 pub use wait::{comes_true, time_stood_still, wait_until, wait_until_by};
 pub use walk::{Block, Step, Walk, matches_printed};
+pub use wrong_clock::WrongClock;
 
 /// Says that a test does not test on this machine, where the test runner's reader sees it: what a
 /// test that passes has printed is not shown.

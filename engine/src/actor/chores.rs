@@ -6,7 +6,7 @@ use smallvec::smallvec;
 
 use super::turn::place_at;
 use super::{Actor, Fatal};
-use crate::ids::Place;
+use crate::ids::{Place, UnixMs};
 use crate::limits::{END_BITE, FORGET_BITE};
 use crate::record::Record;
 use crate::shard::{AllShards, Records, Retention};
@@ -33,6 +33,25 @@ impl<R> Actor<R> {
             promotions += self.forget_promotions(place, retention)?;
         }
         Ok(orders + promotions >= MANY)
+    }
+
+    /// Opens promotions again that a wrong clock has ended, while the turn has room for their
+    /// terms. `latest` is the turn's time, or a later one that the host knows to have come: a clock
+    /// that is behind must not bring back a sale that is over.
+    pub fn undo_early_ends(&mut self, latest: UnixMs) -> Result<(), Fatal> {
+        if self.stint.is_none() || !self.settle()? {
+            return Ok(());
+        }
+        let now = self.turn.moment.now;
+        for place in (0..self.shard_work.len()).map(place_at) {
+            while !self.turn_full()
+                && let Some(record) = self.shard_mut(place)?.ended_early(now, latest.max(now))
+            {
+                self.turn.terms_bytes += record.terms_bytes();
+                self.accept_all(smallvec![(place, record)])?;
+            }
+        }
+        Ok(())
     }
 
     /// Forgets about so many orders of a shard at most; how many they were.

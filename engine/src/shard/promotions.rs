@@ -41,6 +41,8 @@ pub(super) struct Promotions {
     free: Vec<u32>,
     /// By stage.
     lists: [Lists; 3],
+    /// Those that were closed because their end had come, by that end.
+    run_out: BTreeSet<(UnixMs, u32)>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -99,6 +101,12 @@ impl Promotions {
         due.map(|(_, number)| &self[*number as usize])
     }
 
+    /// Promotions that were closed because their end had come, and whose end is after this time.
+    pub(super) fn run_out_after(&self, time: UnixMs) -> impl Iterator<Item = &Promotion> {
+        let after = self.run_out.range((time.plus_ms(1), 0)..);
+        after.map(|(_, number)| &self[*number as usize])
+    }
+
     /// Puts a promotion in and returns its number.
     pub(super) fn insert(&mut self, promotion: Promotion) -> u32 {
         let number = self.free.pop().unwrap_or_else(|| {
@@ -142,6 +150,7 @@ impl Promotions {
         let (lists, id, time) = self.listing(number);
         lists.by_id.insert(id, number);
         lists.by_time.extend(time.map(|time| (time, number)));
+        self.run_out.extend(self.ran_out(number));
     }
 
     /// Takes it out of them.
@@ -151,6 +160,16 @@ impl Promotions {
         if let Some(time) = time {
             lists.by_time.remove(&(time, number));
         }
+        if let Some(ran_out) = self.ran_out(number) {
+            self.run_out.remove(&ran_out);
+        }
+    }
+
+    /// Its place among those that ran out. One that was closed before its end was called off.
+    fn ran_out(&self, number: u32) -> Option<(UnixMs, u32)> {
+        let promotion = &self[number as usize];
+        let (ends_at, (reason, at)) = promotion.terms.ends_at.zip(promotion.closed)?;
+        (reason == CloseReason::Ended && at >= ends_at).then_some((ends_at, number))
     }
 
     /// The lists that a promotion belongs to, and under which id and time.

@@ -170,6 +170,9 @@ impl Script for ActorScript {
             }
             "chores" => {
                 self.actor.begin_turn(self.moment);
+                let passed_ms = words.number("known-to-have-passed").unwrap_or(0);
+                let latest = self.moment.now.plus_ms(passed_ms);
+                self.actor.undo_early_ends(latest).unwrap();
                 self.actor.run_chores(Retention::of(10_000)).unwrap();
                 self.actor.end_turn(self.lease);
             }

@@ -139,6 +139,9 @@ impl<'l> Words<'l> {
             "delete" => Command::DeletePromotion {
                 promotion_id: named(),
             },
+            "call-off" => Command::EndPromotion {
+                promotion_id: named(),
+            },
             "promotion" => Command::GetPromotion {
                 promotion_id: named(),
             },

@@ -18,15 +18,16 @@ use tokio::time::Instant;
 
 use crate::commands::board::Board;
 use crate::commands::proposal::Proposal;
+use crate::group::agreed_time::AgreedTime;
 use crate::group::liveness::Lease;
 use crate::group::shard_group::ShardGroup;
-use crate::group::status::raft_status;
+use crate::group::status::{members, raft_status};
 use crate::group::steady_time::SteadyTime;
 use crate::log::types::LogId;
 use crate::mailbox::LogEvent;
 use crate::mailbox::question::{Asked, Reply};
 use crate::options::PolicyCell;
-use crate::world::{Clock, HoldUps, Random, is_simulated, random_u64, room, sleep_to_beat, spawn};
+use crate::world::{HoldUps, Random, is_simulated, random_u64, room, sleep_to_beat, spawn};
 
 /// Log events and commands taken in one round, so that a busy actor lets other tasks run.
 const ROUND_EVENTS_MAX: usize = 1024;
@@ -48,6 +49,10 @@ const BLANK_INTERVAL: Duration = Duration::from_millis(250);
 /// to hear it.
 const CUT_OFF_AFTER: Duration = Duration::from_millis(500);
 
+/// How long a node that leads right after its start waits for the clocks of the other voters. They
+/// have just elected it, so they answer within a beat; this only bounds the wait.
+const CLOCKS_HEARD_WITHIN: Duration = Duration::from_secs(2);
+
 /// What the actor works with, beside its group.
 #[derive(Clone)]
 pub struct ActorContext {
@@ -56,7 +61,9 @@ pub struct ActorContext {
     /// How long a quorum's answer is trusted.
     pub lease: Lease,
     /// The time that decisions are made by.
-    pub clock: Clock,
+    pub clock: AgreedTime,
+    /// Whether the other nodes will say what their clocks show, and have not yet.
+    pub waits_for_clocks: bool,
     /// The time that orders are forgotten by.
     pub steady_time: SteadyTime,
 }
@@ -78,6 +85,8 @@ pub struct ActorTask {
     /// Since when nothing was decided for want of a quorum.
     cut_off_since: Option<Instant>,
     blank_at: Instant,
+    /// When it could first have decided.
+    first_stint_at: Option<Instant>,
     /// Delays that a simulation draws. Without one only `end_round` does anything: it lets others
     /// go first, so that commands that come together are decided together.
     hold_ups: HoldUps,
@@ -146,6 +155,7 @@ impl ActorTask {
             chores_at: now,
             cut_off_since: None,
             blank_at: now + BLANK_INTERVAL,
+            first_stint_at: None,
             hold_ups: HoldUps::new(),
         }
     }
@@ -171,6 +181,9 @@ impl ActorTask {
     async fn run_actor(&mut self, actor: &mut Actor<Reply>) -> Result<bool, StopReason> {
         let heard = self.hear_log(actor)?;
         self.hold_ups.before_deciding().await;
+        if self.around.waits_for_clocks && actor.deciding() {
+            self.around.waits_for_clocks = self.lacks_clocks();
+        }
         let worked = if self.takes_turn(actor) {
             self.cut_off_since = None;
             self.run_turn(actor)?
@@ -190,7 +203,8 @@ impl ActorTask {
         }
         self.act();
         // Whoever refuses from the board must not find it as it was before this stint.
-        let leadership = self.leadership.filter(|_| actor.deciding());
+        let decides = actor.deciding() && !self.around.waits_for_clocks;
+        let leadership = self.leadership.filter(|_| decides);
         self.group
             .show_stint_term(leadership.map(|leadership| leadership.leader_id.term));
         actor.renew_filters();
@@ -202,7 +216,20 @@ impl ActorTask {
     /// speaks, and so it does, or until more comes, while a turn does not pay.
     fn takes_turn(&self, actor: &Actor<Reply>) -> bool {
         let paused = self.group.paused.load(Ordering::Acquire);
-        actor.ready() && !paused && actor.pays(self.group.mailbox.depth())
+        let waits = paused || self.around.waits_for_clocks;
+        actor.ready() && !waits && actor.pays(self.group.mailbox.depth())
+    }
+
+    /// Whether too few voters have told the time to overrule this node's clock, which may have been
+    /// wrong since its machine was switched on.
+    fn lacks_clocks(&mut self) -> bool {
+        let since = *self.first_stint_at.get_or_insert_with(Instant::now);
+        let voters = self.group.look(|metrics| members(metrics).0);
+        let voters = voters.unwrap_or_default();
+        let heard = |voter: &&u64| self.around.clock.has_heard(**voter);
+        // It takes two to overrule one.
+        let needed = (voters.len() / 2 + 1).max(3).min(voters.len());
+        voters.iter().filter(heard).count() < needed && since.elapsed() < CLOCKS_HEARD_WITHIN
     }
 
     /// Takes what the log has to say.
@@ -319,6 +346,7 @@ impl ActorTask {
         actor.run_deadlines()?;
         if self.chores_at <= Instant::now() {
             self.chores_at = Instant::now() + CHORES_INTERVAL;
+            actor.undo_early_ends(self.around.steady_time.now())?;
             let ahead_ms = self.around.steady_time.ahead_ms(now);
             let closed_ms = policy.order_retention_ms;
             let is_behind = actor.run_chores(Retention {

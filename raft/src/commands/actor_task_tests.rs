@@ -16,6 +16,7 @@ use crate::log::group_id::SALES;
 use crate::mailbox::Mailbox;
 use crate::mailbox::question::Question;
 use crate::options::{Policy, Timing};
+use crate::world::Clock;
 
 fn task() -> ActorTask {
     let policy = Policy {
@@ -28,7 +29,8 @@ fn task() -> ActorTask {
         board: Board::default(),
         policy: PolicyCell::new(policy),
         lease: Lease::of(Timing { election_ms_min: 0 }),
-        clock: Clock::default(),
+        clock: AgreedTime::new(1, Clock::default()),
+        waits_for_clocks: false,
         steady_time: SteadyTime::from(Clock::default().now()),
     };
     let mailbox = Mailbox::new();

@@ -15,17 +15,17 @@ use qiang_engine::shard::Moment;
 use qiang_engine::{Place, Rejection, UnixMs, early};
 
 use crate::commands::board::Board;
+use crate::group::agreed_time::AgreedTime;
 use crate::group::liveness::Lease;
 use crate::group::shard_group::ShardGroup;
 use crate::options::PolicyCell;
-use crate::world::Clock;
 
 /// What early refusals rest on.
 #[derive(Clone)]
 pub struct EarlyRefusals {
     pub board: Board,
     pub policy: PolicyCell,
-    pub clock: Clock,
+    pub clock: AgreedTime,
     /// How long a quorum's answer is trusted.
     pub lease: Lease,
 }

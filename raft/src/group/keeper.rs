@@ -12,6 +12,7 @@ use qiang_engine::UnixMs;
 use qiang_storage::{GroupId, SnapshotDir, SnapshotInfo, Store};
 use tokio::time::Instant;
 
+use crate::group::agreed_time::AgreedTime;
 use crate::group::flow_reader::OldFlows;
 use crate::group::groups::Groups;
 use crate::group::old_logs::flow_groups;
@@ -22,7 +23,7 @@ use crate::log::group_id::{GROUPS, SALES};
 use crate::log::types::{LogId, TypeConfig};
 use crate::options::PolicyCell;
 use crate::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
-use crate::world::{Clock, blocking};
+use crate::world::blocking;
 
 /// How often the keeper looks at all groups.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -79,7 +80,7 @@ pub async fn run_keeper(
     groups: Arc<Groups>,
     snapshot_entries: u64,
     policy: PolicyCell,
-    clock: Clock,
+    clock: AgreedTime,
     mut timekeeper: Timekeeper,
 ) {
     let mut failures: BTreeMap<GroupId, Failure> = BTreeMap::new();

@@ -1,5 +1,6 @@
 //! A group on this node: its Raft instance and what that needs, from peers to snapshots.
 
+pub mod agreed_time;
 pub mod contacts;
 pub mod flow_reader;
 pub mod groups;

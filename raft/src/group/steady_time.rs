@@ -63,7 +63,8 @@ impl SteadyTime {
         wall.ms_since(self.now())
     }
 
-    fn now(&self) -> UnixMs {
+    /// What it is.
+    pub fn now(&self) -> UnixMs {
         let began_at = UnixMs(self.began_at.load(Ordering::Relaxed));
         began_at.plus_ms(ms(self.began.elapsed()))
     }

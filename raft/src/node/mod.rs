@@ -4,13 +4,13 @@
 pub mod messages;
 mod report;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::{Answer, Command, Refusal, ShardId, UnixMs};
-use qiang_storage::{GroupId, Store};
+use qiang_storage::{GroupId, Store, node_number};
 use tokio::task::JoinHandle as Task;
 use tokio::time::Instant;
 
@@ -18,13 +18,14 @@ use crate::cluster::document::Cluster;
 use crate::cluster::state::MetaState;
 use crate::commands::board::Board;
 use crate::commands::router::Router;
+use crate::group::agreed_time::AgreedTime;
 use crate::group::flow_reader::{FlowError, FlowReader};
 use crate::group::groups::Groups;
 use crate::mailbox::question::{Each, Outcome, Question, only_outcome};
 use crate::node::messages::SecondLife;
 use crate::options::{NodeOptions, Policy, PolicyCell, Timing};
 use crate::peer::Tls;
-use crate::world::{Clock, watch};
+use crate::world::watch;
 
 /// A running node. Clones share it.
 #[derive(Clone)]
@@ -38,7 +39,7 @@ pub(crate) type Answerer = Box<dyn Fn(&[u8]) -> Option<bytes::Bytes> + Send + Sy
 /// What the clones of a node share.
 pub(crate) struct Inner {
     pub options: NodeOptions,
-    pub clock: Clock,
+    pub clock: AgreedTime,
     pub tls: Option<Tls>,
     pub groups: Arc<Groups>,
     pub router: Arc<Router>,
@@ -122,9 +123,17 @@ impl Node {
         Some(member.info.http_address.clone())
     }
 
-    /// The time by this node's clock.
+    /// The time: by this node's clock, unless that has just jumped or most others disagree.
     pub fn now(&self) -> UnixMs {
         self.inner.clock.now()
+    }
+
+    /// How far clocks are ahead of that time, in milliseconds, by the numbers of the nodes: this
+    /// one and the members that it has heard lately.
+    pub fn clock_offsets_ms(&self) -> BTreeMap<u64, i64> {
+        let offsets = self.inner.clock.offsets_ms().into_iter();
+        let offsets = offsets.filter(|(id, _)| *id == self.node_id() || self.has_member(*id));
+        offsets.map(|(id, ms)| (node_number(id), ms)).collect()
     }
 
     /// How long it waits for others.

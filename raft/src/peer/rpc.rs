@@ -38,6 +38,8 @@ pub enum Kind {
     Recover = 12,
     /// `Beat`: this node is there. Answered with another.
     Beat = 13,
+    /// What does the wall clock show? Answered with a `UnixMs`. From protocol 13 on.
+    Clock = 14,
 }
 
 impl Kind {
@@ -57,6 +59,7 @@ impl Kind {
             Kind::Shard,
             Kind::Recover,
             Kind::Beat,
+            Kind::Clock,
         ]
         .into_iter()
         .find(|known| *known as u8 == kind)

@@ -48,6 +48,7 @@ export function health(cluster, unready) {
     idle.length > 0 && t("health.idle", { groups: groupNames(idle) }),
     ...new Set(idle.map(({ stopped }) => stopped)),
     ...[...alike].map(([state, nodes]) => t("health.nodes", { nodes: ids(nodes), state })),
+    ...nodes.map(wrongClock),
     idle.length === 0 && unready && t("health.unready", { reason: unready }),
   ].filter(Boolean);
   if (wrong.length === 0) return paragraph("notice well", t("health.well"));
@@ -57,6 +58,15 @@ export function health(cluster, unready) {
     element("div", { class: `notice ${sells ? "warning" : "trouble"}` }, element("strong", {}, first), list(wrong)),
     lacksQuorum(cluster) && !second_life && wayBack(cluster),
   ];
+}
+
+/** How far a clock may be off, in milliseconds, as nodes have it. */
+const CLOCK_TOLERANCE_MS = 500;
+
+/** @param {ClusterNode} node */
+function wrongClock({ id, clock_offset_ms: ms }) {
+  if (!ms || Math.abs(ms) <= CLOCK_TOLERANCE_MS) return false;
+  return t(ms > 0 ? "health.clock_ahead" : "health.clock_behind", { id, seconds: (Math.abs(ms) / 1000).toFixed(1) });
 }
 
 /** @param {ClusterNode[]} nodes */

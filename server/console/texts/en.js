@@ -351,6 +351,8 @@ export const en = {
   "health.sells": "The cluster sells, but needs attention.",
   "health.idle": "Not serving: {groups}",
   "health.nodes": "Node {nodes}: {state}",
+  "health.clock_ahead": "The clock of node {id} is {seconds} s ahead.",
+  "health.clock_behind": "The clock of node {id} is {seconds} s behind.",
   "health.unready": "This node is not ready: {reason}",
   "health.second_life":
     "The cluster was also recovered at node {node_id}, {peer_address}. Both sides may sell: stop one.",

@@ -350,6 +350,8 @@ export const zh = {
   "health.sells": "集群仍可抢购，但有问题需要处理。",
   "health.idle": "无法服务：{groups}",
   "health.nodes": "节点 {nodes}：{state}",
+  "health.clock_ahead": "节点 {id} 的时钟快了 {seconds} 秒。",
+  "health.clock_behind": "节点 {id} 的时钟慢了 {seconds} 秒。",
   "health.unready": "当前节点未就绪：{reason}",
   "health.second_life": "集群在节点 {node_id}（{peer_address}）一侧也被恢复过，可能超卖，请立即停掉一侧。",
   "quorum.lost": "当前节点联系不上多数派。没有多数派就无法抢购。",

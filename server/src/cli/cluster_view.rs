@@ -46,6 +46,7 @@ pub(crate) struct NodeView {
     pub(crate) lag: Option<u64>,
     pub(crate) fault: Option<String>,
     pub(crate) fenced: Option<String>,
+    pub(crate) clock_offset_ms: Option<i64>,
 }
 
 /// A shard, or the meta group.

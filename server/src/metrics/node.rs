@@ -38,6 +38,7 @@ impl Collector for NodeCollector {
         self.encode_interface(&mut encoder)?;
         self.encode_shards(&mut encoder)?;
         self.encode_kept(&mut encoder)?;
+        self.encode_clocks(&mut encoder)?;
         self.encode_storage(&mut encoder)
     }
 }
@@ -173,6 +174,17 @@ impl NodeCollector {
             "Order ids, pins and addresses in the filters of early refusals",
             node.filter_keys(),
         )
+    }
+
+    fn encode_clocks(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "How far a node's clock is ahead of the time that this node decides by";
+        let name = "clock_offset_seconds";
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (node, ms) in self.service.node().clock_offsets_ms() {
+            let labels = [("node", node)];
+            ConstGauge::new(ms as f64 / 1e3).encode(family.encode_family(&labels)?)?;
+        }
+        Ok(())
     }
 
     fn encode_storage(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {

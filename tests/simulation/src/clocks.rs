@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use qiang_engine::UnixMs;
+use qiang_raft::JUMP_BELIEVED_AFTER;
 use qiang_raft::world::Clock;
+use tokio::time::Instant;
 
 /// The clocks of a run.
 #[derive(Debug)]
@@ -16,7 +18,8 @@ pub struct Clocks {
     ahead_ms: BTreeMap<u64, i64>,
     /// The latest time that one has said before it was set.
     latest_before: UnixMs,
-    jumps: u64,
+    /// How far clocks were ahead that have been set since, and when that was.
+    former: Vec<(i64, Instant)>,
 }
 
 impl Clocks {
@@ -26,21 +29,22 @@ impl Clocks {
             right,
             ahead_ms: machines.into_iter().map(|machine| (machine, 0)).collect(),
             latest_before: UnixMs(0),
-            jumps: 0,
+            former: Vec::new(),
         }
     }
 
     /// The clock of a machine is set, or comes with it.
     pub fn set(&mut self, machine: u64, ahead_ms: i64) {
         self.latest_before = self.latest();
-        self.ahead_ms.insert(machine, ahead_ms);
-        self.jumps += 1;
+        let former = self.ahead_ms.insert(machine, ahead_ms);
+        self.former.extend(former.zip(Some(Instant::now())));
     }
 
     /// A machine is gone for good, and its clock with it.
     pub fn forget(&mut self, machine: u64) {
         self.latest_before = self.latest();
-        self.ahead_ms.remove(&machine);
+        let former = self.ahead_ms.remove(&machine);
+        self.former.extend(former.zip(Some(Instant::now())));
     }
 
     /// The true time.
@@ -59,13 +63,17 @@ impl Clocks {
         self.said(self.ahead_ms.values().min())
     }
 
+    /// The earliest time that a node may go by: it follows a jump only when that has lasted, and
+    /// may stand still before it sees the jump.
+    pub fn earliest_believed(&self) -> UnixMs {
+        let former = self.former.iter();
+        let lately = former.filter(|(_, set)| set.elapsed() < 2 * JUMP_BELIEVED_AFTER);
+        let believed = lately.map(|(ahead_ms, _)| ahead_ms);
+        self.said(believed.chain(self.ahead_ms.values()).min())
+    }
+
     fn said(&self, ahead_ms: Option<&i64>) -> UnixMs {
         let ahead_ms = ahead_ms.copied().unwrap_or_default();
         UnixMs(self.now().0.saturating_add_signed(ahead_ms))
-    }
-
-    /// How often one was set.
-    pub fn jumps(&self) -> u64 {
-        self.jumps
     }
 }

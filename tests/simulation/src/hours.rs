@@ -4,7 +4,8 @@
 //!
 //! Invariant: what is sold was on sale at the time that its record has. Nobody is told that a
 //! promotion has not begun, or that it is over, if no clock says so; and from when somebody is told
-//! that it was closed, it is, for everybody, until its steward goes on with it.
+//! that it was closed, it is, for everybody, until its steward goes on with it or a clock says
+//! that its end is still to come.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -246,11 +247,15 @@ async fn people_come(stage: &Arc<Stage>, sale: &Arc<Sale>) {
 async fn visit(stage: Arc<Stage>, sale: Arc<Sale>, order: String) {
     choose_with(&stage, &order, &sale.promotion, sale.expires());
     let before = sale.known();
-    let earliest = stage.clocks().earliest();
-    let jumps = stage.clocks().jumps();
+    let asked_at = stage.clocks().now();
+    let earliest_before = stage.clocks().earliest_believed();
     let answer = answer_to_grab(&stage, &order).await;
+    // A clock may have been set back meanwhile.
+    let waited_ms = stage.clocks().now().ms_since(asked_at);
+    let earliest = UnixMs(stage.clocks().earliest_believed().0 - waited_ms).min(earliest_before);
     let is_one_end = sale.known().changes == before.changes;
-    let may_be_open = before.closed.is_none() || !is_one_end;
+    let may_end_later = before.ends.iter().any(|ends_at| earliest < *ends_at);
+    let may_be_open = before.closed.is_none() || !is_one_end || may_end_later;
     let can_be = match &answer {
         // Each part has its own time, and all may be paid for as long as the shortest.
         Some(Ok(granted)) if granted.items.len() > 1 => may_be_open,
@@ -263,10 +268,7 @@ async fn visit(stage: Arc<Stage>, sale: Arc<Sale>, order: String) {
             true
         }
         Some(Err(Refusal::Rejected(rejection))) => match rejection.code {
-            Code::NotStarted => {
-                let may_begin = earliest < sale.starts_at || stage.clocks().jumps() != jumps;
-                may_begin && may_be_open
-            }
+            Code::NotStarted => earliest < sale.starts_at && may_be_open,
             Code::PromotionNotFound if !stage.retention.is_short() => false,
             Code::Ended | Code::PromotionNotFound => {
                 let latest = stage.clocks().latest();

@@ -117,6 +117,14 @@ pub fn run_lost_voter(seed: u64) -> Result<(), String> {
     simulated(seed, schedule::lost_voter::play(seed))
 }
 
+/// Plays the schedule of `wrong_clock`.
+///
+/// # Errors
+/// What was violated.
+pub fn run_wrong_clock(seed: u64) -> Result<(), String> {
+    simulated(seed, schedule::wrong_clock::play(seed))
+}
+
 /// What comes of a story that is told in one thread, under simulated time.
 fn simulated<T>(seed: u64, story: impl Future<Output = T>) -> T {
     qiang_raft::world::seed_this_thread(Some(seed));

@@ -1,6 +1,7 @@
 //! `qiang raft status`: every node of the cluster on a line, whether it answers or not.
 
 use clap::Args;
+use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use serde_json::Value;
 
 use super::super::output::{Output, printable, table, tell};
@@ -97,13 +98,24 @@ pub(super) fn rows(view: &ClusterView) -> String {
     table(&COLUMNS, &rows)
 }
 
-/// Why nodes are faulted or fenced, a line for each.
+/// Why nodes are faulted or fenced, and whose clocks are off, a line for each.
 pub(super) fn troubles(view: &ClusterView) -> Vec<String> {
     let reasons = view.nodes.iter().filter_map(|node| {
         let why = node.fenced.as_ref().or(node.fault.as_ref())?;
         Some(format!("node {}: {}", node.id, printable(why)))
     });
-    reasons.collect()
+    let clocks = view.nodes.iter().filter_map(|node| {
+        let is_off = |ms: &i64| ms.unsigned_abs() > CLOCK_TOLERANCE_MS;
+        let ms = node.clock_offset_ms.filter(is_off)?;
+        Some(format!(
+            "node {}: its clock is {:.1} s {} the time that node {} decides by",
+            node.id,
+            ms.unsigned_abs() as f64 / 1e3,
+            if ms > 0 { "ahead of" } else { "behind" },
+            view.told_by
+        ))
+    });
+    reasons.chain(clocks).collect()
 }
 
 /// Whether every group decides, as far as the nodes asked can tell.

@@ -12,6 +12,7 @@ pub mod lost_voter;
 pub mod slow_clock;
 #[cfg(test)]
 mod tests;
+pub mod wrong_clock;
 
 use std::sync::Arc;
 use std::time::Duration;

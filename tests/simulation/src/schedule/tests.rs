@@ -2,13 +2,16 @@
 //! heard late and however slow its clock is; one whose disk is full is deposed; and one that was
 //! left behind is elected by nobody whom its groups have left.
 
-use crate::{run_full_disk, run_held_up, run_left_behind, run_lost_voter, run_slow_clock};
+use crate::{
+    run_full_disk, run_held_up, run_left_behind, run_lost_voter, run_slow_clock, run_wrong_clock,
+};
 
 /// Seeds: elections come at random times, so the leader is tempted in some, the slow one in few.
 const SEEDS_HELD_UP: u64 = 40;
 const SEEDS_SLOW_CLOCK: u64 = 200;
 const SEEDS_FULL_DISK: u64 = 20;
 const SEEDS_LEFT_BEHIND: u64 = 10;
+const SEEDS_WRONG_CLOCK: u64 = 8;
 
 /// Plays a schedule; in how many seeds its leader was tempted.
 fn play(seeds: u64, schedule: impl Fn(u64) -> Result<bool, String>) -> usize {
@@ -62,4 +65,11 @@ fn who_has_left_the_cluster_elects_nobody_that_was_left_behind() {
 #[test]
 fn who_follows_votes_in_the_place_of_a_voter_that_is_silent_for_long() {
     run_lost_voter(1).unwrap_or_else(|why| panic!("{why}"));
+}
+
+#[test]
+fn one_wrong_clock_starts_ends_and_expires_nothing() {
+    for seed in 1..=SEEDS_WRONG_CLOCK {
+        run_wrong_clock(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
 }

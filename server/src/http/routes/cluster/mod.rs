@@ -97,6 +97,7 @@ async fn show(http: &Http, query: Option<&str>) -> Outcome {
         Known::by_all(&cluster, node.node_id(), heard.collect())
     };
     let known = known.with_second_life(node.second_life());
+    let known = known.with_clocks(node.clock_offsets_ms());
     Ok(Reply::json(200, &known.shape()))
 }
 

@@ -8,6 +8,8 @@
 //! Invariant: every node of the document is shown, whether it answers or
 //! not; what nobody said is null.
 
+use std::collections::BTreeMap;
+
 use qiang_engine::UnixMs;
 use qiang_engine::routing::SHARDS;
 use qiang_raft::{Cluster, Duty, NodeInfo, NodeReport, SecondLife};
@@ -47,6 +49,8 @@ pub(super) struct Known {
     told_by: u64,
     nodes: Nodes,
     second_life: Option<SecondLife>,
+    /// How far the nodes' clocks are ahead of the time that `told_by` decides by.
+    clock_offsets_ms: BTreeMap<u64, i64>,
     scope: Scope,
 }
 
@@ -96,6 +100,7 @@ struct NodeShape<'a> {
     lag: Option<u64>,
     fault: Option<&'a str>,
     fenced: Option<&'a str>,
+    clock_offset_ms: Option<i64>,
 }
 
 impl Known {
@@ -108,6 +113,14 @@ impl Known {
     pub(super) fn with_second_life(self, second_life: Option<SecondLife>) -> Self {
         Known {
             second_life,
+            ..self
+        }
+    }
+
+    /// Beside it, how far clocks are off.
+    pub(super) fn with_clocks(self, clock_offsets_ms: BTreeMap<u64, i64>) -> Self {
+        Known {
+            clock_offsets_ms,
             ..self
         }
     }
@@ -130,6 +143,7 @@ impl Known {
             told_by: node_number(told_by),
             nodes,
             second_life: None,
+            clock_offsets_ms: BTreeMap::new(),
             scope,
         }
     }
@@ -213,6 +227,7 @@ impl Known {
             lag: report.map(|_| held.iter().map(|held| held.lag).sum()),
             fault: report.and_then(|report| report.fault.as_deref()),
             fenced: report.and_then(|report| report.fenced.as_deref()),
+            clock_offset_ms: self.clock_offsets_ms.get(&id).copied(),
         }
     }
 

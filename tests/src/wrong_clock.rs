@@ -1,0 +1,52 @@
+//! A wall clock that a test sets, by libfaketime. Monotonic clocks stay as they are.
+
+use std::fs;
+use std::path::PathBuf;
+
+use tempfile::TempDir;
+
+use crate::{Builder, not_tested};
+
+/// The wall clock of the nodes that were given it.
+#[derive(Debug)]
+pub struct WrongClock {
+    library: PathBuf,
+    home: TempDir,
+}
+
+impl WrongClock {
+    /// One that is so many seconds ahead. Without the library there is none, and "not tested" is
+    /// said.
+    pub fn ahead(seconds: i64) -> Option<Self> {
+        let folders = fs::read_dir("/usr/lib").into_iter().flatten().flatten();
+        let mut places = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
+        let Some(library) = places.find(|place| place.exists()) else {
+            not_tested("wrong clocks: libfaketime is not on this machine");
+            return None;
+        };
+        let home = TempDir::with_prefix("qiang-clock-").expect("a temporary directory");
+        let clock = WrongClock { library, home };
+        clock.set_ahead(seconds);
+        Some(clock)
+    }
+
+    /// It jumps to be so many seconds ahead.
+    pub fn set_ahead(&self, seconds: i64) {
+        let next = self.home.path().join("next");
+        fs::write(&next, format!("{seconds:+}\n")).expect("a file in a temporary directory");
+        fs::rename(next, self.file()).expect("a file in a temporary directory");
+    }
+
+    /// The same node with this clock.
+    pub fn of(&self, node: Builder) -> Builder {
+        node.env("LD_PRELOAD", &self.library.to_string_lossy())
+            .env("FAKETIME_TIMESTAMP_FILE", &self.file().to_string_lossy())
+            .env("FAKETIME_NO_CACHE", "1")
+            .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+            .env("FAKETIME_DISABLE_SHM", "1")
+    }
+
+    fn file(&self) -> PathBuf {
+        self.home.path().join("ahead")
+    }
+}
