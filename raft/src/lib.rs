@@ -37,7 +37,7 @@ pub use group::agreed_time::JUMP_BELIEVED_AFTER;
 pub use group::flow_reader::{Flow, FlowError, FlowQuery};
 pub use group::keeper::ROOM_FOR_THE_LOG;
 pub use group::status::GroupStatus;
-pub use mailbox::question::{Each, Outcome, Question, only_outcome};
+pub use mailbox::question::{Each, Outcome, Question, only_outcome, shard_of_grab};
 pub use node::Node;
 pub use node::messages::{MetaAnswer, NodeReport, SecondLife};
 pub use options::{Begin, NodeOptions, Policy, StartError, Timing, World};

@@ -1,5 +1,5 @@
 //! One node from start to stop. This file puts the parts together: listener, storage and groups,
-//! service, HTTP, and the signals that end it.
+//! service, HTTP, the front, and the signals that end it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,6 +11,7 @@ use qiang_raft::{Begin, Node, NodeInfo, NodeOptions, StartError, Timing, World};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::front::Front;
 use crate::http::{self, Door, DoorError};
 use crate::redis;
 use crate::service::{Service, policy_before_any};
@@ -133,10 +134,16 @@ pub async fn run(
         door.clone(),
         workers,
     );
+    let front = Front::start(callers.http()).map_err(|source| ServeError::System {
+        doing: "start the threads that serve connections",
+        source,
+    })?;
     if let (Some(socket), Some(address)) = (redis, config.redis.listen.0) {
         let listener = listen(socket, address)?;
         tracing::info!(redis = %address, "Redis clients are served");
-        tokio::spawn(redis::serve(listener, callers.http().clone()));
+        let entrance = front.entrance();
+        let to_front = move |accepted| entrance.serve_redis(accepted);
+        tokio::spawn(redis::serve(listener, callers.http().clone(), to_front));
     }
     let served = match (door.needs_tokens(), config.peer.listen.ip().is_loopback()) {
         (true, _) => "callers must show a token",
@@ -166,7 +173,10 @@ pub async fn run(
         draining.drain().await;
         tokio::time::sleep(DRAIN_NOTICE).await;
     };
-    let served = http::serve(listener, callers, shutdown).await;
+    let entrance = front.entrance();
+    let to_front = |socket, client| entrance.serve_http(socket, client);
+    let served = http::serve(listener, callers, to_front, shutdown).await;
+    drop(front);
     recording.end().await;
     node.stop().await;
     tracing::info!("stopped");

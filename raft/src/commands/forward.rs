@@ -1,5 +1,6 @@
 //! Commands on their way to the leader, and its answers.
 
+use qiang_engine::ShardId;
 use serde::{Deserialize, Serialize};
 
 use crate::mailbox::question::{Each, Outcome};
@@ -7,6 +8,10 @@ use crate::mailbox::question::{Each, Outcome};
 /// Added to a shard's number by nodes that do not reach the leader. Nodes of before know no such
 /// shard, and say that it is elsewhere.
 pub const PASS_ON: u16 = 1 << 15;
+
+/// Stands for the shard of grabs that each go to their own. Nodes of before know no such shard
+/// either, and are then asked for each grab by itself.
+pub const ANY_SHARD: ShardId = ShardId(1 << 14);
 
 /// Clients' commands on their way to a leader. `C` is a list of commands, or on the
 /// asking side a reference to one.

@@ -7,22 +7,25 @@
 //! leader, and no further.
 
 use std::iter::zip;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use openraft::RaftMetrics;
+use qiang_engine::command::Grab;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Command, Refusal, ShardId, codec};
+use qiang_engine::{Command, Place, Refusal, Rejection, ShardId, codec};
 use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::detour::Detour;
 use crate::commands::early_refusal::EarlyRefusals;
-use crate::commands::forward::{ForwardAnswer, Forwarded, PASS_ON};
+use crate::commands::forward::{ANY_SHARD, ForwardAnswer, Forwarded, PASS_ON};
 use crate::group::groups::Groups;
 use crate::log::group_id::SALES;
 use crate::log::types::TypeConfig;
-use crate::mailbox::question::{Each, Outcome, Question, only_outcome};
+use crate::mailbox::question::{Each, Outcome, Question, own_shard, place_of, shard_of_grab};
 use crate::peer::rpc::{self, Kind};
 use crate::peer::{CallError, Lane, Responder};
 use crate::world::spawn;
@@ -54,6 +57,28 @@ enum Tried {
     /// Nothing was done: it cannot be reached.
     NotSent,
     Unknown,
+}
+
+impl Tried {
+    /// What it came to for the command at `position` alone.
+    fn of_one(&self, position: usize) -> Tried {
+        match self {
+            Tried::Answered(outcomes) => Tried::Answered(smallvec![outcomes[position].clone()]),
+            Tried::NotDone { leader } => Tried::NotDone { leader: *leader },
+            Tried::NotSent => Tried::NotSent,
+            Tried::Unknown => Tried::Unknown,
+        }
+    }
+}
+
+/// The place of a shard; none for [`ANY_SHARD`].
+fn place(shard: ShardId) -> Option<Place> {
+    (shard != ANY_SHARD).then(|| shard.place())
+}
+
+/// Whether none of the commands is to be tried again.
+fn are_final(commands: &[Command], outcomes: &[Outcome]) -> bool {
+    zip(commands, outcomes).all(|(command, outcome)| is_final(command, outcome))
 }
 
 /// Whether `outcome` is what the caller of `command` is to be told: it is not to be tried again.
@@ -167,70 +192,72 @@ impl Router {
         if shard.0 >= SHARDS {
             return Journey::of(commands).end();
         }
-        if let Some(refused) = self.refuse_early(shard, commands) {
-            return refused;
+        if let [command] = commands
+            && let Some(refused) = self.refuse_command(shard, command)
+        {
+            return smallvec![refused];
         }
         let way = self.way(0);
         let tried = self.attempt(way, shard, question, deadline).await;
-        let is_over = |outcomes: &Each<Outcome>| {
-            zip(commands, outcomes).all(|(command, outcome)| is_final(command, outcome))
-        };
         match tried {
-            Tried::Answered(outcomes) if is_over(&outcomes) => outcomes,
+            Tried::Answered(outcomes) if are_final(commands, &outcomes) => outcomes,
             tried => Box::pin(self.try_again(shard, commands, (way, tried), deadline)).await,
         }
     }
 
-    /// Has the leader of `shard` answer `command` as [`Self::ask`] does, without a task that waits:
-    /// `told` is given the outcome on whatever thread has it. What is refused at once is returned
-    /// instead.
+    /// Has the leader answer grabs of any shards, in their order, without a task that waits: `told`
+    /// is given all outcomes on whatever thread has the last.
     ///
-    /// The actor finds the command when [`Self::wake`] is called, once for all that came together.
-    /// If it never answers, nor does this: the caller has to keep the deadline, too.
+    /// If the actor never answers, nor does this: the caller has to keep the deadline, too.
     pub fn tell(
         self: &Arc<Self>,
-        shard: ShardId,
-        command: Command,
+        grabs: Vec<Command>,
         deadline: Instant,
-        told: impl FnOnce(Outcome) + Send + 'static,
-    ) -> Option<Outcome> {
-        let commands: Each<Command> = smallvec![command];
-        if let Some(refused) = self.refuse_early(shard, &commands) {
-            return Some(only_outcome(refused));
-        }
+        told: impl FnOnce(Each<Outcome>) + Send + 'static,
+    ) {
         let router = self.clone();
         if self.leader(0) != Some(self.groups.node_id) {
-            self.groups.home.host(|| {
-                spawn(async move {
-                    let question = Question::new(commands);
-                    told(only_outcome(router.ask(shard, &question, deadline).await));
-                })
-            });
-            return None;
+            let ask = async move {
+                let (way, question) = (router.way(0), Question::new(grabs));
+                let tried = router.attempt(way, ANY_SHARD, &question, deadline).await;
+                let grabs = question.commands();
+                told(match tried {
+                    Tried::Answered(outcomes) if are_final(grabs, &outcomes) => outcomes,
+                    tried => router.try_each_again(grabs, way, tried, deadline).await,
+                });
+            };
+            return drop(self.groups.home.host(|| spawn(ask)));
         }
-        let taker = move |commands: &[Command], outcomes: Each<Outcome>| {
-            let is_over = |(command, outcome)| is_final(command, outcome);
-            if zip(commands, &outcomes).all(is_over) {
-                return told(only_outcome(outcomes));
+        let taker = move |grabs: &[Command], outcomes: Each<Outcome>| {
+            if are_final(grabs, &outcomes) {
+                return told(outcomes);
             }
-            let (commands, home) = (commands.to_vec(), router.groups.home.clone());
-            home.host(|| {
-                spawn(async move {
-                    let here = Some(Way::Leader(router.groups.node_id));
-                    let tried = (here, Tried::Answered(outcomes));
-                    let outcomes = router.try_again(shard, &commands, tried, deadline);
-                    told(only_outcome(outcomes.await));
-                })
-            });
+            let (grabs, home) = (grabs.to_vec(), router.groups.home.clone());
+            let ask = async move {
+                let here = Some(Way::Leader(router.groups.node_id));
+                let tried = Tried::Answered(outcomes);
+                told(router.try_each_again(&grabs, here, tried, deadline).await);
+            };
+            home.host(|| spawn(ask));
         };
-        let question = Question::for_taker(commands, taker);
-        self.groups.shards.mailbox.put(shard.place(), &question);
-        None
+        let mailbox = &self.groups.shards.mailbox;
+        mailbox.put(None, &Question::for_taker(grabs.into(), taker));
+        mailbox.wake();
     }
 
-    /// Has the actor look at what [`Self::tell`] has put before it.
-    pub fn wake(&self) {
-        self.groups.shards.mailbox.wake();
+    /// Asks anew for grabs that were tried together, each by itself and of its own shard.
+    async fn try_each_again(
+        &self,
+        grabs: &[Command],
+        way: Option<Way>,
+        tried: Tried,
+        deadline: Instant,
+    ) -> Each<Outcome> {
+        let again = grabs.iter().enumerate().map(|(position, grab)| {
+            let tried = (way, tried.of_one(position));
+            self.try_again(own_shard(grab), slice::from_ref(grab), tried, deadline)
+        });
+        join_all(again).await.into_iter().flatten().collect()
     }
 
     /// Asks anew, until the deadline, what the first attempt did not bring to its end.
@@ -279,9 +306,8 @@ impl Router {
     ) -> Tried {
         match way {
             Some(Way::Leader(leader)) if leader == self.groups.node_id => {
-                let place = shard.place();
                 let mailbox = &self.groups.shards.mailbox;
-                Tried::Answered(mailbox.ask(place, question, deadline).await)
+                Tried::Answered(mailbox.ask(place(shard), question, deadline).await)
             }
             Some(way) => {
                 let commands = question.commands();
@@ -291,26 +317,36 @@ impl Router {
         }
     }
 
-    /// Refuses a lone grab without asking the shard's actor, if this node is where
-    /// it is decided and it is certain.
-    fn refuse_early(&self, shard: ShardId, commands: &[Command]) -> Option<Each<Outcome>> {
-        let [Command::Grab(grab)] = commands else {
+    /// Refuses a grab without asking the actor, if this node is where it is decided and it is
+    /// certain.
+    pub fn refuse_early(&self, grab: &Grab) -> Option<Rejection> {
+        let place = shard_of_grab(grab).place();
+        self.early.refuse(&self.groups.shards, place, grab)
+    }
+
+    /// The same of a command that `shard` is asked.
+    fn refuse_command(&self, shard: ShardId, command: &Command) -> Option<Outcome> {
+        let Command::Grab(grab) = command else {
             return None;
         };
-        let place = shard.place();
+        let place = place_of(place(shard), command);
         let rejection = self.early.refuse(&self.groups.shards, place, grab)?;
-        Some(smallvec![Err(Refusal::Rejected(rejection))])
+        Some(Err(Refusal::Rejected(rejection)))
     }
 
     /// Answers another node's question for a shard that it believes is led here.
     pub fn answer_forwarded(&self, forwarded: Forwarded<Each<Command>>, to: Responder) {
-        let Forwarded { shard, commands } = forwarded;
+        let Forwarded {
+            shard,
+            mut commands,
+        } = forwarded;
         let is_to_be_passed_on = shard & PASS_ON != 0;
         let shard = ShardId(shard & !PASS_ON);
         let answer = |to: Responder, answer| {
             to.answer(&rpc::encode_answer::<ForwardAnswer>(&Ok(answer)));
         };
-        if shard.0 >= SHARDS || commands.is_empty() && !is_to_be_passed_on {
+        let is_known = shard.0 < SHARDS || shard == ANY_SHARD;
+        if !is_known || commands.is_empty() && !is_to_be_passed_on {
             return answer(to, ForwardAnswer::Elsewhere { leader: None });
         }
         let group = &self.groups.shards;
@@ -334,13 +370,19 @@ impl Router {
             let leader = Some(self.groups.node_id);
             return answer(to, ForwardAnswer::Elsewhere { leader });
         }
-        if let Some(refused) = self.refuse_early(shard, &commands) {
+        // What follows a command that goes to the actor may rest on it.
+        let refuse = |command| self.refuse_command(shard, command);
+        let refused: Each<Outcome> = commands.iter().map_while(refuse).collect();
+        commands.drain(..refused.len());
+        if commands.is_empty() {
             return answer(to, ForwardAnswer::Decided(refused));
         }
-        let taker = move |_: &[Command], outcomes| answer(to, ForwardAnswer::Decided(outcomes));
+        let taker = move |_: &[Command], mut outcomes: Each<Outcome>| {
+            outcomes.insert_many(0, refused);
+            answer(to, ForwardAnswer::Decided(outcomes));
+        };
         let question = Question::for_taker(commands, taker);
-        let place = shard.place();
-        group.mailbox.tell(place, &question);
+        group.mailbox.tell(place(shard), &question);
     }
 
     /// Whom commands are given to: the leader, or, once another node was needed to reach it, that
@@ -455,6 +497,7 @@ mod tests {
     use qiang_engine::{Answer, PromotionId, Rejection};
 
     use super::*;
+    use crate::mailbox::question::only_outcome;
 
     fn promotion() -> PromotionId {
         PromotionId::new("A").expect("an id")

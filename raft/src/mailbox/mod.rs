@@ -115,7 +115,7 @@ impl Mailbox {
     /// answered in time has an unknown outcome.
     pub async fn ask(
         &self,
-        place: Place,
+        place: impl Into<Option<Place>>,
         question: &Arc<Question>,
         deadline: Instant,
     ) -> Each<Outcome> {
@@ -127,15 +127,16 @@ impl Mailbox {
     }
 
     /// Hands a question over as [`Mailbox::ask`] does, without waiting for its answers.
-    pub fn tell(&self, place: Place, question: &Arc<Question>) {
+    pub fn tell(&self, place: impl Into<Option<Place>>, question: &Arc<Question>) {
         self.put(place, question);
         if let Some(wake_up) = self.begin_wake_up() {
             spawn(wake_up.soon());
         }
     }
 
-    /// Hands a question over. The actor finds it when it is woken.
-    pub fn put(&self, place: Place, question: &Arc<Question>) {
+    /// Hands a question over; without a place, each of its grabs goes to its own shard. The actor
+    /// finds it when it is woken.
+    pub fn put(&self, place: impl Into<Option<Place>>, question: &Arc<Question>) {
         let waiting = &self.0.commands_waiting;
         let room = |command: &Command| match command {
             Command::GetOrder { .. } => self.0.commands_max / 2,

@@ -11,7 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use futures::task::AtomicWaker;
-use qiang_engine::{Answer, Command, Place, Refusal};
+use qiang_engine::command::Grab;
+use qiang_engine::routing::shard_of;
+use qiang_engine::{Answer, Command, Place, Refusal, ShardId};
 use smallvec::{SmallVec, smallvec};
 use tokio::time::{Instant, timeout_at};
 
@@ -29,6 +31,20 @@ pub type Each<T> = SmallVec<[T; 1]>;
 pub fn only_outcome(outcomes: Each<Outcome>) -> Outcome {
     let outcome = outcomes.into_iter().next();
     outcome.expect("one command has one outcome")
+}
+
+/// The shard that a grab goes to: that of its first item.
+pub fn shard_of_grab(grab: &Grab) -> ShardId {
+    let first = grab.items.first();
+    first.map_or(ShardId(0), |item| shard_of(&item.promotion_id))
+}
+
+/// The shard that a command goes to which came among grabs of any shards.
+pub fn own_shard(command: &Command) -> ShardId {
+    match command {
+        Command::Grab(grab) => shard_of_grab(grab),
+        _ => ShardId(0),
+    }
 }
 
 /// Commands that a caller hands over together, independent of each other, and
@@ -152,7 +168,8 @@ impl Drop for Reply {
 
 /// Some of a question's commands on their way to the shard at a place.
 pub struct Asked {
-    place: Place,
+    /// Absent where each goes to [its own](own_shard).
+    place: Option<Place>,
     question: Arc<Question>,
     /// Positions of those that were not taken.
     positions: Range<usize>,
@@ -161,11 +178,11 @@ pub struct Asked {
 impl Asked {
     /// All commands of `question`, so many at a time.
     pub fn all(
-        place: Place,
+        place: impl Into<Option<Place>>,
         question: &Arc<Question>,
         at_a_time: usize,
     ) -> impl Iterator<Item = Asked> {
-        let count = question.commands.len();
+        let (place, count) = (place.into(), question.commands.len());
         (0..count).step_by(at_a_time).map(move |first| Asked {
             place,
             question: question.clone(),
@@ -181,7 +198,8 @@ impl Asked {
     /// The shard and the commands.
     pub fn commands(&self) -> impl Iterator<Item = (Place, &Command)> {
         let commands = &self.question.commands[self.positions.clone()];
-        commands.iter().map(|command| (self.place, command))
+        let commands = commands.iter();
+        commands.map(|command| (place_of(self.place, command), command))
     }
 
     /// Has `decide` answer each of the commands, until it fails.
@@ -192,7 +210,8 @@ impl Asked {
         let question = self.question.clone();
         for position in self.positions.by_ref() {
             let reply = Reply(Some((question.clone(), position)));
-            decide(self.place, &question.commands[position], reply)?;
+            let command = &question.commands[position];
+            decide(place_of(self.place, command), command, reply)?;
         }
         Ok(())
     }
@@ -213,6 +232,11 @@ impl Drop for Asked {
     fn drop(&mut self) {
         self.end(&Refusal::OutcomeUnknown);
     }
+}
+
+/// Where a command goes that was asked of this place, or of none.
+pub fn place_of(asked_of: Option<Place>, command: &Command) -> Place {
+    asked_of.unwrap_or_else(|| own_shard(command).place())
 }
 
 #[cfg(test)]

@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::async_runtime::watch::WatchSender;
-use qiang_engine::{Answer, Command, Refusal, ShardId, UnixMs};
+use qiang_engine::command::Grab;
+use qiang_engine::{Answer, Command, Refusal, Rejection, ShardId, UnixMs};
 use qiang_storage::{GroupId, Store, node_number};
 use tokio::task::JoinHandle as Task;
 use tokio::time::Instant;
@@ -91,25 +92,23 @@ impl Node {
         self.inner.router.ask(shard, question, deadline).await
     }
 
-    /// Has the leader of `shard` answer `command` as [`Node::ask`] would, without a task that
-    /// waits: `told` is given the outcome on whatever thread has it; what is refused at once is
-    /// returned instead. [`Node::wake`] is to be called after the last command that came together
-    /// with it.
+    /// Has the leader answer grabs of any shards, in their order, without a task that waits: `told`
+    /// is given all outcomes on whatever thread has the last.
     ///
     /// Where nobody answers, nor does this: whoever asks has to keep the deadline, too.
     pub fn tell(
         &self,
-        shard: ShardId,
-        command: Command,
+        grabs: Vec<Command>,
         deadline: Instant,
-        told: impl FnOnce(Outcome) + Send + 'static,
-    ) -> Option<Outcome> {
-        self.inner.router.tell(shard, command, deadline, told)
+        told: impl FnOnce(Each<Outcome>) + Send + 'static,
+    ) {
+        self.inner.router.tell(grabs, deadline, told);
     }
 
-    /// Has the actor look at what it was told.
-    pub fn wake(&self) {
-        self.inner.router.wake();
+    /// Refuses a grab at once, if this node leads and the refusal is certain. It is not for one
+    /// that came after grabs which are still to be [told](Node::tell).
+    pub fn refuse_early(&self, grab: &Grab) -> Option<Rejection> {
+        self.inner.router.refuse_early(grab)
     }
 
     /// The HTTP address of the node that leads the shards, as far as is known here, if it is

@@ -19,7 +19,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -31,7 +31,6 @@ use super::connection::idle::{Answering, Connections, Ended};
 use super::connection::socket::Socket;
 use super::connection::tls;
 use super::connection::workers::Workers;
-use super::front::Front;
 use super::reply::problem::Problem;
 use super::reply::streamed::ReplyBody;
 use super::request::Asked;
@@ -95,13 +94,14 @@ impl Callers {
 }
 
 /// Serves HTTP until `shutdown` ends; then finishes what is in flight on all connections, of other
-/// interfaces too, at most for the drain timeout.
+/// interfaces too, at most for the drain timeout. Connections without TLS are given to `front`.
 ///
 /// # Errors
 /// The listener's address is not of this machine alone, and the door asks nobody for a token.
 pub(crate) async fn serve(
     listener: TcpListener,
     callers: Callers,
+    front: impl Fn(std::net::TcpStream, Client),
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let Callers { http, phase } = callers;
@@ -109,21 +109,16 @@ pub(crate) async fn serve(
     let looks = events::run_looks(http.clone());
     // On a thread of its own: to look at many promotions takes milliseconds.
     spawn_blocking(move || Handle::current().block_on(looks));
-    let front = Front::start(&http, {
-        let http = http.clone();
-        move |stream, client| http.workers.spawn(run_plain(stream, http.clone(), client))
-    })?;
     let mut look = interval(http.connections.look_interval());
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tokio::pin!(shutdown);
     loop {
         tokio::select! {
-            (stream, permit) = accept(&listener, &http) => {
-                let client = Client::new(http.connections.open(), permit);
+            (stream, client) = accept(&listener, &http) => {
                 match http.door.tls() {
                     // Its worker watches over it from here on.
                     Some(tls) => http.workers.spawn(run_secured(stream, tls, http.clone(), client)),
-                    None => front.serve(stream, client),
+                    None => front(stream, client),
                 }
             }
             _ = look.tick() => http.connections.look(),
@@ -162,14 +157,14 @@ fn check_reach(listener: &TcpListener, door: &Door) -> io::Result<()> {
 
 /// The next connection for which there is a place; those before it are closed. It is not yet bound
 /// to a thread.
-pub(crate) async fn accept(
-    listener: &TcpListener,
-    http: &Http,
-) -> (io::Result<std::net::TcpStream>, OwnedSemaphorePermit) {
+pub(crate) async fn accept(listener: &TcpListener, http: &Http) -> (std::net::TcpStream, Client) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => match http.places.clone().try_acquire_owned() {
-                Ok(permit) => return (stream.into_std(), permit),
+                Ok(permit) => match stream.into_std() {
+                    Ok(stream) => return (stream, Client::new(http.connections.open(), permit)),
+                    Err(error) => tracing::warn!(%error, "cannot serve a connection; closing it"),
+                },
                 Err(_) => http.metrics.on_connection_refused(),
             },
             Err(error) if of_one_connection(&error) => {}
@@ -190,8 +185,8 @@ fn of_one_connection(error: &io::Error) -> bool {
 }
 
 /// A new connection's stream, on the thread that is to serve it.
-pub(crate) fn bind_to_thread(stream: io::Result<std::net::TcpStream>) -> Option<TcpStream> {
-    let stream = match stream.and_then(TcpStream::from_std) {
+pub(crate) fn bind_to_thread(stream: std::net::TcpStream) -> Option<TcpStream> {
+    let stream = match TcpStream::from_std(stream) {
         Ok(stream) => stream,
         Err(error) => {
             tracing::warn!(%error, "cannot serve a connection; closing it");
@@ -206,7 +201,7 @@ pub(crate) fn bind_to_thread(stream: io::Result<std::net::TcpStream>) -> Option<
 }
 
 async fn run_secured(
-    stream: io::Result<std::net::TcpStream>,
+    stream: std::net::TcpStream,
     tls: TlsAcceptor,
     http: Arc<Http>,
     client: Client,
@@ -224,10 +219,13 @@ async fn run_secured(
 }
 
 /// Serves a connection that asks for what the front does not answer.
-async fn run_plain(stream: std::net::TcpStream, http: Arc<Http>, client: Client) {
-    if let Some(stream) = bind_to_thread(Ok(stream)) {
-        run_requests(stream, &http, client).await;
-    }
+pub(crate) fn serve_by_hyper(http: &Arc<Http>, stream: std::net::TcpStream, client: Client) {
+    let own = http.clone();
+    http.workers.spawn(async move {
+        if let Some(stream) = bind_to_thread(stream) {
+            run_requests(stream, &own, client).await;
+        }
+    });
 }
 
 async fn run_requests(stream: impl AsyncRead + AsyncWrite + Unpin, http: &Http, client: Client) {

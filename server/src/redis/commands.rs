@@ -1,9 +1,9 @@
 //! Every command there is, and who answers it.
 //!
-//! Invariant: a command begins when all before it on its connection are answered, but for grabs,
-//! which are asked for together with those around them.
+//! Invariant: a command is either a grab, which the front asks for together with those around it,
+//! or it is answered here.
 
-use super::grabs::Waiting;
+use super::grabs::{self, Asked};
 use super::reply::Replies;
 use super::script::{self, Script};
 use super::session::{self, Session};
@@ -82,41 +82,45 @@ static ALL: [Known; 20] = [
 
 /// Whether the connection goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum After {
+pub(crate) enum After {
     GoOn,
     Close,
 }
 
-/// Answers a command, or has it wait with the grabs before it.
-pub(super) async fn run(
+/// The grab that a command is, if it is one.
+pub(crate) fn grab_of(words: &[&[u8]], session: &Session, http: &Http) -> Option<Asked> {
+    let known = find(words.first()?).filter(|known| known.takes(words.len()))?;
+    if known.name == Name::Grab {
+        return Some(grabs::grab(words, session, http));
+    }
+    let is_call = script_of(known.name, words) == Some(Script::Grab);
+    is_call.then(|| grabs::call(words, session, http))
+}
+
+/// The published script that a command calls, if it does.
+fn script_of(name: Name, words: &[&[u8]]) -> Option<Script> {
+    match name {
+        Name::EvalSha => Script::of_sha(words[1]),
+        Name::Eval => Script::of_text(words[1]),
+        _ => None,
+    }
+}
+
+/// Answers a command that has words and is no [grab](grab_of).
+pub(crate) async fn run(
     words: &[&[u8]],
     session: &mut Session,
     http: &Http,
-    waiting: &mut Waiting,
     replies: &mut Replies,
 ) -> After {
     let found = find(words[0]).filter(|known| known.takes(words.len()));
-    let script = match found.map(|known| known.name) {
-        Some(Name::Grab) => {
-            waiting.grab(words, session, http);
-            return After::GoOn;
-        }
-        Some(Name::EvalSha) => Script::of_sha(words[1]),
-        Some(Name::Eval) => Script::of_text(words[1]),
-        _ => None,
-    };
-    if script == Some(Script::Grab) {
-        waiting.call(words, session, http);
-        return After::GoOn;
-    }
-    waiting.answer(http, replies).await;
     let Some(known) = found else {
         refuse(words[0], replies);
         return After::GoOn;
     };
     match known.name {
-        Name::Grab => unreachable!("it waits"),
-        Name::EvalSha | Name::Eval if script.is_some() => {
+        Name::Grab => unreachable!("the front asks for grabs"),
+        Name::EvalSha | Name::Eval if script_of(known.name, words) == Some(Script::Rollback) => {
             script::roll_back(words, session, http, replies).await;
         }
         Name::EvalSha => script::refuse_sha(replies),

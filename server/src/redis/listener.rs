@@ -1,53 +1,71 @@
-//! Connections of Redis clients, taken as those of HTTP are: under the same bound, on the same
-//! threads, with the same certificate.
+//! Connections of Redis clients, taken as those of HTTP are: under the same bound, with the same
+//! certificate, and for the same front.
 
-use std::io;
+use std::net::TcpStream;
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConnection;
 
-use super::connection::Connection;
-use crate::http::{Http, Phase, accept, bind_to_thread, past, tls};
+use super::session::Session;
+use crate::http::{Client, Http, Phase, accept, bind_to_thread, past, tls};
 
 /// What a client is told that speaks no TLS where it is spoken.
 const TLS_REQUIRED: &[u8] =
     b"-ERR TLS is spoken on this port: connect with it, as by rediss://\r\n";
 
-/// Serves Redis's protocol until the node stops.
-pub(crate) async fn serve(listener: TcpListener, http: Arc<Http>) {
+/// A connection that has sent no command yet.
+pub(crate) struct Accepted {
+    pub(crate) socket: TcpStream,
+    /// Its TLS, whose handshake is done.
+    pub(crate) tls: Option<Box<ServerConnection>>,
+    pub(crate) client: Client,
+    pub(crate) session: Session,
+}
+
+/// Takes connections until the node stops, and gives them to `front`.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    http: Arc<Http>,
+    front: impl Fn(Accepted) + Clone + Send + 'static,
+) {
     let mut phase = http.phase.clone();
-    let mut connections = 0;
-    loop {
-        tokio::select! {
-            (stream, permit) = accept(&listener, &http) => {
-                connections += 1;
-                http.workers.spawn(run(stream, http.clone(), connections, permit));
-            }
+    for number in 1.. {
+        let (socket, client) = tokio::select! {
+            accepted = accept(&listener, &http) => accepted,
             () = past(&mut phase, Phase::Serving) => return,
-        }
+        };
+        let accepted = Accepted {
+            socket,
+            tls: None,
+            client,
+            session: Session::new(number),
+        };
+        let Some(tls) = http.door.tls() else {
+            front(accepted);
+            continue;
+        };
+        let (front, patience) = (front.clone(), http.settings.header_timeout);
+        http.workers.spawn(async move {
+            if let Ok(Some(secured)) = timeout(patience, secure(accepted, tls)).await {
+                front(secured);
+            }
+        });
     }
 }
 
-async fn run(
-    stream: io::Result<std::net::TcpStream>,
-    http: Arc<Http>,
-    number: i64,
-    permit: OwnedSemaphorePermit,
-) {
-    let Some(stream) = bind_to_thread(stream) else {
-        return;
-    };
-    match http.door.tls() {
-        None => Connection::new(stream, &http, number).run().await,
-        Some(tls) => {
-            let secured = tls::accept(&tls, stream, || TLS_REQUIRED.to_vec());
-            let secured = timeout(http.settings.header_timeout, secured).await;
-            if let Ok(Some(stream)) = secured {
-                Connection::new(stream, &http, number).run().await;
-            }
-        }
-    }
-    drop(permit);
+/// Begins TLS; `None` where the client does not.
+async fn secure(accepted: Accepted, tls: TlsAcceptor) -> Option<Accepted> {
+    let stream = bind_to_thread(accepted.socket)?;
+    let secured = tls::accept(&tls, stream, || TLS_REQUIRED.to_vec()).await?;
+    let (stream, tls) = secured.into_inner();
+    let socket = stream.into_std();
+    let warn = |error: &_| tracing::warn!(%error, "cannot serve a connection; closing it");
+    Some(Accepted {
+        socket: socket.inspect_err(warn).ok()?,
+        tls: Some(Box::new(tls)),
+        ..accepted
+    })
 }

@@ -1,8 +1,8 @@
 //! Redis's protocol, for shops whose programs speak it: grabs, orders and counters, and the
 //! published script.
 //!
-//! `listener` takes connections, and `connection` a command from its bytes to its answer. The files
-//! below follow in the order in which they use each other:
+//! `listener` takes connections and gives them to the front, which reads their bytes and calls the
+//! files below. They follow in the order in which they use each other:
 //!
 //! - `commands`: every command there is, and who answers it.
 //! - `grabs`, `script`, `orders`, `counters`: what concerns a sale. They ask what HTTP's routes
@@ -14,7 +14,6 @@
 //! are HTTP's own.
 
 mod commands;
-mod connection;
 mod counters;
 mod grabs;
 mod listener;
@@ -24,4 +23,9 @@ mod reply;
 mod script;
 mod session;
 
-pub(crate) use listener::serve;
+pub(crate) use commands::{After, grab_of, run};
+pub(crate) use grabs::{Shape, answer_grab};
+pub(crate) use listener::{Accepted, serve};
+pub(crate) use parser::read_command;
+pub(crate) use reply::Replies;
+pub(crate) use session::Session;

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 /// Most bytes of one command. The largest that makes sense, a grab of 32 items with the longest
 /// ids, has 10 KB, and the published script a few.
-pub(super) const COMMAND_BYTES_MAX: usize = 64 << 10;
+const COMMAND_BYTES_MAX: usize = 64 << 10;
 
 /// Most words of one command: a grab of 32 items has 69.
 const WORDS_MAX: usize = 1024;
@@ -20,11 +20,11 @@ const WORDS_MAX: usize = 1024;
 const DIGITS_MAX: usize = 10;
 
 /// The words of a command; most grabs by the script have twelve.
-pub(super) type Words<'a> = SmallVec<[&'a [u8]; 16]>;
+pub(crate) type Words<'a> = SmallVec<[&'a [u8]; 16]>;
 
 /// Why a client's bytes are no command. What follows them cannot be understood either.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     #[error("Protocol error: a command may have {COMMAND_BYTES_MAX} bytes")]
     TooLong,
     #[error("Protocol error: invalid multibulk length: a command may have {WORDS_MAX} words")]
@@ -49,16 +49,16 @@ const HANDSHAKE: u8 = 22;
 
 /// A whole command, and how many bytes it has. One without words means nothing and gets no answer.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Read<'a> {
-    pub(super) words: Words<'a>,
-    pub(super) bytes: usize,
+pub(crate) struct Read<'a> {
+    pub(crate) words: Words<'a>,
+    pub(crate) bytes: usize,
 }
 
 /// Reads the command that `input` begins with; `None` while it is not whole.
 ///
 /// # Errors
 /// There is none, and the connection is to be closed.
-pub(super) fn read_command(input: &[u8]) -> Result<Option<Read<'_>>, Error> {
+pub(crate) fn read_command(input: &[u8]) -> Result<Option<Read<'_>>, Error> {
     let read = match input.first() {
         None => return Ok(None),
         Some(b'*') => read_array(input)?,

@@ -7,7 +7,7 @@ use crate::http::Problem;
 
 /// Which version of the protocol answers are in.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Protocol {
+pub(crate) enum Protocol {
     /// What every client speaks.
     #[default]
     Resp2,
@@ -16,13 +16,28 @@ pub(super) enum Protocol {
 }
 
 /// The answers that wait to be written, one after the other.
-#[derive(Debug, Default)]
-pub(super) struct Replies {
-    pub(super) bytes: Vec<u8>,
+#[derive(Debug)]
+pub(crate) struct Replies {
+    pub(crate) bytes: Vec<u8>,
     pub(super) protocol: Protocol,
 }
 
 impl Replies {
+    pub(crate) fn new(protocol: Protocol) -> Self {
+        let bytes = Vec::new();
+        Replies { bytes, protocol }
+    }
+
+    /// Has `write` append to `out` what is the same in both versions.
+    pub(crate) fn append(out: &mut Vec<u8>, write: impl FnOnce(&mut Replies)) {
+        let mut replies = Replies {
+            bytes: std::mem::take(out),
+            protocol: Protocol::Resp2,
+        };
+        write(&mut replies);
+        *out = replies.bytes;
+    }
+
     /// A word that says how it went.
     pub(super) fn simple(&mut self, word: &str) {
         self.line(b'+', word.as_bytes());
@@ -33,7 +48,7 @@ impl Replies {
     }
 
     /// A refusal; the first word is for programs.
-    pub(super) fn error(&mut self, code: &str, detail: &str) {
+    pub(crate) fn error(&mut self, code: &str, detail: &str) {
         self.bytes.push(b'-');
         let code = code.bytes().map(|byte| byte.to_ascii_uppercase());
         self.bytes.extend(code);
@@ -116,10 +131,7 @@ mod tests {
     use super::*;
 
     fn written(protocol: Protocol, write: impl FnOnce(&mut Replies)) -> String {
-        let mut replies = Replies {
-            protocol,
-            ..Replies::default()
-        };
+        let mut replies = Replies::new(protocol);
         write(&mut replies);
         String::from_utf8(replies.bytes).unwrap()
     }

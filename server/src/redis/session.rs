@@ -14,9 +14,11 @@ const USER: &[u8] = b"default";
 
 /// A client, as far as it has told of itself.
 #[derive(Debug, Default)]
-pub(super) struct Session {
+pub(crate) struct Session {
     /// Counts the connections of this process.
     pub(super) id: i64,
+    /// The version that it has asked for.
+    pub(crate) protocol: Protocol,
     name: Vec<u8>,
     token: Option<Vec<u8>>,
 }
@@ -44,7 +46,7 @@ impl Session {
     }
 
     /// Whether it is still to show a token.
-    pub(super) fn is_stranger(&self, http: &Http) -> bool {
+    pub(crate) fn is_stranger(&self, http: &Http) -> bool {
         http.door.needs_tokens() && self.token.is_none()
     }
 
@@ -84,7 +86,7 @@ impl Session {
     /// `HELLO [version [AUTH user token] [SETNAME name]]`
     pub(super) fn hello(&mut self, words: &[&[u8]], http: &Http, replies: &mut Replies) {
         let protocol = match words.get(1).copied() {
-            None => replies.protocol,
+            None => self.protocol,
             Some(b"2") => Protocol::Resp2,
             Some(b"3") => Protocol::Resp3,
             Some(_) => return replies.error("NOPROTO", "this node speaks the versions 2 and 3"),
@@ -105,7 +107,7 @@ impl Session {
                 _ => return replies.error("ERR", "HELLO takes AUTH user token, and SETNAME name"),
             };
         }
-        replies.protocol = protocol;
+        (self.protocol, replies.protocol) = (protocol, protocol);
         let texts = [
             ("server", "redis"),
             ("version", REDIS_VERSION),

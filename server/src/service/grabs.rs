@@ -4,12 +4,24 @@ use std::time::Instant;
 
 use futures::future::join_all;
 use qiang_engine::command::{Grab, Granted};
-use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::{Answer, Command, Refusal, ShardId};
-use qiang_raft::{Each, Outcome, Question};
+use qiang_engine::routing::SHARDS;
+use qiang_engine::{Answer, Command, Refusal};
+use qiang_raft::{Each, Outcome, Question, shard_of_grab};
 
 use super::timeline::RefusalCounter;
 use super::{Service, shards};
+
+/// What grabs that were asked for together came to, in their order. A refusal is counted when it is
+/// taken.
+pub(crate) struct Outcomes(<Each<Outcome> as IntoIterator>::IntoIter, RefusalCounter);
+
+impl Iterator for Outcomes {
+    type Item = Result<Granted, Refusal>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(granted_of(self.0.next()?, self.1))
+    }
+}
 
 impl Service {
     /// Grabs: all items or none.
@@ -18,28 +30,28 @@ impl Service {
         granted_of(answer.await, self.refusal_counter())
     }
 
-    /// Grabs as [`Self::grab`] does, for a thread that waits for many answers at once: `told` is
-    /// given the outcome on whatever thread has it; what is refused at once is returned instead.
-    /// [`Self::wake`] is to be called when all grabs that came together were begun. It `began` when
-    /// the request was read; if nobody answers in time, nor does this, so that whoever asks keeps
-    /// the time, too. For HTTP's front.
-    pub(crate) fn begin_grab(
-        &self,
-        grab: Grab,
-        began: Instant,
-        told: impl FnOnce(Result<Granted, Refusal>) + Send + 'static,
-    ) -> Option<Result<Granted, Refusal>> {
-        let shard = shard_of_grab(&grab);
-        let deadline = (began + self.request_timeout()).into();
-        let refusals = self.refusal_counter();
-        let told = move |outcome| told(granted_of(outcome, refusals));
-        let refused = self.node.tell(shard, Command::Grab(grab), deadline, told);
-        refused.map(|outcome| granted_of(outcome, refusals))
+    /// Refuses a grab at once, if that is certain. It is not for one that came after grabs which
+    /// are still to be [begun](Self::begin_grabs).
+    pub(crate) fn refuse_early(&self, grab: &Grab) -> Option<Refusal> {
+        let refusal = Refusal::Rejected(self.node.refuse_early(grab)?);
+        self.refusal_counter().count(&refusal, 1);
+        Some(refusal)
     }
 
-    /// Has the actor look at the grabs that were begun.
-    pub(crate) fn wake(&self) {
-        self.node.wake();
+    /// Asks for independent grabs in their order, for a thread that waits for many answers at once:
+    /// `told` is given their outcomes on whatever thread has the last. The first of them `began`
+    /// when it was read; if nobody answers in time, nor does this, so that whoever asks keeps the
+    /// time, too.
+    pub(crate) fn begin_grabs(
+        &self,
+        grabs: Vec<Command>,
+        began: Instant,
+        told: impl FnOnce(Outcomes) + Send + 'static,
+    ) {
+        let deadline = (began + self.request_timeout()).into();
+        let refusals = self.refusal_counter();
+        let told = move |each: Each<Outcome>| told(Outcomes(each.into_iter(), refusals));
+        self.node.tell(grabs, deadline, told);
     }
 
     /// Independent grabs, answered in their order. Those whose first items are on one shard go to
@@ -76,13 +88,7 @@ impl Service {
     }
 }
 
-/// The shard that a grab goes to: that of its first item.
-fn shard_of_grab(grab: &Grab) -> ShardId {
-    let first = grab.items.first();
-    first.map_or(ShardId(0), |item| shard_of(&item.promotion_id))
-}
-
-/// What a grab came to. Every one passes here once, so this is where refusals are counted.
+/// What a grab came to. Every one that was asked for passes here once, where refusals are counted.
 fn granted_of(outcome: Outcome, refusals: RefusalCounter) -> Result<Granted, Refusal> {
     match outcome {
         Ok(Answer::Granted(granted)) => Ok(granted),

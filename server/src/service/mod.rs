@@ -25,6 +25,7 @@ use tokio::time::{Instant, timeout};
 use crate::settings::cluster_config::{ClusterConfig, Later, RETENTION_MS_MAX};
 
 pub(crate) use grab_gate::{BATCH_GRABS_MAX, GrabGate, Permit};
+pub(crate) use grabs::Outcomes;
 pub use orders::CancelOrder;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
 pub(crate) use striped::Striped;

@@ -59,7 +59,7 @@ fn as_told(problem: Problem, to_admin: bool) -> Problem {
 }
 
 /// Asks for a grab that came alone, if there is room for it.
-pub(crate) async fn grant_one(http: &Http, grab: Grab) -> Result<Granted, Problem> {
+async fn grant_one(http: &Http, grab: Grab) -> Result<Granted, Problem> {
     let _permit = enter(http, 1)?;
     Ok(http.service.grab(grab).await?)
 }

@@ -3,6 +3,8 @@
 
 use super::serving;
 use qiang_tests::{Node, Redis, binary, run, wait_until};
+use std::io::{ErrorKind, Write};
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -94,6 +96,26 @@ fn a_client_that_never_reads_is_closed() {
     });
     drop(sender.join().expect("the sender ends"));
     assert_eq!(other.ask("PING"), "PONG");
+}
+
+#[test]
+fn a_client_that_never_stops_sending_is_closed() {
+    let (_node, address) = serving(Node::builder());
+    let mut endless = TcpStream::connect(&address).expect("a connection");
+    endless
+        .set_write_timeout(Some(CLOSED_WITHIN))
+        .expect("a TCP option");
+    let mut other = Redis::connect(&address);
+    let began = Instant::now();
+    let error = loop {
+        assert!(began.elapsed() < CLOSED_WITHIN, "it is still read");
+        assert_eq!(other.ask("PING"), "PONG");
+        if let Err(error) = endless.write_all(&[b'x'; 16_000]) {
+            break error.kind();
+        }
+    };
+    let closed = [ErrorKind::BrokenPipe, ErrorKind::ConnectionReset];
+    assert!(closed.contains(&error), "{error}");
 }
 
 #[test]

@@ -159,6 +159,14 @@ fn with_a_certificate_tls_is_spoken_here_too() {
         let is_right = cli.stdout == "\n" && cli.code == Some(0);
         is_right.then_some(()).ok_or(format!("{cli:?}"))
     });
+    // Pipelines of more bytes than are read, or kept for the client, at a time.
+    let text = "x".repeat(1_000);
+    let benchmark = run(Command::new("redis-benchmark")
+        .args(["-p", port, "--tls", "--cacert", &ca, "-a", TOKEN])
+        .args(["-n", "2000", "-c", "2", "-P", "200", "ECHO", &text]));
+    assert_eq!(benchmark.code, Some(0), "{benchmark:?}");
+    let is_whole = benchmark.stdout.contains("2000 requests completed");
+    assert!(is_whole, "{benchmark:?}");
     let mut plain = Redis::connect(&address);
     let refused = plain.ask("PING");
     assert!(refused.starts_with("-ERR TLS is spoken"), "{refused}");

@@ -4,6 +4,7 @@
 mod bad_input;
 mod clients;
 mod commands;
+mod pipelines;
 mod script;
 
 use qiang_tests::{Builder, Node, free_port};

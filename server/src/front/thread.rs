@@ -1,26 +1,26 @@
 //! A thread of the front: waits for its connections and its inbox, and goes through all that is
 //! ready in one round.
 //!
-//! Invariant: all grabs of a round are with the actor before it is woken, once; then answers go
-//! out.
+//! Invariant: all grabs of a round are asked for before any answer of it goes out.
 
-use std::collections::HashMap;
 use std::io::ErrorKind;
+use std::iter::zip;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use fxhash::FxHashMap;
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
-use super::Leave;
 use super::connection::{Connection, Fate};
-use super::inbox::{Address, Inbox, Letter};
-use super::present::Present;
-use crate::http::connection::client::Client;
-use crate::http::routes::Http;
+use super::http::Present;
+use super::inbox::{Address, Asker, Inbox, Letter, Newcomer};
+use super::round::Round;
+use crate::http::{Client, Http, serve_by_hyper};
+use crate::service::Outcomes;
 
 /// What the inbox shows up as.
 pub(super) const INBOX: Token = Token(usize::MAX);
@@ -35,31 +35,26 @@ const READ_BYTES: usize = 64 << 10;
 const TICK: Duration = Duration::from_millis(50);
 
 pub(super) struct Thread<'a> {
-    http: &'a Http,
+    http: &'a Arc<Http>,
     poll: &'a mut Poll,
     inbox: &'a Arc<Inbox>,
-    leave: &'a Leave,
-    connections: HashMap<Token, Connection<'a>>,
+    connections: FxHashMap<Token, Connection<'a>>,
     /// Connections that something is to be done for in this round.
     ready: Vec<Token>,
+    round: Round<'a>,
     looked_at: Instant,
     present: Present,
 }
 
 impl<'a> Thread<'a> {
-    pub(super) fn new(
-        http: &'a Http,
-        poll: &'a mut Poll,
-        inbox: &'a Arc<Inbox>,
-        leave: &'a Leave,
-    ) -> Self {
+    pub(super) fn new(http: &'a Arc<Http>, poll: &'a mut Poll, inbox: &'a Arc<Inbox>) -> Self {
         Thread {
             http,
             poll,
             inbox,
-            leave,
-            connections: HashMap::new(),
+            connections: FxHashMap::default(),
             ready: Vec::new(),
+            round: Round::new(http, inbox),
             looked_at: Instant::now(),
             present: Present::default(),
         }
@@ -94,27 +89,30 @@ impl<'a> Thread<'a> {
     fn open_inbox(&mut self) {
         for letter in self.inbox.open() {
             match letter {
-                Letter::Connection(stream, client) => self.begin(stream, client),
-                Letter::Answer {
-                    connection: token,
-                    number,
-                    outcome,
-                } => {
-                    if let Some(connection) = self.connections.get_mut(&token) {
-                        connection.take(number, outcome);
-                        self.on_ready(token);
-                    }
+                Letter::Connection(newcomer) => self.begin(*newcomer),
+                Letter::Answers(askers, outcomes) => self.deliver(askers, outcomes),
+                Letter::Woken(token) => self.on_ready(token),
+            }
+        }
+    }
+
+    fn deliver(&mut self, askers: Vec<Asker>, outcomes: Outcomes) {
+        for (asker, outcome) in zip(askers, outcomes) {
+            if let Some(connection) = self.connections.get_mut(&asker.connection) {
+                connection.take(asker.number, outcome);
+                if !std::mem::replace(&mut connection.is_ready, true) {
+                    self.ready.push(asker.connection);
                 }
             }
         }
     }
 
-    fn begin(&mut self, stream: std::net::TcpStream, client: Client) {
+    fn begin(&mut self, newcomer: Newcomer) {
         let token = self.inbox.next_token();
-        let mut connection = Connection::new(TcpStream::from_std(stream), client);
+        let mut connection = Connection::new(self.http, token, newcomer);
         let interests = Interest::READABLE | Interest::WRITABLE;
         let registry = self.poll.registry();
-        match registry.register(connection.stream(), token, interests) {
+        match registry.register(connection.socket(), token, interests) {
             Ok(()) => {
                 self.connections.insert(token, connection);
                 self.on_ready(token);
@@ -146,9 +144,8 @@ impl<'a> Thread<'a> {
     /// Looks at all connections.
     fn look(&mut self) {
         self.looked_at = Instant::now();
-        let timeout = self.http.service.request_timeout();
         for (token, connection) in &mut self.connections {
-            let has_changed = connection.look(self.looked_at, timeout);
+            let has_changed = connection.look(self.looked_at);
             if has_changed && !std::mem::replace(&mut connection.is_ready, true) {
                 self.ready.push(*token);
             }
@@ -158,32 +155,31 @@ impl<'a> Thread<'a> {
     /// Takes the grabs of all who are ready, then sends what answers there are.
     fn serve(&mut self, buffer: &mut [u8]) {
         let ready = std::mem::take(&mut self.ready);
-        let mut has_begun = false;
+        self.round.began = Instant::now();
         for token in &ready {
-            let address = Address {
-                inbox: self.inbox,
-                connection: *token,
-            };
             if let Some(connection) = self.connections.get_mut(token) {
-                has_begun |= connection.hear(self.http, &address, buffer);
+                connection.hear(&mut self.round, buffer);
             }
         }
-        if has_begun {
-            self.http.service.wake();
-        }
+        self.round.ask();
         self.present.renew(self.http);
+        let now = Instant::now();
         for token in ready {
             let Some(connection) = self.connections.get_mut(&token) else {
                 continue;
             };
             connection.is_ready = false;
-            match connection.answer(self.http, &self.present) {
+            let address = Address {
+                inbox: self.inbox,
+                connection: token,
+            };
+            match connection.answer(now, &self.present, &address) {
                 Fate::Stays => {}
                 Fate::GoesOn => self.on_ready(token),
                 Fate::Closes => drop(self.end(token)),
                 Fate::Leaves => {
                     if let Some((stream, client)) = self.end(token) {
-                        (self.leave)(stream.into(), client);
+                        serve_by_hyper(self.http, stream.into(), client);
                     }
                 }
             }

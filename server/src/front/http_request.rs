@@ -3,7 +3,7 @@
 //! Invariant: what is taken for a grab here, hyper's path takes for the same. Whatever looks
 //! unusual is left to it.
 
-use crate::http::access::caller::{Caller, SEC_FETCH_SITE};
+use crate::http::{Caller, SEC_FETCH_SITE};
 
 /// How a single grab begins.
 const START: &[u8] = b"POST /v1/grabs HTTP/1.1\r\n";

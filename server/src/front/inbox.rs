@@ -4,27 +4,41 @@
 //! looked at.
 
 use std::io;
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{self, Wake};
 
 use crossbeam::queue::SegQueue;
 use mio::{Registry, Token, Waker};
-use qiang_engine::Refusal;
-use qiang_engine::command::Granted;
 
-use crate::http::connection::client::Client;
+use super::stream::Stream;
+use crate::http::Client;
+use crate::redis::Session;
+use crate::service::Outcomes;
 
 /// What is in an inbox.
 pub(super) enum Letter {
-    /// A new connection.
-    Connection(TcpStream, Client),
-    /// What a grab came to.
-    Answer {
-        connection: Token,
-        number: u64,
-        outcome: Result<Granted, Refusal>,
-    },
+    Connection(Box<Newcomer>),
+    /// What the grabs of a round came to, and whose each is.
+    Answers(Vec<Asker>, Outcomes),
+    /// A command of this connection can go on.
+    Woken(Token),
+}
+
+/// A new connection.
+pub(super) struct Newcomer {
+    pub(super) stream: Stream,
+    pub(super) client: Client,
+    /// Present where Redis's protocol is spoken; otherwise it is HTTP.
+    pub(super) session: Option<Session>,
+}
+
+/// Whose a grab is.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Asker {
+    pub(super) connection: Token,
+    /// Which of its grabs it is.
+    pub(super) number: u64,
 }
 
 pub(super) struct Inbox {
@@ -79,25 +93,23 @@ impl Inbox {
     }
 }
 
-/// Where the answers for a connection go.
+/// Where a connection is found.
 pub(super) struct Address<'a> {
     pub(super) inbox: &'a Arc<Inbox>,
     pub(super) connection: Token,
 }
 
 impl Address<'_> {
-    /// Takes the outcome of the grab of this number there.
-    pub(super) fn answer_to(
-        &self,
-        number: u64,
-    ) -> impl FnOnce(Result<Granted, Refusal>) + Send + use<> {
-        let (inbox, connection) = (self.inbox.clone(), self.connection);
-        move |outcome| {
-            inbox.put(Letter::Answer {
-                connection,
-                number,
-                outcome,
-            });
-        }
+    /// What has its thread go on with it.
+    pub(super) fn waker(&self) -> task::Waker {
+        Arc::new(Bell(self.inbox.clone(), self.connection)).into()
+    }
+}
+
+struct Bell(Arc<Inbox>, Token);
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.0.put(Letter::Woken(self.1));
     }
 }

@@ -1,0 +1,121 @@
+//! Pipelines: grabs that come together are decided in their order, whichever node is asked and
+//! whatever happens to it or to its client.
+
+use super::serving;
+use qiang_tests::{Cluster, Node, Redis, free_port, wait_until};
+use std::sync::mpsc;
+use std::time::Duration;
+
+const DONE_WITHIN: Duration = Duration::from_secs(30);
+
+/// Enough of them to lie on most shards.
+const PROMOTIONS: usize = 24;
+
+fn grab(order: &str, items: &str) -> String {
+    format!("GRAB {order} alice 203.0.113.9 app {items}")
+}
+
+/// The outcome of a grant, or the code of a refusal, for each of these.
+fn outcomes(redis: &mut Redis, commands: &[String]) -> Vec<String> {
+    let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
+    let outcome = |answer: String| match answer.split_once(' ') {
+        Some((code, _)) if code.starts_with('-') => code.to_owned(),
+        _ if answer.contains("\"outcome\":\"granted\"") => "granted".to_owned(),
+        _ => answer,
+    };
+    redis.ask_all(&commands).into_iter().map(outcome).collect()
+}
+
+#[test]
+fn a_follower_has_grabs_of_all_shards_decided_in_their_order_also_by_a_new_leader() {
+    let address = format!("127.0.0.1:{}", free_port());
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "a");
+    cluster.add(3, "b");
+    let last = Node::builder().number(4, "b");
+    cluster.add_built(last.env("QIANG_REDIS__LISTEN", &address));
+    cluster.settle();
+    let leader = cluster.leader_of(0);
+    assert_ne!(leader, 4);
+    for number in 0..PROMOTIONS {
+        let name = format!("P{number}");
+        cluster.any().promotion(&name).quantity(3).create();
+    }
+    // Each rests on the one before it, which is of another promotion.
+    let chain = |number: usize| {
+        let (order, next) = (format!("o-{number}"), (number + 1) % PROMOTIONS);
+        [
+            grab(&order, &format!("P{number} 1")),
+            grab(&order, &format!("P{next} 1")),
+            grab("cart", &format!("P{next} 1 P{number} 3")),
+        ]
+    };
+    let chains: Vec<String> = (0..PROMOTIONS).flat_map(chain).collect();
+    let mut redis = Redis::connect(&address);
+    let expected = ["granted", "-ORDER_MISMATCH", "-SOLD_OUT"].repeat(PROMOTIONS);
+    assert_eq!(outcomes(&mut redis, &chains), expected);
+
+    cluster.node_mut(leader).kill();
+    let one_each = |number| grab(&format!("later-{number}"), &format!("P{number} 1"));
+    let one_each: Vec<String> = (0..PROMOTIONS).map(one_each).collect();
+    wait_until(DONE_WITHIN, "another leader has granted all", || {
+        let outcomes = outcomes(&mut redis, &one_each);
+        let may_be = ["granted", "-UNAVAILABLE", "-OUTCOME_UNKNOWN"];
+        let is_possible = |outcome: &String| may_be.contains(&outcome.as_str());
+        assert!(outcomes.iter().all(is_possible), "{outcomes:?}");
+        let is_done = outcomes.iter().all(|outcome| outcome == "granted");
+        is_done.then_some(()).ok_or(format!("{outcomes:?}"))
+    });
+    for number in 0..PROMOTIONS {
+        assert_eq!(redis.ask(&format!("HGET C_P{number}_0 b")), "1");
+    }
+}
+
+#[test]
+fn what_was_read_is_carried_out_though_its_client_is_gone() {
+    let (node, address) = serving(Node::builder());
+    node.promotion("A").quantity(100).create();
+    let both = |number| {
+        let grab = grab(&format!("o-{number}"), "A 2");
+        format!("{grab}\r\nGRAB.CONFIRM o-{number}\r\n")
+    };
+    Redis::connect(&address).send((0..40).map(both).collect::<String>());
+    wait_until(DONE_WITHIN, "all are paid", || {
+        let shown = node.get("/v1/promotions/A").expect(200);
+        let is_done = shown["confirmed"] == 80;
+        is_done.then_some(()).ok_or(shown.to_string())
+    });
+}
+
+#[test]
+fn a_node_that_stops_answers_every_grab_that_it_has_begun() {
+    const QUANTITY: u64 = 10_000_000;
+    let (mut node, address) = serving(Node::builder());
+    node.promotion("A").quantity(QUANTITY).create();
+    let (has_begun, begun) = mpsc::channel();
+    let buyer = std::thread::spawn(move || {
+        let mut redis = Redis::connect(&address);
+        let (mut granted, mut sent) = (0, 0);
+        loop {
+            // Some are under way all the time.
+            while sent < granted + 100 {
+                redis.send(grab(&format!("o-{sent}"), "A 1\r\n"));
+                sent += 1;
+            }
+            match redis.read().as_str() {
+                "closed" => return granted,
+                answer => assert!(answer.contains("granted"), "{answer}"),
+            }
+            granted += 1;
+            let _ = has_begun.send(());
+        }
+    });
+    begun.recv().expect("a grab is granted");
+    assert!(node.stop_gracefully().success());
+    let granted = buyer.join().expect("the buyer ends");
+    node.restart();
+    assert_eq!(
+        node.offered("A").remaining(),
+        QUANTITY.cast_signed() - granted
+    );
+}
