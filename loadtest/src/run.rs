@@ -91,6 +91,29 @@ pub fn run(
     watched: Option<Watched<'_>>,
     watch: &mut impl Watch,
 ) -> Result<Outcome, Failure> {
+    let hosts: Vec<_> = plan.targets.iter().zip(targets).collect();
+    run_by(runtime, targets, plan, watched, |run| {
+        let protocol = |target| {
+            let host = hosts.iter().find(|(address, _)| **address == target);
+            let (_, host) = host.expect("connections go to the plan's targets");
+            let http = Http::new(run, Arc::clone(&plan.workload), host.as_str());
+            http.authorized(plan.authorization.as_ref())
+        };
+        drive(plan, &protocol, watch)
+    })
+}
+
+/// As [`run`], where `drive` sends the orders in a protocol of its own.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_by(
+    runtime: &Runtime,
+    targets: &[Address],
+    plan: &Plan,
+    watched: Option<Watched<'_>>,
+    drive: impl FnOnce(RunId) -> Result<Driven, Failure>,
+) -> Result<Outcome, Failure> {
     let run = RunId::now();
     let authorization = plan.authorization.as_ref();
     let node = Plain::new(targets[0].clone()).authorized(authorization);
@@ -98,13 +121,7 @@ pub fn run(
         sale::check_ready(targets).await?;
         sale::create(&node, &run, &plan.workload).await
     })?;
-    let hosts: Vec<_> = plan.targets.iter().zip(targets).collect();
-    let protocol = |target| {
-        let host = hosts.iter().find(|(address, _)| **address == target);
-        let (_, host) = host.expect("connections go to the plan's targets");
-        Http::new(run, Arc::clone(&plan.workload), host.as_str()).authorized(authorization)
-    };
-    let (driven, client_cpu_seconds, server) = measure(watched, || drive(plan, &protocol, watch))?;
+    let (driven, client_cpu_seconds, server) = measure(watched, || drive(run))?;
     let client = audit::Client {
         run: &run,
         workload: &plan.workload,

@@ -16,12 +16,12 @@ use tokio::runtime::Runtime;
 use super::disk::{self, Disk};
 use super::process::{Servers, free_ports, interrupted};
 use super::redis::{self, Settings, WAITED_FOR};
-use crate::client::{Address, Http, Plain, Resp};
+use crate::client::{Address, Http, Plain, RedisScript, Resp};
 use crate::drive::{Driven, Plan, drive};
 use crate::failure::Failure;
 use crate::identity::RunId;
 use crate::progress::Progress;
-use crate::run::{Used, Watched, measure, run};
+use crate::run::{Used, Watched, measure, run, run_by};
 
 /// Who is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +33,10 @@ pub enum Contender {
         /// How many of them the connections go to; the first leads all shards when it starts.
         asked: usize,
     },
+    /// qiang on one node, asked by the published script.
+    OneByScript,
+    /// qiang on four nodes, of which the first is asked by the published script.
+    FourByScript,
     /// Redis with a script.
     Redis(Settings),
     /// A bare HTTP server.
@@ -56,6 +60,8 @@ pub struct Running {
     servers: Servers,
     contender: Contender,
     targets: Vec<SocketAddr>,
+    /// Where qiang is asked in Redis's protocol, if it is.
+    by_script: Option<SocketAddr>,
     /// The processes that do the work.
     pids: Vec<u32>,
 }
@@ -80,8 +86,18 @@ impl Contender {
     /// It did not come up.
     pub fn start(self, ground: &Ground) -> Result<Running, Failure> {
         let mut servers = Servers::new(&ground.directory, Arc::clone(&ground.stop))?;
+        let mut by_script = None;
         let (targets, pids) = match self {
-            Contender::One => start_one(&mut servers, ground)?,
+            Contender::One | Contender::OneByScript => {
+                let (started, redis) = start_one(&mut servers, ground)?;
+                by_script = (self == Contender::OneByScript).then_some(redis);
+                started
+            }
+            Contender::FourByScript => {
+                let started = start_four(&mut servers, ground, None, &[])?;
+                by_script = Some(redis_of_demo(&servers)?);
+                started
+            }
             Contender::Four { asked } => {
                 let (mut targets, pids) = start_four(&mut servers, ground, None, &[])?;
                 targets.truncate(asked);
@@ -97,6 +113,7 @@ impl Contender {
             servers,
             contender: self,
             targets,
+            by_script,
             pids,
         })
     }
@@ -109,12 +126,17 @@ impl Running {
     /// The run failed, or the audit found a difference.
     pub fn sample(&self, ground: &Ground, plan: &Plan) -> Result<Sample, Failure> {
         let plan = &Plan {
-            targets: self.targets.clone(),
+            targets: self
+                .by_script
+                .map_or_else(|| self.targets.clone(), |redis| vec![redis]),
             ..plan.clone()
         };
         let disk = disk::probe(self.servers.home())?;
         let (driven, client_cpu_seconds, server) = match self.contender {
-            Contender::One | Contender::Four { .. } => self.drive_qiang(ground, plan)?,
+            Contender::One
+            | Contender::Four { .. }
+            | Contender::OneByScript
+            | Contender::FourByScript => self.drive_qiang(ground, plan)?,
             Contender::Redis(settings) => {
                 let run = RunId::now();
                 let (script, workload) = (settings.script, &plan.workload);
@@ -165,13 +187,18 @@ impl Running {
     ) -> Result<(Driven, f64, Option<Used>), Failure> {
         let targets: Vec<Address> = self.targets.iter().copied().map(Into::into).collect();
         let mut watch = Progress::hidden(plan.limit);
-        let outcome = run(
-            &ground.runtime,
-            &targets,
-            plan,
-            Some(self.watched()),
-            &mut watch,
-        )?;
+        let (runtime, watched) = (&ground.runtime, Some(self.watched()));
+        let outcome = if let Some(address) = self.by_script {
+            let sha = redis::load_published(address)?;
+            run_by(runtime, &targets, plan, watched, |run| {
+                let (script, round) = (RedisScript::Whole, plan.pipeline);
+                let protocol =
+                    |_| Resp::new(run, Arc::clone(&plan.workload), script, &sha, None, round);
+                drive(plan, &protocol, &mut watch)
+            })?
+        } else {
+            run(runtime, &targets, plan, watched, &mut watch)?
+        };
         let findings = outcome.findings;
         if findings.differences.count() > 0 {
             return Err(Failure::Audit(findings.differences.to_string()));
@@ -201,18 +228,20 @@ impl Running {
 
 type Started = (Vec<SocketAddr>, Vec<u32>);
 
-fn start_one(servers: &mut Servers, ground: &Ground) -> Result<Started, Failure> {
-    let port = free_ports(2);
+/// Starts a node; also where it serves Redis clients.
+fn start_one(servers: &mut Servers, ground: &Ground) -> Result<(Started, SocketAddr), Failure> {
+    let port = free_ports(3);
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let mut command = Command::new(&ground.qiang);
     command
         .args(["serve", "--bootstrap", "--data-dir"])
         .arg(servers.home().join("data"))
         .args(["--listen", &address(port).to_string()])
-        .args(["--peer-listen", &address(port + 1).to_string()]);
+        .args(["--peer-listen", &address(port + 1).to_string()])
+        .args(["--redis-listen", &address(port + 2).to_string()]);
     servers.start(&mut command)?;
     wait_ready(servers, ground, &[address(port)])?;
-    Ok((vec![address(port)], servers.pids()))
+    Ok(((vec![address(port)], servers.pids()), address(port + 2)))
 }
 
 /// Peer ports of a demo are this much above the public ones.
@@ -261,6 +290,14 @@ pub fn start_four(
     servers.also(&pids);
     wait_ready(servers, ground, &targets)?;
     Ok((targets, pids))
+}
+
+/// Where the first node of a demo that runs serves Redis clients.
+fn redis_of_demo(servers: &Servers) -> Result<SocketAddr, Failure> {
+    let told = super::process::json_in(servers.home()).unwrap_or_default();
+    let address = told["nodes"][0]["redis"].as_str();
+    let address = address.and_then(|address| address.parse().ok());
+    address.ok_or_else(|| Failure::Server(format!("qiang demo told of no Redis port: {told}")))
 }
 
 fn start_bare(servers: &mut Servers) -> Result<Started, Failure> {

@@ -240,24 +240,28 @@ mod tests {
 
     #[test]
     fn a_ratio_is_of_neighbours() {
-        let samples = [[100.0, 10.0], [50.0, 5.0], [25.0, 5.0], [0.0, 0.0]];
+        let samples = [[100.0, 10.0], [20.0, 2.0], [40.0, 8.0]];
         let samples = samples.map(|values| values.map(figures).to_vec()).to_vec();
-        let compared = Compared::new(&row("grabs-64"), samples);
+        let compared = Compared::new(&row("grabs-x16"), samples);
         let ratio = &compared.goals[0];
-        // Each round twice as fast, although the machine was ten times slower in the second.
-        assert_eq!((ratio.reached.min, ratio.reached.max), (2.0, 2.0));
+        // Each round five times as fast, although the machine was ten times slower in the second.
+        assert_eq!((ratio.reached.min, ratio.reached.max), (5.0, 5.0));
         assert!(ratio.is_reached);
-        let always = &compared.goals[1];
-        assert!((always.reached.median - 3.0).abs() < 1e-9);
+        let by_script = &compared.goals[1];
+        assert!((by_script.reached.median - 3.0).abs() < 1e-9);
+        assert!(!by_script.is_reached);
     }
 
     #[test]
     fn without_redis_the_rest_is_told() {
         let samples = vec![vec![figures(100.0)], vec![], vec![], vec![figures(200.0)]];
-        let compared = Compared::new(&row("grabs-64"), samples);
+        let without_goal = Compared::new(&row("grabs-64"), samples);
+        assert_eq!((without_goal.cases.len(), without_goal.goals.len()), (2, 0));
+        let samples = vec![vec![figures(180.0)], vec![figures(200.0)], vec![]];
+        let compared = Compared::new(&row("sold-out-64"), samples);
         assert_eq!(compared.cases.len(), 2);
         let goals: Vec<_> = compared.goals.iter().map(|goal| &goal.goal[..]).collect();
-        assert_eq!(goals, ["qiang, one node: server CPU µs a grab"]);
+        assert_eq!(goals, ["qiang, one node / bare hyper"]);
         let text = tables(&[compared]);
         assert!(
             text.contains("bare hyper") && text.contains("reached"),

@@ -21,6 +21,9 @@ const WHOLE: &str = include_str!("../../peers/redis/q.lua");
 /// `q_min.lua`, the fewest calls.
 const FEWEST: &str = include_str!("../../peers/redis/q_min.lua");
 
+/// The published script, which qiang knows. It is called as `q.lua` is.
+const PUBLISHED: &str = include_str!("../../../docs/redis/grab.lua");
+
 /// How long a command of the set-up may take.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
@@ -119,6 +122,13 @@ pub fn prepare(
         setup.ask(&[b"SCRIPT", b"LOAD", text.as_bytes()])
     });
     prepared.map_err(|error| Failure::Server(format!("Redis at {address}: {error}")))
+}
+
+/// Loads the published script into qiang; its name for calls.
+pub fn load_published(address: SocketAddr) -> Result<String, Failure> {
+    let load = |mut setup: Setup| setup.ask(&[b"SCRIPT", b"LOAD", PUBLISHED.as_bytes()]);
+    let loaded = Setup::connect(address).and_then(load);
+    loaded.map_err(|error| Failure::Server(format!("qiang's Redis port {address}: {error}")))
 }
 
 /// A connection for setting up: one command, one reply.

@@ -108,6 +108,8 @@ const MEMORY_FEWEST: Contender = redis(RedisScript::Fewest, Persistence::Memory,
 const ALWAYS_FEWEST: Contender = redis(RedisScript::Fewest, Persistence::Always, 0);
 const REPLICATED_FEWEST: Contender = redis(RedisScript::Fewest, Persistence::Always, 3);
 
+const ONE_BY_SCRIPT: &str = "qiang, one node, by the script";
+
 /// All rows.
 pub fn rows() -> Vec<Row> {
     let mut rows = one_node();
@@ -154,11 +156,6 @@ fn one_node() -> Vec<Row> {
         to: 1,
         least,
     };
-    let always = Goal::Times {
-        of: 0,
-        to: 2,
-        least: 2.0,
-    };
     let batch = case("qiang, one node", Contender::One, Name::Batch, 8);
     vec![
         Row {
@@ -166,21 +163,21 @@ fn one_node() -> Vec<Row> {
             title: "Grabs of 1,000 promotions over 64 connections, one per request, one node",
             method: Method::Rate,
             cases: grabs(Name::Spread, 64),
-            goals: vec![memory(1.5), always, cpu("server CPU µs a grab", 10)],
+            goals: vec![memory(1.3)],
         },
         Row {
             name: "hot-64",
             title: "Grabs of one promotion over 64 connections, one per request, one node",
             method: Method::Rate,
             cases: grabs(Name::Hot, 64),
-            goals: vec![memory(1.5), always],
+            goals: vec![memory(1.2)],
         },
         Row {
             name: "grabs-1024",
             title: "Grabs of 1,000 promotions over 1,024 connections, one per request, one node",
             method: Method::Rate,
             cases: grabs(Name::Spread, 1_024),
-            goals: vec![memory(2.0)],
+            goals: vec![memory(2.3)],
         },
         Row {
             name: "batch",
@@ -192,7 +189,12 @@ fn one_node() -> Vec<Row> {
                     of: 0,
                     least: 500_000.0,
                 },
-                cpu("server CPU µs a grab", 1),
+                Goal::Most {
+                    of: 0,
+                    what: "server CPU µs a grab",
+                    figure: |figures| figures.server_cpu_us,
+                    most: |_| 1.0,
+                },
             ],
         },
     ]
@@ -209,21 +211,22 @@ fn pipelined() -> Vec<Row> {
         title,
         method: Method::Rate,
         cases,
-        goals: vec![Goal::Times {
-            of: 0,
-            to: 1,
-            least,
-        }],
+        goals: by_both_protocols(least),
     };
     let one = vec![
         case("qiang, one node", Contender::One),
         case("Redis q.lua, in memory", MEMORY_WHOLE),
+        case(ONE_BY_SCRIPT, Contender::OneByScript),
         case("Redis q_min.lua, in memory", MEMORY_FEWEST),
         case("Redis q_min.lua, always", ALWAYS_FEWEST),
     ];
     let four = vec![
         case("qiang, four nodes", Contender::Four { asked: 4 }),
         case("Redis q_min.lua, 1 + 3, always, WAIT 2", REPLICATED_FEWEST),
+        case(
+            "qiang, four nodes, the first by the script",
+            Contender::FourByScript,
+        ),
         case(
             "qiang, four nodes, all connections to the first",
             Contender::Four { asked: 1 },
@@ -245,14 +248,10 @@ fn pipelined() -> Vec<Row> {
     ]
 }
 
-fn cpu(what: &'static str, most_us: u8) -> Goal {
-    let most: fn(&Figures) -> f64 = if most_us == 1 { |_| 1.0 } else { |_| 10.0 };
-    Goal::Most {
-        of: 0,
-        what,
-        figure: |figures| figures.server_cpu_us,
-        most,
-    }
+/// The first case is by HTTP and the third by the script; both are compared with Redis, which runs
+/// between them.
+fn by_both_protocols(least: f64) -> Vec<Goal> {
+    Vec::from([0, 2].map(|of| Goal::Times { of, to: 1, least }))
 }
 
 fn four_nodes() -> Vec<Row> {
@@ -304,23 +303,21 @@ fn four_nodes() -> Vec<Row> {
 }
 
 fn sold_out() -> Vec<Row> {
-    let cases = |pipeline| {
-        let with = |label, contender| Case {
-            pipeline,
-            ..case(label, contender, Name::Stampede, 64)
-        };
-        vec![
-            with("qiang, one node", Contender::One),
-            with("bare hyper", Contender::Bare),
-            with("Redis q_min.lua, in memory", MEMORY_FEWEST),
-        ]
+    let alone = |label, contender| case(label, contender, Name::Stampede, 64);
+    let pipelined = |label, contender| Case {
+        pipeline: 16,
+        ..alone(label, contender)
     };
     vec![
         Row {
             name: "sold-out-64",
             title: "Stampede on 100 units over 64 connections, one per request, one node",
             method: Method::Rate,
-            cases: cases(1),
+            cases: vec![
+                alone("qiang, one node", Contender::One),
+                alone("bare hyper", Contender::Bare),
+                alone("Redis q_min.lua, in memory", MEMORY_FEWEST),
+            ],
             goals: vec![Goal::Times {
                 of: 0,
                 to: 1,
@@ -331,11 +328,13 @@ fn sold_out() -> Vec<Row> {
             name: "sold-out-x16",
             title: "Stampede on 100 units over 64 connections, 16 pipelined, one node",
             method: Method::Rate,
-            cases: cases(16),
-            goals: vec![Goal::Least {
-                of: 0,
-                least: 1_000_000.0,
-            }],
+            cases: vec![
+                pipelined("qiang, one node", Contender::One),
+                pipelined("Redis q_min.lua, in memory", MEMORY_FEWEST),
+                pipelined(ONE_BY_SCRIPT, Contender::OneByScript),
+                pipelined("bare hyper", Contender::Bare),
+            ],
+            goals: by_both_protocols(7.0),
         },
     ]
 }
@@ -437,7 +436,8 @@ mod tests {
                     "{}",
                     row.name
                 );
-                assert_eq!(cases[0], 0, "goals are qiang's, the first case");
+                let label = row.cases[cases[0]].label;
+                assert!(label.starts_with("qiang"), "goals are qiang's: {label}");
             }
         }
     }

@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use super::node::{qiang, qiang_load};
 
-#[test]
-fn a_row_is_compared_and_everything_is_stopped() {
+/// One short round of a row, in which everybody has figures; and what was said beside them.
+fn compare(row: &str) -> (Value, String) {
     let home = tempfile::tempdir().unwrap();
     let directory = home.path().to_str().unwrap();
     let qiang = qiang();
@@ -16,7 +16,7 @@ fn a_row_is_compared_and_everything_is_stopped() {
         "--rounds",
         "1",
         "--only",
-        "sold-out-64",
+        row,
         "-o",
         "json",
         "--qiang",
@@ -29,16 +29,6 @@ fn a_row_is_compared_and_everything_is_stopped() {
     assert_eq!(output.status.code(), Some(0), "{errors}");
     let compared: Value = serde_json::from_slice(&output.stdout).unwrap();
     let cases = compared[0]["cases"].as_array().unwrap();
-    let labels: Vec<_> = cases
-        .iter()
-        .map(|case| case["label"].as_str().unwrap())
-        .collect();
-    assert_eq!(labels[..2], ["qiang, one node", "bare hyper"]);
-    let has_redis = labels.len() == 3;
-    assert!(
-        has_redis || errors.contains("apt-get install redis-server"),
-        "{errors}"
-    );
     for case in cases {
         let positive = |path: &str| case.pointer(path).and_then(Value::as_f64) > Some(0.0);
         assert!(
@@ -46,7 +36,32 @@ fn a_row_is_compared_and_everything_is_stopped() {
             "{case}"
         );
     }
-    assert_eq!(compared[0]["goals"][0]["target"], 0.8);
     // Nothing is left of the servers' data, nor any server: their directories were theirs to hold.
     assert_eq!(std::fs::read_dir(home.path()).unwrap().count(), 0);
+    (compared[0].clone(), errors.into_owned())
+}
+
+fn labels(row: &Value) -> Vec<&str> {
+    let cases = row["cases"].as_array().unwrap().iter();
+    cases.map(|case| case["label"].as_str().unwrap()).collect()
+}
+
+#[test]
+fn a_row_is_compared_and_everything_is_stopped() {
+    let (row, errors) = compare("sold-out-64");
+    let labels = labels(&row);
+    assert_eq!(labels[..2], ["qiang, one node", "bare hyper"]);
+    let has_redis = labels.len() == 3;
+    assert!(
+        has_redis || errors.contains("apt-get install redis-server"),
+        "{errors}"
+    );
+    assert_eq!(row["goals"][0]["target"], 0.8);
+}
+
+#[test]
+fn qiang_is_also_asked_by_the_published_script_and_audited() {
+    let (row, _) = compare("sold-out-x16");
+    let labels = labels(&row);
+    assert!(labels.contains(&"qiang, one node, by the script"), "{row}");
 }
