@@ -37,7 +37,7 @@ impl<R> Actor<R> {
 
     /// Opens promotions again that a wrong clock has ended, while the turn has room for their
     /// terms. `latest` is the turn's time, or a later one that the host knows to have come: a clock
-    /// that is behind must not bring back a sale that is over.
+    /// that is far behind must not bring back a sale that is over.
     pub fn undo_early_ends(&mut self, latest: UnixMs) -> Result<(), Fatal> {
         if self.stint.is_none() || !self.settle()? {
             return Ok(());

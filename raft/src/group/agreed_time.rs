@@ -24,7 +24,7 @@ use crate::world::Clock;
 /// suspended is right to jump.
 pub const JUMP_BELIEVED_AFTER: Duration = Duration::from_secs(10);
 
-/// How long what a node said of its clock counts: longer than a restart or a pause of that node.
+/// How long what a node said of its clock is fresh: longer than a restart or a pause of that node.
 const READING_LASTS: Duration = Duration::from_secs(10);
 
 /// The time. Clones share it.
@@ -107,8 +107,18 @@ impl AgreedTime {
     /// Looks at the wall clock, and tells the log which clocks are wrong. Called with every beat.
     pub fn compare(&self) {
         let mut clocks = self.lock();
-        let lasts = |reading: &Reading| reading.at.elapsed() < READING_LASTS;
-        clocks.others.retain(|_, reading| lasts(reading));
+        // It takes two to overrule this node. With fewer, what a silent node said last still
+        // counts: else a clock that is known to be wrong would be believed while another node is
+        // down.
+        if clocks
+            .others
+            .values()
+            .filter(|reading| reading.is_fresh())
+            .count()
+            >= 2
+        {
+            clocks.others.retain(|_, reading| reading.is_fresh());
+        }
         let wall = self.wall_origin();
         clocks.follow(wall);
         self.0.agreed.store(clocks.middle(), Ordering::Relaxed);
@@ -116,20 +126,28 @@ impl AgreedTime {
         clocks.tell(&offsets);
     }
 
+    /// Forgets the clocks of nodes that are no longer members.
+    pub fn keep(&self, is_member: impl Fn(u64) -> bool) {
+        self.lock().others.retain(|node, _| is_member(*node));
+    }
+
     /// Whether it is known what the clock of a node shows.
     pub fn has_heard(&self, node: u64) -> bool {
         node == self.0.node_id || self.lock().others.contains_key(&node)
     }
 
-    /// How far the clock of each node that was heard, and this one's, is ahead of the time, in
-    /// milliseconds.
+    /// How far the clock of each node that was heard lately, and this one's, is ahead of the time,
+    /// in milliseconds.
     pub fn offsets_ms(&self) -> BTreeMap<u64, i64> {
         self.offsets_of(&self.lock(), self.wall_origin())
     }
 
     fn offsets_of(&self, clocks: &Clocks, wall: i64) -> BTreeMap<u64, i64> {
         let agreed = self.0.agreed.load(Ordering::Relaxed);
-        let others = clocks.others.iter();
+        let others = clocks
+            .others
+            .iter()
+            .filter(|(_, reading)| reading.is_fresh());
         let others = others.map(|(node, reading)| (*node, reading.origin));
         let all = others.chain([(self.0.node_id, wall)]);
         all.map(|(node, origin)| (node, origin.saturating_sub(agreed)))
@@ -147,6 +165,12 @@ impl AgreedTime {
 
     fn lock(&self) -> MutexGuard<'_, Clocks> {
         self.0.clocks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Reading {
+    fn is_fresh(&self) -> bool {
+        self.at.elapsed() < READING_LASTS
     }
 }
 

@@ -103,10 +103,25 @@ async fn a_slow_answer_accuses_no_clock_that_may_be_right() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_clock_of_a_node_that_is_gone_counts_no_more() {
+async fn a_wrong_clock_stays_overruled_while_others_are_silent() {
+    let told = Told::starts(DAY_MS);
+    told.hears(&[0, 0]);
+    told.waits(60).await;
+    assert_eq!(told.ahead_ms(), 0, "cut off from both");
+    told.hears(&[0]);
+    assert_eq!(told.ahead_ms(), 0, "one of them is down");
+    assert_eq!(told.time.offsets_ms(), [(1, DAY_MS), (2, 0)].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_nodes_do_not_outvote_two_that_answer_nor_do_those_that_have_left() {
     let told = Told::starts(0);
-    told.hears(&[DAY_MS]);
+    told.hears(&[DAY_MS; 5]);
     told.waits(11).await;
-    assert!(!told.time.has_heard(2));
-    assert_eq!(told.time.offsets_ms(), BTreeMap::from([(1, 0)]));
+    told.hears(&[0, 0]);
+    assert_eq!(told.ahead_ms(), 0);
+    told.hears(&[DAY_MS, DAY_MS]);
+    told.time.keep(|_| false);
+    told.time.compare();
+    assert_eq!(told.ahead_ms(), 0);
 }

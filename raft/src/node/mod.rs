@@ -131,7 +131,6 @@ impl Node {
     /// one and the members that it has heard lately.
     pub fn clock_offsets_ms(&self) -> BTreeMap<u64, i64> {
         let offsets = self.inner.clock.offsets_ms().into_iter();
-        let offsets = offsets.filter(|(id, _)| *id == self.node_id() || self.has_member(*id));
         offsets.map(|(id, ms)| (node_number(id), ms)).collect()
     }
 
@@ -247,6 +246,9 @@ impl Node {
         let removed = cluster.removed.iter().copied().collect();
         let liveness = &self.inner.groups.liveness;
         liveness.keep(|node| !cluster.removed.contains(&node));
+        self.inner
+            .clock
+            .keep(|node| cluster.nodes.contains_key(&node));
         peers.credentials().set_nodes(members, removed);
     }
 
