@@ -257,7 +257,7 @@ async fn any_node_tells_the_states_of_all_promotions() {
     expected.insert(promotion("P7"), PromotionState::SoldOut);
     for node in cluster.nodes.values() {
         until("every state is told", async || {
-            let states = BTreeMap::from_iter(node.promotion_states().await);
+            let states = BTreeMap::from_iter(node.promotion_states().await.unwrap_or_default());
             let told = format!("node {}: {states:?}", node.node_id());
             (states == expected).then_some(()).ok_or(told)
         })

@@ -22,18 +22,18 @@ pub type States = Vec<(PromotionId, PromotionState)>;
 
 impl Node {
     /// Their states, as a replica shows them: this node's, or, where it has none,
-    /// another's. Nobody may tell.
-    pub async fn promotion_states(&self) -> States {
+    /// another's. `None` where nobody tells.
+    pub async fn promotion_states(&self) -> Option<States> {
         if let Some(states) = self.states_here().await {
-            return states;
+            return Some(states);
         }
         for node in self.cluster().voters().to_vec() {
             let asked = self.ask_node(node, Kind::Shard, &ShardRequest::States, PATIENCE);
             if let Ok(Some(states)) = asked.await {
-                return states;
+                return Some(states);
             }
         }
-        States::new()
+        None
     }
 
     /// Their states, as this node's replica shows them; `None` where it has none.
@@ -52,6 +52,6 @@ impl Node {
             states
         };
         // There may be many, and this thread may have grabs to decide.
-        Some(blocking(look).await.unwrap_or_default())
+        blocking(look).await.ok()
     }
 }

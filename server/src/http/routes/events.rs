@@ -104,8 +104,9 @@ async fn look_on(http: &Http) {
     let mut known = Known::default();
     loop {
         let began = Instant::now();
-        if http.news.receiver_count() > 0 {
-            let states = http.service.node().promotion_states().await;
+        if http.news.receiver_count() > 0
+            && let Some(states) = http.service.node().promotion_states().await
+        {
             let now = http.service.now();
             let state_of = |id: &_| Some(http.service.board().get(id)?.state(now));
             let (changes, past) = known.look(states, state_of);
