@@ -85,7 +85,10 @@ impl Shard {
                 self.promotion_answer(number, false, moment),
             ));
         }
-        let counts_anew = terms.limits.ipv6_prefix != promotion.terms.limits.ipv6_prefix;
+        let prefix = terms.limits.ipv6_prefix;
+        let counts_anew = prefix != promotion.terms.limits.ipv6_prefix
+            && prefix.is_some()
+            && self.promotions.has_orders(number);
         if counts_anew && self.ips.len() > IPS_RECOUNTED_MAX {
             return reject(Code::AlreadyStarted, Some(promotion_id));
         }

@@ -108,7 +108,7 @@ impl Shard {
     pub(super) fn recount_networks(&mut self, promotion: u32) {
         self.networks.retain(|(of, _), _| *of != promotion);
         let limits = self.promotions[promotion as usize].terms.limits;
-        if limits.ipv6_prefix.is_none() {
+        if limits.ipv6_prefix.is_none() || !self.promotions.has_orders(promotion) {
             return;
         }
         let of_promotion = self.ips.iter(&self.texts);

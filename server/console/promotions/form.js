@@ -82,7 +82,12 @@ export function changePromotion(promotion) {
     fields: [titleField(promotion), ...(mayMove ? [startField(promotion)] : []), ...laterFields(promotion)],
     action: t("word.save"),
     doubts: (values) => [...questions(changed(values)), ...raised(promotion, changed(values))],
-    send: (values) => api.changePromotion(id, changed(values)),
+    send: (values) => {
+      const changes = changed(values);
+      // A new end would go on with a sale that somebody has called off meanwhile.
+      const restsOn = "ends_at" in changes && { expected_version: promotion.version };
+      return api.changePromotion(id, { ...changes, ...restsOn });
+    },
     done: () => t("change.done", { id }),
   });
   const before = termsOf(valuesOf(dialog.querySelector("form")));

@@ -454,7 +454,7 @@ export const en = {
     "A promotion with other terms has this id. Choose another id, or open that one and change it.",
   "refusal.deleted": "The promotion of this id was deleted. Its id cannot be used again.",
   "refusal.ended": "The promotion has ended.",
-  "refusal.already_started": "It has started, so its start stays.",
+  "refusal.already_started": "It has started, so its start and its IPv6 prefix stay.",
   "refusal.insufficient_remaining": "Not so many remain.",
   "refusal.version_conflict": "Somebody has changed it meanwhile. Close this, look, and decide again.",
   "refusal.version_not_found": "This version is no longer kept.",

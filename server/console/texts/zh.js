@@ -449,7 +449,7 @@ export const zh = {
   "refusal.promotion_exists": "该编号已被内容不同的活动使用。请换一个编号，或打开原活动修改。",
   "refusal.deleted": "该编号的活动已删除，编号不能再用。",
   "refusal.ended": "活动已结束。",
-  "refusal.already_started": "活动已开始，不能再改开始时间。",
+  "refusal.already_started": "活动已开始，不能再改开始时间和 IPv6 前缀。",
   "refusal.insufficient_remaining": "剩余数不够调减。",
   "refusal.version_conflict": "刚刚有人修改过。请关闭窗口，查看最新内容后再操作。",
   "refusal.version_not_found": "该版本已不存在。",
