@@ -3,6 +3,8 @@
 
 use serde_json::Value;
 
+use super::output::cell;
+
 /// Exit code of wrong use.
 pub(crate) const USAGE: u8 = 2;
 
@@ -74,7 +76,8 @@ impl Failure {
         let code = text("code").unwrap_or_else(|| format!("status {status}"));
         let told = text("detail").or_else(|| text("title"));
         let told = told.unwrap_or_else(|| "the server gave no reason".to_owned());
-        let mut message = format!("{told} ({code})");
+        let orders = problem.as_ref().and_then(orders_in).unwrap_or_default();
+        let mut message = format!("{told}{orders} ({code})");
         if code == "outcome_unknown" {
             message.push_str(TO_LEARN_IT);
         }
@@ -92,6 +95,25 @@ impl Failure {
             _ => Failure::Refused(message),
         }
     }
+}
+
+/// The orders that a refusal rests on, as the rest of a sentence.
+fn orders_in(problem: &Value) -> Option<String> {
+    if let Some(orders) = problem["orders"].as_array().filter(|ids| !ids.is_empty()) {
+        let orders: Vec<String> = orders.iter().map(cell).collect();
+        return Some(format!("; held by {}", orders.join(", ")));
+    }
+    let order = &problem["order"];
+    let item = |item: &Value| {
+        format!(
+            "{}:{}",
+            cell(&item["promotion_id"]),
+            cell(&item["quantity"])
+        )
+    };
+    let items: Vec<String> = order["items"].as_array()?.iter().map(item).collect();
+    let (pin, items) = (cell(&order["pin"]), items.join(" "));
+    Some(format!("; it is {items} for {pin}"))
 }
 
 /// Writing data can fail in two ways: the reader left, or the disk behind stdout did.
@@ -140,6 +162,20 @@ mod tests {
         assert_eq!(
             failure.to_string(),
             "the server gave no reason (status 502)"
+        );
+    }
+
+    #[test]
+    fn a_refusal_names_the_orders_that_it_rests_on() {
+        let told = |body: &str| Failure::from_problem(409, body.as_bytes()).to_string();
+        assert_eq!(
+            told(r#"{"code":"pin_limit","detail":"no","orders":["o-1","o-2"]}"#),
+            "no; held by o-1, o-2 (pin_limit)"
+        );
+        let order = r#"{"pin":"bob","items":[{"promotion_id":"A","quantity":2}]}"#;
+        assert_eq!(
+            told(&format!(r#"{{"code":"c","detail":"no","order":{order}}}"#)),
+            "no; it is A:2 for bob (c)"
         );
     }
 

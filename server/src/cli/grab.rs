@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::client::Client;
 use super::output::{Output, cell};
+use super::promo::shown::money;
 use super::values::ItemArg;
 
 /// Where the grab comes from.
@@ -74,7 +75,7 @@ pub(crate) async fn run(args: GrabArgs, client: &Client, out: &mut Output) -> Re
         return out.json(answer.text()?);
     }
     let granted = answer.json()?;
-    let columns = [
+    let mut columns = vec![
         "ORDER",
         "OUTCOME",
         "REPLAYED",
@@ -83,7 +84,22 @@ pub(crate) async fn run(args: GrabArgs, client: &Client, out: &mut Output) -> Re
         ">REMAINING",
         "PAY BY",
     ];
-    out.table(&columns, &rows(&granted))
+    let mut rows = rows(&granted);
+    if let Some(prices) = prices(&granted) {
+        columns.push(">PRICE");
+        rows.iter_mut()
+            .zip(prices)
+            .for_each(|(row, price)| row.push(price));
+    }
+    out.table(&columns, &rows)
+}
+
+/// What a unit of each item of an order costs, if any has a price.
+pub(super) fn prices(order: &Value) -> Option<Vec<String>> {
+    let items = order["items"].as_array()?;
+    let has_any = items.iter().any(|item| item["price_cents"].is_u64());
+    let price = |item: &Value| money(&item["price_cents"], item);
+    has_any.then(|| items.iter().map(price).collect())
 }
 
 /// One row for each item.

@@ -109,6 +109,9 @@ pub(crate) struct CancelArgs {
     /// The order's promotions, for a cancel that may come before its grab
     #[arg(long, value_name = "PROMOTION_ID", value_delimiter = ',')]
     promotions: Vec<PromotionId>,
+    /// One more of them, whose id may have a comma in it
+    #[arg(long, value_name = "PROMOTION_ID")]
+    of: Vec<PromotionId>,
 }
 
 /// Why units are given back.
@@ -143,8 +146,9 @@ pub(crate) async fn run(
             if args.refund {
                 body["refund"] = json!(true);
             }
-            if !args.promotions.is_empty() {
-                let ids: Vec<&str> = args.promotions.iter().map(PromotionId::as_str).collect();
+            let ids = args.promotions.iter().chain(&args.of);
+            let ids: Vec<&str> = ids.map(PromotionId::as_str).collect();
+            if !ids.is_empty() {
                 body["promotion_ids"] = json!(ids);
             }
             client
@@ -262,6 +266,9 @@ fn print(answer: &Answer, out: &mut Output) -> Result<(), Failure> {
         });
         shown["items"] = json!(items.collect::<Vec<_>>());
     }
+    if let Some(prices) = super::grab::prices(&order) {
+        shown["prices"] = json!(prices);
+    }
     let first = [
         "order_id",
         "state",
@@ -270,6 +277,7 @@ fn print(answer: &Answer, out: &mut Output) -> Result<(), Failure> {
         "ip",
         "channel",
         "items",
+        "prices",
         "granted_at",
         "pay_by",
         "closed_at",

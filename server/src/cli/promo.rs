@@ -3,7 +3,7 @@
 mod import;
 mod lines;
 mod list;
-mod shown;
+pub(super) mod shown;
 mod terms;
 
 use clap::{Args, Subcommand};

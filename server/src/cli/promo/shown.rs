@@ -69,7 +69,7 @@ pub(super) fn print(mut promotion: Value, out: &mut Output) -> Result<(), Failur
 }
 
 /// `4999.00 CNY` of minor units in the currency of `price`.
-pub(super) fn money(cents: &Value, price: &Value) -> String {
+pub(in crate::cli) fn money(cents: &Value, price: &Value) -> String {
     let currency = cell(&price["currency"]);
     let shown = |cents| format!("{} {currency}", amount(cents, &currency));
     cents.as_u64().map_or_else(|| cell(cents), shown)

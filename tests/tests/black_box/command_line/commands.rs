@@ -577,3 +577,17 @@ fn a_node_alone_is_a_cluster_that_cannot_spare_it() {
     node.post("/v1/cluster/shards/16/leader", &json!({"node_id": 1}))
         .refused(404, "shard_not_found");
 }
+
+#[test]
+fn prices_are_shown_and_an_id_with_a_comma_can_be_cancelled_in_advance() {
+    let node = Node::start();
+    node.promotion("red, XL").price(5900, 3990).create();
+    let buyer = ["--pin", "alice", "--ip", "203.0.113.9", "red, XL:1"];
+    let grab = |order| node.cli(&[&["grab", "--order", order], &buyer[..]].concat());
+    for told in [grab("o-1"), node.cli(&["order", "get", "o-1"])] {
+        assert!(told.stdout.contains("39.90 CNY"), "{told}");
+    }
+    let cancelled = node.cli(&["order", "cancel", "o-2", "--of", "red, XL"]);
+    assert_eq!(cancelled.code, Some(0), "{cancelled}");
+    grab("o-2").fails_naming(1, &["order_returned"]);
+}
