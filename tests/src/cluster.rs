@@ -61,6 +61,15 @@ impl Cluster {
         }
     }
 
+    /// The cluster that a running node is by itself.
+    pub fn around(node: Node) -> Self {
+        Self {
+            nodes: BTreeMap::from([(node.id(), node)]),
+            network: None,
+            _place: Place::take(),
+        }
+    }
+
     #[track_caller]
     fn add_three(&mut self) {
         for (id, dc) in [(2, "a"), (3, "b"), (4, "b")] {

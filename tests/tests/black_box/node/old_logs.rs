@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::backup::restored;
 use super::data_directory::damage_record;
-use qiang_tests::{Node, audit, wait_until};
+use qiang_tests::{Cluster, Node, audit, wait_until};
 use serde_json::{Value, json};
 
 const FOUR_LOGS: &str = "four_logs";
@@ -144,6 +144,20 @@ fn several_logs_are_joined_and_nothing_is_lost() {
     assert_eq!(node.order("new").state(), "held");
     has_the_same_flows(&node, FOUR_LOGS);
     audit(&node);
+}
+
+#[test]
+fn a_cluster_whose_logs_were_joined_grows_again_and_new_nodes_have_the_old_flows() {
+    let mut first = node();
+    first.restart();
+    has_everything(&first);
+    let mut cluster = Cluster::around(first);
+    cluster.add(12, "a");
+    cluster.settle();
+    cluster.remove(1);
+    cluster.settle();
+    has_everything(cluster.node(12));
+    has_the_same_flows(cluster.node(12), FOUR_LOGS);
 }
 
 #[test]
