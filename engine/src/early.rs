@@ -5,8 +5,7 @@
 //! same state refuses with the same code. Whatever it cannot tell it leaves to the shard.
 
 use crate::command::{Code, Grab, Rejection, lower_of};
-use crate::ids::{Place, UnixMs};
-use crate::promotion::{Channel, Promotion, PromotionState};
+use crate::ids::Place;
 use crate::seen::Met;
 use crate::shard::{Moment, PublishedPromotion, ip_bytes};
 
@@ -17,20 +16,6 @@ pub struct Refused {
     pub rejection: Rejection,
     /// Whether it counts as an attempt in the promotion's present window.
     pub counts: bool,
-}
-
-/// What the first check of a grab says of a promotion: why it is not on
-/// sale here and now, if it is not.
-pub(crate) fn closed_to(promotion: &Promotion, channel: Channel, now: UnixMs) -> Option<Code> {
-    match promotion.state(now) {
-        PromotionState::Active | PromotionState::SoldOut => {
-            (!promotion.terms.channels.contains(channel)).then_some(Code::ChannelClosed)
-        }
-        PromotionState::Scheduled => Some(Code::NotStarted),
-        PromotionState::Ended => Some(Code::Ended),
-        PromotionState::Stopped => Some(Code::Stopped),
-        PromotionState::Deleted => Some(Code::Deleted),
-    }
 }
 
 /// Refuses a grab for its first item, the promotion `shown`, in the order of

@@ -1,7 +1,9 @@
 //! The bounds of the engine, each with its unit and its reason;
 //! relations between them are asserted.
 
-use crate::routing::SHARDS;
+/// Number of shards. It decides where every promotion lives, so it is
+/// fixed for the life of a cluster.
+pub const SHARDS: u16 = 16;
 
 /// Longest id in bytes: order, promotion and pin ids, and sku ids (the public contract).
 pub const ID_BYTES_MAX: usize = 128;

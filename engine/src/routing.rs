@@ -3,10 +3,7 @@
 //! the stored data and never change.
 
 use crate::ids::{Place, PromotionId, ShardId};
-
-/// Number of shards. It decides where every promotion lives, so it is
-/// fixed for the life of a cluster.
-pub const SHARDS: u16 = 16;
+pub use crate::limits::SHARDS;
 
 /// The seed of Jedis' `MurmurHash`.
 const SEED: u64 = 0x1234_ABCD;

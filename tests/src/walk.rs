@@ -1,7 +1,7 @@
 //! Reading a document's console blocks and comparing what it prints with what really comes.
 //!
-//! The convention is told at the top of `tests/readme.rs`. Invariant: text of the document is
-//! either compared or matched by one of the two placeholders; nothing is skipped silently.
+//! The convention is told at the top of `command_line/readme.rs`. Invariant: text of the document
+//! is either compared or matched by one of the two placeholders; nothing is skipped silently.
 
 /// The placeholder: inside a line any text, alone on a line any lines.
 const ANYTHING: &str = "…";

@@ -6,51 +6,11 @@ use std::sync::Arc;
 
 use super::moves::{NewOrder, Units};
 use super::orders::{Line, stored_remaining};
-use super::{Shard, digest};
-use crate::ids::{OrderId, Place, PromotionId, UnixMs};
+use super::{ApplyError, Shard, digest};
+use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItem, Order, OrderState, ReturnReason};
 use crate::promotion::{CloseReason, Promotion};
 use crate::record::{Granted, PromotionChanged, Record, ReturnedFrom};
-
-/// A record that cannot follow the state it meets: the log or the state is damaged, or there is a
-/// bug. The shard must stop.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ApplyError {
-    /// There is no such shard.
-    #[error("no shard has the place {} in this log", .0.0)]
-    NoShard(Place),
-    /// The promotion is not there.
-    #[error("promotion {0} is not there")]
-    NoPromotion(PromotionId),
-    /// The promotion is there already.
-    #[error("promotion {0} is there already")]
-    PromotionThere(PromotionId),
-    /// The promotion cannot go.
-    #[error("promotion {0} still has orders")]
-    HasOrders(PromotionId),
-    /// The order is not there.
-    #[error("order {0} is not there")]
-    NoOrder(OrderId),
-    /// The order is there already.
-    #[error("order {0} is there already")]
-    OrderThere(OrderId),
-    /// The order is in another state.
-    #[error("order {0} is not in the state that the record names")]
-    WrongState(OrderId),
-    /// A counter of the promotion would fall below zero or stop balancing.
-    #[error("the counters of promotion {0} would not balance")]
-    Unbalanced(PromotionId),
-    /// The digests differ: this replica has diverged.
-    #[error(
-        "the digest is {here:016x} here but {recorded:016x} in the log: this replica has diverged"
-    )]
-    Diverged {
-        /// This replica's digest.
-        here: u64,
-        /// The leader's digest at the same place in the log.
-        recorded: u64,
-    },
-}
 
 impl Shard {
     /// Applies an accepted record. An error means that the record cannot follow this state.

@@ -3,9 +3,9 @@
 
 use super::holders::Of;
 use super::orders::{Line, stored_remaining};
+use super::shown::closed_to;
 use super::{Moment, Shard, prices};
 use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, lower_of};
-use crate::early::closed_to;
 use crate::ids::{Pin, PromotionId};
 use crate::limits::ORDERS_MAX;
 use crate::order::{CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, Prices, copy_of};

@@ -10,6 +10,7 @@
 //! - `digest` equals the sum of the terms of all promotions and orders.
 
 mod apply;
+mod apply_error;
 mod attempts;
 mod change_order;
 mod chunk;
@@ -48,7 +49,7 @@ use std::sync::Arc;
 
 use fxhash::FxHashMap;
 
-pub use apply::ApplyError;
+pub use apply_error::ApplyError;
 pub use attempts::{Attempts, Moment};
 pub use forget::Retention;
 pub use prefetch::{Ahead, PREFETCH_MAX};

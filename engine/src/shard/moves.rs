@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use fxhash::FxHashMap;
 
-use super::apply::ApplyError;
+use super::ApplyError;
 use super::holders::Of;
 use super::index::Vacancy;
 use super::orders::{Line, NONE, OrderSlot, stored_remaining};

@@ -21,9 +21,8 @@ use crossbeam::atomic::AtomicCell;
 use super::Shard;
 use super::attempts::Attempts;
 use crate::command::Code;
-use crate::early::closed_to;
 use crate::ids::{PromotionId, UnixMs};
-use crate::promotion::{Channel, CloseReason, Counters, Promotion, Terms};
+use crate::promotion::{Channel, CloseReason, Counters, Promotion, PromotionState, Terms};
 
 /// A promotion for readers on any thread: as it was last committed, and its
 /// attempts, which go on being counted.
@@ -302,5 +301,19 @@ impl Shard {
             generation: self.promotions.generation(number),
             shared: self.shared[number as usize].clone(),
         }))
+    }
+}
+
+/// What the first check of a grab says of a promotion: why it is not on
+/// sale here and now, if it is not.
+pub(super) fn closed_to(promotion: &Promotion, channel: Channel, now: UnixMs) -> Option<Code> {
+    match promotion.state(now) {
+        PromotionState::Active | PromotionState::SoldOut => {
+            (!promotion.terms.channels.contains(channel)).then_some(Code::ChannelClosed)
+        }
+        PromotionState::Scheduled => Some(Code::NotStarted),
+        PromotionState::Ended => Some(Code::Ended),
+        PromotionState::Stopped => Some(Code::Stopped),
+        PromotionState::Deleted => Some(Code::Deleted),
     }
 }

@@ -8,8 +8,9 @@ use futures::future::join_all;
 use qiang_storage::node_number;
 
 use super::operate::REPORT_TIMEOUT;
+use crate::group::liveness::Watch;
 use crate::node::Node;
-use crate::node::messages::{ShardRequest, Watch};
+use crate::node::messages::ShardRequest;
 use crate::peer::rpc::Kind;
 
 /// For how long nobody has heard a node that is gone.

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::group::messages::Beat;
-use crate::node::messages::Watch;
 use crate::options::Timing;
 
 /// How long a leader trusts the answers of a quorum: as its own settings say, and no longer than
@@ -43,6 +43,15 @@ impl Lease {
     fn set(&self, ms: u64) {
         self.ms.store(ms, Ordering::Release);
     }
+}
+
+/// What a node knows of whether another is there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Watch {
+    /// For how long it has listened.
+    pub listened: Duration,
+    /// How long ago it heard the other, if it has.
+    pub heard: Option<Duration>,
 }
 
 /// When nodes were last heard.

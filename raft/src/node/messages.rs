@@ -1,7 +1,6 @@
 //! What nodes ask each other about themselves, the cluster and its flows.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use qiang_storage::OldLogs;
 use serde::{Deserialize, Serialize};
@@ -79,7 +78,7 @@ pub enum ShardRequest {
     },
     /// The states of all promotions, as this replica shows them.
     States,
-    /// When was this node last heard? Answered with a [`Watch`].
+    /// When was this node last heard? Answered with a [`crate::group::liveness::Watch`].
     Watch {
         /// The node.
         node: u64,
@@ -89,15 +88,6 @@ pub enum ShardRequest {
         /// The server's own question.
         question: bytes::Bytes,
     },
-}
-
-/// What a node knows of whether another is there.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Watch {
-    /// For how long it has listened.
-    pub listened: Duration,
-    /// How long ago it heard the other, if it has.
-    pub heard: Option<Duration>,
 }
 
 /// The members of a group, as a replica knows them.

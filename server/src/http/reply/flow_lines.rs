@@ -138,7 +138,7 @@ struct GrantedShape<'a> {
     cart: Option<CartShape<'a>>,
 }
 
-/// A part of an order over several shards: set aside until home seals it.
+/// A part of an order over several shards. In old logs it was set aside until home sealed it.
 #[derive(Debug, Serialize)]
 struct CartShape<'a> {
     try_id: Hex,

@@ -1,6 +1,6 @@
 //! `/v1/orders`: list, and of one order: read, change, confirm, cancel.
 //!
-//! Invariant: an order that is still being decided over several shards is shown to nobody.
+//! Invariant: an order that an old log has left undecided is shown to nobody.
 
 use qiang_engine::command::{Code, OrderChange, OrderFilter, OrderStage, Rejection};
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
@@ -259,7 +259,7 @@ fn parse_change(
 /// The order as the contract shows it.
 ///
 /// # Errors
-/// 404 while it is being decided.
+/// 404 for one that an old log has left undecided.
 pub(crate) fn show(order: &Order) -> Outcome {
     if order.state == OrderState::Tentative {
         return Err(Rejection::new(Code::OrderNotFound, None).into());
