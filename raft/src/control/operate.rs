@@ -17,7 +17,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::cluster::document::{ClusterChange, ClusterRefusal};
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::{ConfigRefusal, ConfigVersion, EntryOutcome, MetaCommand};
-use crate::group::raft::{GroupRaft, hears_quorum};
+use crate::group::leadership::Leadership;
+use crate::group::raft::GroupRaft;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES};
 use crate::log::types::Payload;
 use crate::node::Node;
@@ -358,7 +359,7 @@ impl Node {
     /// Whether a quorum agrees that this node leads the meta group.
     pub(super) fn leads_meta_surely(&self) -> bool {
         let lease = self.timing().lease();
-        let leads = |raft: &GroupRaft| raft.look(|metrics| hears_quorum(metrics, lease));
+        let leads = |raft: &GroupRaft| raft.look(|metrics| Leadership(metrics).hears_quorum(lease));
         self.groups().raft(META_GROUP).as_ref().is_some_and(leads)
     }
 
@@ -367,7 +368,7 @@ impl Node {
         let Some(raft) = self.groups().raft(META_GROUP) else {
             return Some(MetaAnswer::Elsewhere { leader: None });
         };
-        let leads = raft.is_leader() && raft.leads_caught_up();
+        let leads = raft.is_leader() && raft.look(|metrics| Leadership(metrics).is_caught_up());
         let leader = || {
             self.groups()
                 .raft(META_GROUP)?

@@ -6,6 +6,7 @@ pub mod flow_reader;
 pub mod groups;
 pub mod history;
 pub mod keeper;
+pub mod leadership;
 pub mod liveness;
 pub mod messages;
 pub mod meta_machine;

@@ -1,10 +1,8 @@
 //! The Raft instance of a group, and what it shows of itself.
 
-use std::collections::BTreeSet;
 use std::ops::Deref;
-use std::time::Duration;
 
-use openraft::{Instant, Raft, RaftMetrics};
+use openraft::{Raft, RaftMetrics};
 
 use crate::group::state_machine::StateMachine;
 use crate::log::types::TypeConfig;
@@ -48,31 +46,4 @@ impl GroupRaft {
                 .map(ToString::to_string)
         })
     }
-
-    /// Whether this node leads and has applied an entry of its own term:
-    /// everything before is applied then.
-    pub fn leads_caught_up(&self) -> bool {
-        self.look(|metrics| {
-            let applied_term = metrics.last_applied.map(|applied| applied.leader_id.term);
-            metrics.current_leader == Some(metrics.id) && applied_term == Some(metrics.current_term)
-        })
-    }
-}
-
-/// Whether this node leads and, by openraft's own times, is the only voter or was answered by a
-/// quorum within `lease`. Buyers are answered by more: see
-/// [`ShardGroup::is_vouched_for`](crate::group::shard_group::ShardGroup::is_vouched_for).
-pub fn hears_quorum(metrics: &RaftMetrics<TypeConfig>, lease: Duration) -> bool {
-    if metrics.current_leader != Some(metrics.id) || !metrics.state.is_leader() {
-        return false;
-    }
-    let acked = metrics.last_quorum_acked;
-    is_alone(metrics) || acked.is_some_and(|acked| acked.into_inner().elapsed() < lease)
-}
-
-/// Whether this node is the only one that votes.
-pub fn is_alone(metrics: &RaftMetrics<TypeConfig>) -> bool {
-    let configs = metrics.membership_config.membership().get_joint_config();
-    let alone = |voters: &BTreeSet<u64>| voters.len() == 1 && voters.contains(&metrics.id);
-    configs.iter().all(alone)
 }

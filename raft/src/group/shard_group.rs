@@ -13,7 +13,8 @@ use qiang_engine::seen::Met;
 use qiang_engine::{ShardId, protocol};
 
 use crate::group::contacts::Contacts;
-use crate::group::raft::{GroupRaft, hears_quorum, is_alone};
+use crate::group::leadership::Leadership;
+use crate::group::raft::GroupRaft;
 use crate::group::status::{GroupStatus, raft_status};
 use crate::log::types::TypeConfig;
 use crate::mailbox::Mailbox;
@@ -138,17 +139,8 @@ impl ShardGroup {
         if is_paused || self.given_away.load(Ordering::Acquire) == term {
             return false;
         }
-        let is_vouched_for = |metrics: &RaftMetrics<TypeConfig>| {
-            let others_vouch = || {
-                let voters = metrics.membership_config.membership().get_joint_config();
-                let now = tokio::time::Instant::now();
-                self.contacts.vouch(metrics.id, voters, now, lease)
-            };
-            metrics.current_term == term
-                && hears_quorum(metrics, lease)
-                && (is_alone(metrics) || others_vouch())
-        };
-        self.look(is_vouched_for) == Some(true)
+        self.look(|metrics| Leadership(metrics).is_vouched_for(term, &self.contacts, lease))
+            == Some(true)
     }
 
     /// Whether this node has a replica that goes on: not one that has stopped.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::RaftMetrics;
 
-use crate::group::raft::hears_quorum;
+use crate::group::leadership::Leadership;
 use crate::log::types::TypeConfig;
 
 /// One shard, or the meta group, as operators see it; what is of its log and its actor is the
@@ -118,7 +118,7 @@ pub fn raft_status(metrics: &RaftMetrics<TypeConfig>, lease: Duration) -> GroupS
         applied_index: metrics.last_applied.map_or(0, |applied| applied.index),
         has_quorum: metrics.running_state.is_ok()
             && metrics.current_leader.is_some()
-            && (!leads || hears_quorum(metrics, lease)),
+            && (!leads || Leadership(metrics).hears_quorum(lease)),
         stopped: metrics
             .running_state
             .as_ref()

@@ -7,8 +7,8 @@ use qiang_engine::routing::SHARDS;
 use qiang_storage::GroupId;
 
 use super::Node;
+use crate::group::leadership::Leadership;
 use crate::group::old_logs::gaps_of;
-use crate::group::raft::hears_quorum;
 use crate::group::status::{GroupStatus, members, raft_status};
 use crate::log::group_id::{META_GROUP, SALES};
 use crate::node::messages::{Introduction, Members, NodeReport};
@@ -28,7 +28,7 @@ impl Node {
         let mut meta = GroupStatus::unknown();
         if let Some(raft) = groups.raft(META_GROUP) {
             meta = raft.look(|metrics| raft_status(metrics, lease));
-            meta.deciding = raft.leads_caught_up();
+            meta.deciding = raft.look(|metrics| Leadership(metrics).is_caught_up());
         }
         "meta".clone_into(&mut meta.group);
         statuses.push(meta);
@@ -96,7 +96,7 @@ impl Node {
         Ok(raft.look(|metrics| {
             let (voters, learners) = members(metrics);
             Members {
-                leads: hears_quorum(metrics, lease),
+                leads: Leadership(metrics).hears_quorum(lease),
                 voters,
                 learners,
             }

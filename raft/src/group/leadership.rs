@@ -1,0 +1,58 @@
+//! "Do I lead?" has three answers, each for what may rest on it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use openraft::{Instant, RaftMetrics};
+
+use crate::group::contacts::Contacts;
+use crate::log::types::TypeConfig;
+
+/// This node's leadership of a group, as the group's Raft shows it at one moment.
+#[derive(Clone, Copy)]
+pub struct Leadership<'a>(pub &'a RaftMetrics<TypeConfig>);
+
+impl Leadership<'_> {
+    /// For proposing what rests on the state: this node leads and has applied an entry of its own
+    /// term, and so everything before.
+    pub fn is_caught_up(self) -> bool {
+        let applied_term = self.0.last_applied.map(|applied| applied.leader_id.term);
+        self.is_claimed() && applied_term == Some(self.0.current_term)
+    }
+
+    /// For status, and for steps that may be taken twice: by openraft's own times a quorum has
+    /// answered within `lease`.
+    pub fn hears_quorum(self, lease: Duration) -> bool {
+        let is_recent = || {
+            let acked = self.0.last_quorum_acked;
+            acked.is_some_and(|acked| acked.into_inner().elapsed() < lease)
+        };
+        self.is_claimed() && self.0.state.is_leader() && (self.is_alone() || is_recent())
+    }
+
+    /// For answers to buyers that no entry confirms: nobody else can have been elected since
+    /// `term` began, for a quorum has answered what was sent within `lease`.
+    pub fn is_vouched_for(self, term: u64, contacts: &Contacts, lease: Duration) -> bool {
+        let others_vouch = || {
+            let now = tokio::time::Instant::now();
+            contacts.vouch(self.0.id, self.voters(), now, lease)
+        };
+        self.0.current_term == term
+            && self.hears_quorum(lease)
+            && (self.is_alone() || others_vouch())
+    }
+
+    fn is_claimed(self) -> bool {
+        self.0.current_leader == Some(self.0.id)
+    }
+
+    fn is_alone(self) -> bool {
+        let alone = |voters: &BTreeSet<u64>| voters.len() == 1 && voters.contains(&self.0.id);
+        self.voters().iter().all(alone)
+    }
+
+    /// One set of voters, or two while they are changed.
+    fn voters(&self) -> &[BTreeSet<u64>] {
+        self.0.membership_config.membership().get_joint_config()
+    }
+}
