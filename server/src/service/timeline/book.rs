@@ -200,7 +200,7 @@ impl Book {
 
     /// Takes from the promotions first what is missed least.
     fn shrink_to(&mut self, weight: usize, now: Second) {
-        let ranked = self.ranked(now.saturating_sub(DAY), usize::MAX);
+        let ranked: Vec<_> = self.ranked(now.saturating_sub(DAY)).cloned().collect();
         // How many of the busiest are spared; for how long the others must have been quiet; and
         // what is left of them.
         let measures = [
@@ -233,27 +233,28 @@ impl Book {
         }
     }
 
-    pub(super) fn busiest(&self, now: Second) -> Vec<Busy> {
-        let with_refusals = |id: PromotionId| {
+    /// The busiest of those that are `wanted`.
+    pub(super) fn busiest(&self, now: Second, wanted: impl Fn(&PromotionId) -> bool) -> Vec<Busy> {
+        let with_refusals = |id: &PromotionId| {
             let mut refusals = BTreeMap::new();
-            for cell in self.promotions[&id].refusals.cells() {
+            for cell in self.promotions[id].refusals.cells() {
                 if let Kind::Refused(reason) = cell.kind {
                     *refusals.entry(reason).or_default() += cell.count;
                 }
             }
-            (id, refusals)
+            (id.clone(), refusals)
         };
-        let ranked = self.ranked(now.saturating_sub(BUSY_WITHIN), BUSIEST);
-        ranked.into_iter().map(with_refusals).collect()
+        let ranked = self.ranked(now.saturating_sub(BUSY_WITHIN));
+        let first = ranked.filter(|id| wanted(id)).take(BUSIEST);
+        first.map(with_refusals).collect()
     }
 
     /// Promotions by their grabs since then, most first; then those first that were last active.
-    fn ranked(&self, since: Second, at_most: usize) -> Vec<PromotionId> {
+    fn ranked(&self, since: Second) -> impl Iterator<Item = &PromotionId> {
         let rank = |sale: &Sale| Reverse((sale.grabs_since(since), sale.last_second()));
         let sales = self.promotions.iter();
         let mut ranked: Vec<_> = sales.map(|(id, sale)| (rank(sale), id)).collect();
         ranked.sort_unstable();
-        let first = ranked.into_iter().take(at_most);
-        first.map(|(_, id)| id.clone()).collect()
+        ranked.into_iter().map(|(_, id)| id)
     }
 }

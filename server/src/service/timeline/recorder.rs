@@ -9,6 +9,8 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use qiang_engine::PromotionId;
+use qiang_engine::promotion::CloseReason;
 use qiang_engine::skim::skim;
 use qiang_raft::{Node, ROOM_FOR_THE_LOG, Stretch};
 
@@ -168,7 +170,13 @@ impl Recorder {
         if self.is_ranked || began < self.rank_at {
             return;
         }
-        let busiest = self.timeline.book().busiest(second_of(self.node.now()));
+        // Those that a rehearsal has deleted must not crowd out the sale that follows it.
+        let is_there = |id: &PromotionId| {
+            let promotion = self.timeline.board.get(id);
+            promotion.is_some_and(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))))
+        };
+        let now = second_of(self.node.now());
+        let busiest = self.timeline.book().busiest(now, is_there);
         *self
             .timeline
             .busiest

@@ -226,3 +226,22 @@ fn a_timeline_of_any_time_has_few_steps_and_wrong_questions_are_named() {
     ask("from=2027-01-01T00:00:00Z&to=2026-01-01T00:00:00Z").bad("to");
     ask("shard=1").bad("shard");
 }
+
+#[test]
+fn promotions_that_are_deleted_leave_the_metrics_to_those_that_sell() {
+    let node = Node::start();
+    for id in (0..50).map(|number| format!("rehearsal-{number}")) {
+        node.promotion(&id).quantity(1).create();
+        node.grab(&id, "alice").of(&id, 1).granted();
+        node.grab("late", "bob").of(&id, 1).refused(409, "sold_out");
+        assert!(node.offered(&id).delete().status < 300);
+    }
+    node.promotion("A").quantity(5).create();
+    node.grab("o-1", "alice").of("A", 2).granted();
+    wait_until(Duration::from_mins(1), "A alone has metrics", || {
+        let page = node.get("/metrics").text;
+        let is_so = page.contains("qiang_promotion_remaining{promotion=\"A\"} 3")
+            && !page.contains("rehearsal");
+        is_so.then_some(()).ok_or(page)
+    });
+}
