@@ -128,7 +128,8 @@ pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::Check(format!(
-        "{} of {} groups have no leader with a quorum: {}",
+        "{} of {} groups have no leader with a quorum: {}. Bring the nodes back that do not \
+         answer; if a data centre is lost for good, see `qiang raft recover --help`",
         lost.len(),
         view.groups_count(),
         lost.join(", ")

@@ -85,7 +85,8 @@ fn a_group_without_a_quorum_is_exit_code_6_and_named() {
     assert_eq!(failure.exit_code(), 6);
     assert_eq!(
         failure.to_string(),
-        "2 of 3 groups have no leader with a quorum: 1, meta"
+        "2 of 3 groups have no leader with a quorum: 1, meta. Bring the nodes back that do not \
+         answer; if a data centre is lost for good, see `qiang raft recover --help`"
     );
 }
 
