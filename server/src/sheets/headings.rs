@@ -66,16 +66,18 @@ const NAMES: [(Field, &str); 22] = [
     (
         Field::Start,
         "startsat 开始时间 活动开始时间 秒杀开始时间 开抢时间 开售时间 起始时间 生效时间 \
-      開始時間 开始 活动开始 starttime startat starts start begins begin begintime from",
+      開始時間 开始 活动开始 starttime startat starts start begins begin begintime from \
+      开卖时间 上架时间 活动时间 秒杀时间 抢购时间 起止时间 活动时段 活动周期 场次时间 秒杀场次 \
+      活动场次 场次 时间段 时段 时间 period time",
     ),
     (
         Field::StartDay,
-        "startdate 开始日期 活动开始日期 起始日期 開始日期",
+        "startdate 开始日期 活动开始日期 起始日期 開始日期 活动日期 秒杀日期 抢购日期 日期 date",
     ),
     (
         Field::End,
         "endsat 结束时间 活动结束时间 秒杀结束时间 截止时间 终止时间 失效时间 結束時間 结束 \
-      活动结束 截止 endtime endat ends end until to",
+      活动结束 截止 endtime endat ends end until to 下架时间",
     ),
     (
         Field::EndDay,
@@ -84,13 +86,13 @@ const NAMES: [(Field, &str); 22] = [
     (Field::Zone, "timezone 时区"),
     (
         Field::PerPin,
-        "perpin 每人限购 每人限购数量 每人限购数 单人限购 每账号限购 账号限购 每用户限购 \
+        "perpin 每人限购 每人限量 单人限购 每id限购 单id限购 每账号限购 账号限购 每用户限购 \
       单用户限购 用户限购 每人限購 限购每人 每人 peraccount perperson percustomer peruser perbuyer \
-      限购 限购数量 限购数 purchaselimit limit",
+      限购 purchaselimit limit",
     ),
     (
         Field::PerOrder,
-        "perorder 每单限购 每单限购数量 每单限购数 单笔限购 单次限购 每次限购 订单限购 \
+        "perorder 每单限购 单笔限购 单次限购 每次限购 订单限购 \
       每單限購 限购每单 每单 orderlimit",
     ),
     (
@@ -104,7 +106,7 @@ const NAMES: [(Field, &str); 22] = [
     (Field::Ipv6Prefix, "ipv6prefix ipv6前缀"),
     (
         Field::OriginalPrice,
-        "originalprice 原价 商品原价 原價 日常价 划线价 市场价 吊牌价 零售价 \
+        "originalprice 原价 商品原价 原價 日常价 划线价 市场价 吊牌价 零售价 日常售价 原售价 \
       regularprice listprice normalprice originalcents originalpricecents priceoriginalcents",
     ),
     (
@@ -130,6 +132,28 @@ const NAMES: [(Field, &str); 22] = [
     (Field::RateAttempts, "rateattempts 限流次数"),
     (Field::RateWindow, "ratewindow 限流窗口 ratewindowms"),
     (Field::Kind, "kind 类型编号"),
+];
+
+const LIMIT: &str = "限购|限购数量|限购件数|限购数|limit|purchase limit";
+
+/// Names that are wide enough for the note after them to say what is meant: `限购数量（每单）`.
+const BY_NOTE: [(&str, &str, Field); 4] = [
+    (
+        LIMIT,
+        "每单|单笔|单次|每次|单|件/单|order|per order",
+        Field::PerOrder,
+    ),
+    (LIMIT, "ip|每ip|件/ip|per ip", Field::PerIp),
+    (
+        "活动时间|秒杀时间|抢购时间|时间|time",
+        "结束|截止|止|end",
+        Field::End,
+    ),
+    (
+        "价格|price",
+        "原价|日常|original|regular|list",
+        Field::OriginalPrice,
+    ),
 ];
 
 /// A column that is read.
@@ -268,6 +292,16 @@ fn column(at: u32, heading: String) -> Option<Column> {
     let note = note
         .trim_start_matches("单位")
         .trim_matches([')', ']', '】', ':', '*', ' ']);
+    let meant = BY_NOTE
+        .iter()
+        .find(|(names, notes, _)| is_among(name.trim(), names) && is_among(note, notes));
+    let field = meant.map_or(field, |(_, _, field)| *field);
+    // The name in another language says nothing of units.
+    let note = if field_named(note).is_some() {
+        ""
+    } else {
+        note
+    };
     let note = unit.unwrap_or(note).to_owned();
     Some(Column {
         field,
@@ -296,8 +330,13 @@ fn field_named(name: &str) -> Option<(Field, usize)> {
         .into_iter()
         .flatten()
         .filter(|rest| rest.contains("per") || rest.starts_with("ipv6"));
+    // 每人限购数量
+    let counted = ["数量", "件数", "数"]
+        .into_iter()
+        .find_map(|word| name.strip_suffix(word));
     [name.as_str()]
         .into_iter()
         .chain(limits)
+        .chain(counted.filter(|rest| rest.ends_with("限购")))
         .find_map(|name| BY_NAME.get(name).copied())
 }

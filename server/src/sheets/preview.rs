@@ -23,6 +23,9 @@ pub(crate) struct Row {
     pub(crate) promotion: Option<Value>,
     pub(crate) problems: Vec<RowProblem>,
     pub(crate) warnings: Vec<Warning>,
+    /// A warning that only its cells give, and not the promotion made of them.
+    #[serde(skip)]
+    pub(super) doubt: Option<Warning>,
 }
 
 /// What becomes of a row.
@@ -68,6 +71,7 @@ impl Row {
             promotion: is_good.then_some(promotion),
             problems,
             warnings: Vec::new(),
+            doubt: None,
         }
     }
 
@@ -75,6 +79,7 @@ impl Row {
     pub(crate) fn warn(&mut self, now: Timestamp) {
         if let Some(promotion) = &self.promotion {
             self.warnings = Warning::all_of(promotion, now);
+            self.warnings.extend(self.doubt);
         }
     }
 

@@ -3,18 +3,18 @@
 //! Invariant: a row has a promotion only if none of its cells is wrong, and each wrong cell is
 //! named, so that one round of corrections is enough.
 
+mod times;
+
 use std::collections::HashMap;
 
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use qiang_engine::limits::{PAYMENT_TIMEOUT_MS_MAX, QUANTITY_MAX, WINDOW_MS_MAX};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Options;
-use super::cell::{self, Fault, money, number, time, trimmed};
+use super::cell::{self, Fault, money, number, trimmed};
 use super::error::Error;
-use super::file::{Cells, Grid, cell_name};
+use super::file::{Cells, Grid};
 use super::headings::{Field, Headings};
 use super::preview::{Row, RowProblem};
 use crate::settings::cluster_config::ATTEMPTS_MAX;
@@ -22,12 +22,12 @@ use crate::settings::cluster_config::ATTEMPTS_MAX;
 /// Bytes that an SKU takes once it is read, roughly. In its cell it may take two.
 const SKU_BYTES: usize = 128;
 
-const LIMITS: [(Field, &str, u64); 5] = [
-    (Field::PerPin, "per_pin", QUANTITY_MAX),
-    (Field::PerOrder, "per_order", QUANTITY_MAX),
-    (Field::PerIp, "per_ip", QUANTITY_MAX),
-    (Field::UnpaidPerPin, "unpaid_per_pin", QUANTITY_MAX),
-    (Field::Ipv6Prefix, "ipv6_prefix", 128),
+/// Each limit with its member, and with what a cell may say that it is for.
+const LIMITS: [(Field, &str, &str); 4] = [
+    (Field::PerPin, "per_pin", "人|账号|用户|id"),
+    (Field::PerOrder, "per_order", "单|次|笔"),
+    (Field::PerIp, "per_ip", "ip"),
+    (Field::UnpaidPerPin, "unpaid_per_pin", "人"),
 ];
 
 /// Reads the rows below the headings, but for empty ones and the sum of those above.
@@ -74,14 +74,17 @@ pub(super) fn read_all(
             }
         }
         reader.check_width();
-        reader.times()?;
+        let doubt = reader.times()?;
         reader.price();
         reader.other_terms();
         skus += reader.promotion["sku_ids"].as_array().map_or(0, Vec::len);
         if skus > skus_max {
             return Err(Error::TooLarge(format!("more than {skus_max} SKUs")));
         }
-        rows.push(Row::new(row, id, reader.promotion, reader.problems));
+        rows.push(Row {
+            doubt,
+            ..Row::new(row, id, reader.promotion, reader.problems)
+        });
         options.bounds.check_rows(rows.len())?;
     }
     if rows.is_empty() {
@@ -141,53 +144,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn times(&mut self) -> Result<(), Error> {
-        let zone = self.read(Field::Zone, |cell, _| {
-            let unknown = |_| Fault::new("unclear_time", "is no time zone, such as Asia/Shanghai");
-            time::zone(trimmed(cell)).map_err(unknown)
-        });
-        let start = self.time(Field::StartDay, Field::Start, zone.as_ref())?;
-        let end = self.time(Field::EndDay, Field::End, zone.as_ref())?;
-        if let (Some((start, _)), Some((end, field))) = (start, end)
-            && end <= start
-        {
-            self.refuse(
-                field,
-                &Fault::new("ends_before_start", "is not later than the start"),
-            );
-        }
-        self.set("starts_at", start.map(|(at, _)| format!("{at:.3}")));
-        self.set("ends_at", end.map(|(at, _)| format!("{at:.3}")));
-        Ok(())
-    }
-
-    /// A time that stands in one of two columns, or half in each; and the column to blame.
-    fn time(
-        &mut self,
-        day: Field,
-        clock: Field,
-        zone: Option<&TimeZone>,
-    ) -> Result<Option<(Timestamp, Field)>, Error> {
-        let (field, before) = match (self.given(day), self.given(clock)) {
-            (Some((day, _)), Some(_)) => (clock, day),
-            (Some(_), None) => (day, ""),
-            (None, _) => (clock, ""),
-        };
-        let options = self.options;
-        let read = self.read(field, |cell, note| {
-            let of_column = (!note.is_empty()).then(|| time::zone(note).ok()).flatten();
-            let zone = zone.or(of_column.as_ref()).or(options.time_zone.as_ref());
-            time::moment(&format!("{before} {cell}"), zone)
-        });
-        match (read, self.headings.column(field)) {
-            (Some(None), Some(column)) => Err(Error::ZoneNeeded {
-                cell: cell_name(column.at, self.row),
-                text: cell::shortened(self.cells.at(column.at)),
-            }),
-            _ => Ok(read.flatten().map(|at| (at, field))),
-        }
-    }
-
     fn price(&mut self) {
         let both = [Field::OriginalPrice, Field::Price];
         let given = both.map(|field| self.given(field));
@@ -217,10 +173,14 @@ impl<'a> Reader<'a> {
     fn other_terms(&mut self) {
         let title = self.read(Field::Title, |cell, _| cell::title(cell));
         self.set("title", title);
-        for (field, member, most) in LIMITS {
-            if let Some(limit) = self.count(field, 1, most) {
+        for (field, member, whose) in LIMITS {
+            let read = |cell: &str, note: &str| number::limit(cell, note, whose, QUANTITY_MAX);
+            if let Some(limit) = self.read(field, read) {
                 self.promotion["limits"][member] = json!(limit);
             }
+        }
+        if let Some(bits) = self.count(Field::Ipv6Prefix, 1, 128) {
+            self.promotion["limits"]["ipv6_prefix"] = json!(bits);
         }
         let sku_ids = self.read(Field::Skus, |cell, _| cell::sku_ids(cell));
         self.set("sku_ids", sku_ids);

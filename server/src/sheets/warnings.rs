@@ -15,6 +15,8 @@ pub(crate) enum Warning {
     AlreadyOver,
     PriceAboveOriginal,
     NoLimitPerPin,
+    /// Its end is written as a day alone, which most people mean to include.
+    EndsAsDayBegins,
 }
 
 impl Warning {
@@ -49,6 +51,9 @@ impl Warning {
             Warning::AlreadyOver => "is over already",
             Warning::PriceAboveOriginal => "costs more than its original price",
             Warning::NoLimitPerPin => "has no limit per person",
+            Warning::EndsAsDayBegins => {
+                "ends at 0:00 of its last day: write 23:59:59 for all of it"
+            }
         }
     }
 }

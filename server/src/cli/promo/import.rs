@@ -14,7 +14,7 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use super::lines::{self, LineResult, Tally};
-use super::shown::{prices, when};
+use super::shown::{self, start_and_end};
 use crate::cli::output::{Output, cell, printable, tell};
 use crate::cli::values::Ask;
 use crate::cli::{Client, Failure};
@@ -152,7 +152,8 @@ async fn import_sheet(
     out: &mut Output,
 ) -> Result<Tally, Failure> {
     let mut tally = send(&mut sheet.rows, true, client).await?;
-    if !out.is_json() {
+    // Rows for which the cluster did not answer would look like bad ones.
+    if !out.is_json() && tally.failed == 0 {
         let zone = args.time_zone.clone().unwrap_or_else(TimeZone::system);
         print_table(&sheet.rows, &zone, out)?;
     }
@@ -241,16 +242,18 @@ async fn send(rows: &mut [Row], dry_run: bool, client: &Client) -> Result<Tally,
 fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Result<(), Failure> {
     let cells = |row: &Row| {
         let promotion = row.promotion.as_ref().unwrap_or(&Value::Null);
-        let end = time::time_of(&promotion["ends_at"]).map(|at| time::written(at, zone));
+        let [start, end] = start_and_end(promotion, zone);
+        let price = &promotion["price"];
         vec![
             row.number.to_string(),
             cell(&json!(row.outcome)),
             cell(&json!(row.promotion_id)),
             cell(&promotion["quantity"]),
             cell(&promotion["limits"]["per_pin"]),
-            prices(&promotion["price"]),
-            when(&promotion["starts_at"], zone),
-            cell(&json!(end)),
+            shown::money(&price["promotion_cents"], price),
+            shown::money(&price["original_cents"], price),
+            start,
+            end,
             cell(&promotion["title"]),
         ]
     };
@@ -260,12 +263,18 @@ fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Result<(), Fa
         "PROMOTION",
         ">QUANTITY",
         ">PER PERSON",
-        "PRICE",
+        ">SALE PRICE",
+        ">ORIGINAL",
         "STARTS",
         "ENDS",
         "TITLE",
     ];
     out.table(&columns, &rows.iter().map(cells).collect::<Vec<_>>())?;
+    let offset = || zone.to_offset(Timestamp::now()).to_string();
+    let name = zone
+        .iana_name()
+        .map_or_else(|| format!("UTC{}", offset()), str::to_owned);
+    out.text(&format!("times are in {name}"))?;
     for Row {
         number, warnings, ..
     } in rows.iter().filter(|row| !row.warnings.is_empty())

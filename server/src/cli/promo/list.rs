@@ -83,7 +83,7 @@ pub(super) async fn run(args: &ListArgs, client: &Client, out: &mut Output) -> R
         ">GRANTED",
         ">CONFIRMED",
         ">RETURNED",
-        ">PRICE",
+        ">SALE PRICE",
         ">SHARD",
         "STARTS",
         "TITLE",
@@ -148,7 +148,7 @@ fn row(promotion: &Value, zone: &TimeZone) -> Vec<String> {
     ];
     let mut row = plain.map(|member| cell(&promotion[member])).to_vec();
     row.extend([
-        money(&promotion["current_price_cents"], &promotion["price"]),
+        money(&promotion["price"]["promotion_cents"], &promotion["price"]),
         cell(&promotion["shard"]),
         when(&promotion["starts_at"], zone),
         cell(&promotion["title"]),

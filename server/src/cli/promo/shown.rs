@@ -77,11 +77,28 @@ pub(in crate::cli) fn money(cents: &Value, price: &Value) -> String {
 
 /// `2027-11-11T00:00:00+08:00 (in 3 d 4 h)`.
 pub(super) fn when(time: &Value, zone: &TimeZone) -> String {
-    let shown = |at: Timestamp| {
-        let away = distance(at.as_second() - Timestamp::now().as_second());
-        format!("{} ({away})", written(at, zone))
-    };
+    let shown = |at| format!("{} ({})", written(at, zone), how_far(at));
     time_of(time).map_or_else(|| cell(time), shown)
+}
+
+/// `2027-11-11 20:00 (in 3 d 4 h)` and `22:00`: a start and an end for a row that has much else.
+pub(super) fn start_and_end(promotion: &Value, zone: &TimeZone) -> [String; 2] {
+    let [start, end] = ["starts_at", "ends_at"].map(|member| time_of(&promotion[member]));
+    let day = |at| zone.to_datetime(at).date();
+    let clock = |at| {
+        let clock = zone.to_datetime(at).time().to_string();
+        clock.strip_suffix(":00").unwrap_or(&clock).to_owned()
+    };
+    let end = end.map(|end| match start {
+        Some(start) if day(start) == day(end) => clock(end),
+        _ => format!("{} {}", day(end), clock(end)),
+    });
+    let start = start.map(|at| format!("{} {} ({})", day(at), clock(at), how_far(at)));
+    [start, end].map(|text| cell(&json!(text)))
+}
+
+fn how_far(at: Timestamp) -> String {
+    distance(at.as_second() - Timestamp::now().as_second())
 }
 
 fn distance(seconds: i64) -> String {
@@ -135,7 +152,7 @@ pub(super) fn ask_about(
 }
 
 /// `4499.00 CNY, else 4999.00 CNY`.
-pub(super) fn prices(price: &Value) -> String {
+fn prices(price: &Value) -> String {
     if price.is_null() {
         return cell(price);
     }

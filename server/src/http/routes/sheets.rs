@@ -50,6 +50,8 @@ pub(crate) async fn preview(http: &Http, query: Option<&str>, body: &[u8]) -> Ou
         match foreseen.map_err(Problem::from) {
             Ok(Imported::Exists) => row.outcome = sheets::Outcome::Exists,
             Ok(_) => row.warn(now),
+            // That says nothing against the row, and nobody is to skip it as a bad one.
+            Err(problem) if problem.status() >= 429 => return Err(problem),
             Err(problem) => row.refuse(problem.code(), problem.detail()),
         }
     }

@@ -7,8 +7,7 @@ use std::ops::RangeInclusive;
 use super::{Fault, is_among, is_digits, plain};
 
 /// What is counted, as it may follow a count.
-const PIECES: &str =
-    "|件|个|台|份|张|套|盒|箱|瓶|部|双|次|单|件/人|件/单|pc|pcs|piece|pieces|unit|units";
+const PIECES: &str = "|件|个|台|份|张|套|盒|箱|瓶|部|双|次|单|pc|pcs|piece|pieces|unit|units";
 
 /// Units of time, with their milliseconds.
 const DURATIONS: [(&str, u64); 5] = [
@@ -34,6 +33,33 @@ pub(in crate::sheets) fn count(
     }
     check_clear(number, '.')?;
     within(times(number, factor).ok_or_else(wrong)?, range, "")
+}
+
+/// A limit, which may say once more `whose` it is: `每人限购2件`, `2件/人`.
+pub(in crate::sheets) fn limit(
+    cell: &str,
+    note: &str,
+    whose: &str,
+    most: u64,
+) -> Result<u64, Fault> {
+    let text = plain(cell);
+    let bare = |whose: &str| {
+        let rest = text.strip_prefix(&format!("每{whose}"));
+        rest.or_else(|| text.strip_suffix(&format!("/{whose}")))
+    };
+    let text = whose.split('|').find_map(bare).unwrap_or(&text);
+    if text.starts_with('每') || split_unit(text).1.contains('/') && text.contains(char::is_numeric)
+    {
+        let what = "is another kind of limit than its column has";
+        return Err(Fault::new("other_limit", what));
+    }
+    match count(text.trim_start_matches(['限', '购']), note, 0..=most)? {
+        0 => Err(Fault::new(
+            "zero_limit",
+            "would let nobody buy: leave it empty for no limit",
+        )),
+        units => Ok(units),
+    }
 }
 
 /// Milliseconds. The unit stands in the cell, or is the `note` of its heading.

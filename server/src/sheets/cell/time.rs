@@ -2,6 +2,8 @@
 //!
 //! Invariant: neither a zone, nor a century, nor the order of day and month is guessed.
 
+use std::ops::Range;
+
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
@@ -25,6 +27,29 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
+const WEEKDAYS: [&str; 7] = [
+    "monday|mon|星期一|周一",
+    "tuesday|tue|星期二|周二",
+    "wednesday|wed|星期三|周三",
+    "thursday|thu|星期四|周四",
+    "friday|fri|星期五|周五",
+    "saturday|sat|星期六|周六",
+    "sunday|sun|星期日|星期天|周日",
+];
+
+/// Words for a part of the day, and the hours that it has.
+const PARTS_OF_DAY: [(&str, Range<i8>); 6] = [
+    ("am|上午", 0..12),
+    ("pm|下午", 12..24),
+    ("凌晨", 0..7),
+    ("早上|早晨|早", 4..12),
+    ("中午", 11..15),
+    ("晚上|傍晚|晚", 17..25),
+];
+
+/// What stands between a start and its end.
+const UNTIL: [&str; 9] = ["~", "〜", "至", "到", "——", "—", "–", " to ", "-"];
+
 /// Bytes of the longest way to write a time, and some more.
 const TIME_BYTES_MAX: usize = 80;
 
@@ -42,7 +67,7 @@ pub(crate) fn zone(text: &str) -> Result<TimeZone, String> {
 fn offset(text: &str) -> Option<Offset> {
     let text = match text {
         "z" | "utc" | "gmt" => "+0",
-        "北京时间" => "+8",
+        "北京时间" | "中国时间" | "东八区" | "beijing time" => "+8",
         _ => text.trim_start_matches("utc").trim_start_matches("gmt"),
     };
     let digits = text.strip_prefix(['+', '-'])?;
@@ -69,12 +94,7 @@ pub(crate) fn written(at: Timestamp, zone: &TimeZone) -> String {
 
 /// The moment in a cell; `None` where it names no zone and there is no `zone` for it.
 pub(crate) fn moment(cell: &str, zone: Option<&TimeZone>) -> Result<Option<Timestamp>, Fault> {
-    let text = plain(cell);
-    if text.len() > TIME_BYTES_MAX {
-        return Err(no_time());
-    }
-    let (text, own) = split_offset(&text);
-    let civil = civil(text)?;
+    let (civil, own) = as_written(cell)?;
     let Some(zone) = own.map(TimeZone::fixed).or_else(|| zone.cloned()) else {
         return Ok(None);
     };
@@ -92,6 +112,64 @@ pub(crate) fn moment(cell: &str, zone: Option<&TimeZone>) -> Result<Option<Times
         .ok_or_else(|| Fault::new("out_of_range", "is not from 1970 to 2499"))
 }
 
+/// A day and a time of day, with the offset if the cell names one.
+fn as_written(cell: &str) -> Result<(DateTime, Option<Offset>), Fault> {
+    let text = plain(cell);
+    if text.len() > TIME_BYTES_MAX {
+        return Err(no_time());
+    }
+    let (text, own) = split_offset(&text);
+    Ok((civil(text)?, own))
+}
+
+/// The same of a time of day alone, on any day.
+fn as_clock(cell: &str) -> Option<(DateTime, Option<Offset>)> {
+    let written = as_written(&format!("2000-1-1 {cell}")).ok();
+    written.filter(|_| cell.contains(char::is_numeric))
+}
+
+/// Start and end of `2027/11/11 20:00~22:00`; `None` where the cell is not of that form.
+pub(in crate::sheets) fn period(cell: &str) -> Option<(String, String)> {
+    let offset_of = |text: &str| Some(as_written(text).ok().or_else(|| as_clock(text))?.1);
+    let text = plain(cell);
+    if text.len() > 2 * TIME_BYTES_MAX || offset_of(&text).is_some() {
+        return None;
+    }
+    let mut marks = UNTIL.iter().flat_map(|mark| text.match_indices(mark));
+    marks.find_map(|(at, mark)| {
+        let (start, end) = (&text[..at], &text[at + mark.len()..]);
+        // What is said once at the end, as in 8:00-10:00 PM, may be said of both.
+        let is_pm_once = end.contains("pm") && !start.contains('m');
+        let is_clear = offset_of(start)? == offset_of(end)? && !is_pm_once;
+        is_clear.then(|| (start.to_owned(), end.to_owned()))
+    })
+}
+
+/// A time together with the `day` that stands in a column of its own.
+pub(in crate::sheets) fn on_day(day: &str, cell: &str) -> Result<String, Fault> {
+    match [day, cell].map(|text| as_written(text).map(|(at, _)| at.date())) {
+        [Ok(day), Ok(own)] if day != own => {
+            let what = format!("is not on {day}, the day that stands beside it");
+            Err(Fault::new("other_day", what))
+        }
+        [_, Ok(_)] => Ok(cell.to_owned()),
+        _ => Ok(format!("{day} {cell}")),
+    }
+}
+
+/// An `end` that is only a time of day is on the day of its `start`, if both are in one zone.
+pub(in crate::sheets) fn after(start: &str, end: &str) -> String {
+    match (as_written(start), as_clock(end)) {
+        (Ok((start, offset)), Some((_, own))) if offset == own => format!("{} {end}", start.date()),
+        _ => end.to_owned(),
+    }
+}
+
+/// Whether it is a day without a time of day.
+pub(in crate::sheets) fn is_day_alone(cell: &str) -> bool {
+    as_written(&format!("{cell} 0:00:00.0")).is_ok()
+}
+
 fn no_time() -> Fault {
     Fault::new(
         "not_a_time",
@@ -103,11 +181,9 @@ fn split_offset(text: &str) -> (&str, Option<Offset>) {
     let split = |(at, _)| {
         let (before, after) = text.split_at(at);
         // 10:00-12:00 is from ten to twelve.
-        let colons = if after.starts_with('-') && !before.contains('t') {
-            2
-        } else {
-            1
-        };
+        let is_iso = |pair: &[u8]| pair[0].is_ascii_digit() && pair[1] == b't';
+        let may_be_until = after.starts_with('-') && !before.as_bytes().windows(2).any(is_iso);
+        let colons = if may_be_until { 2 } else { 1 };
         let offset = offset(after).filter(|_| before.matches(':').count() >= colons)?;
         Some((before, Some(offset)))
     };
@@ -131,15 +207,36 @@ fn parts(mut text: &str) -> Vec<Part<'_>> {
     parts
 }
 
+/// Takes the first of `words` out of a text that has one.
+fn take_word(text: &mut String, words: &str) -> bool {
+    let found = words.split('|').find(|word| text.contains(word));
+    if let Some(word) = found {
+        *text = text.replacen(word, " ", 1).replace("( )", " ");
+    }
+    found.is_some()
+}
+
 /// A day and a time of day, which is 0:00 where there is none.
 fn civil(text: &str) -> Result<DateTime, Fault> {
-    let halves = [("am", 0), ("上午", 0), ("pm", 12), ("下午", 12)];
-    let half = halves.into_iter().find(|(word, _)| text.contains(word));
-    let text = half.map_or(text.to_owned(), |(word, _)| text.replacen(word, " ", 1));
-    let text = with_year_first(&text).unwrap_or(text);
-    let parts = parts(text.trim());
+    // 8点半, 20点整, 20点场
+    let mut text = text.trim_end_matches(['整', '场']).replace("点半", "点30");
+    let weekday = WEEKDAYS
+        .iter()
+        .position(|names| take_word(&mut text, names));
+    let part = PARTS_OF_DAY
+        .into_iter()
+        .find(|(words, _)| take_word(&mut text, words));
+    let text = text.trim_matches([',', ' ']);
+    let text = with_year_first(text).unwrap_or(text.to_owned());
+    let parts = parts(&text);
     let (day, clock) = parts.split_first_chunk().ok_or_else(no_time)?;
-    at_clock(date(day)?, clock, half.map(|(_, hours)| hours)).ok_or_else(no_time)
+    let day = date(day)?;
+    if weekday.is_some_and(|named| i8::try_from(named) != Ok(day.weekday().to_monday_zero_offset()))
+    {
+        let what = format!("is a {:?}, not the day that it names", day.weekday());
+        return Err(Fault::new("other_day", what));
+    }
+    at_clock(day, clock, part.map(|(_, hours)| hours)).ok_or_else(no_time)
 }
 
 /// `2027-11-30 …` of `30 nov 2027 …`, `november 30, 2027 …` and `20271130 …`.
@@ -181,11 +278,11 @@ fn date(parts: &[Part<'_>; 3]) -> Result<Date, Fault> {
     Date::new(year, small(month)?, small(day)?).map_err(|_| no_time())
 }
 
-/// `half` is the hour at which the half of the day begins, where one is named.
-fn at_clock(day: Date, clock: &[Part<'_>], half: Option<i8>) -> Option<DateTime> {
+/// `hours` are those of the part of the day, where one is named.
+fn at_clock(day: Date, clock: &[Part<'_>], hours: Option<Range<i8>>) -> Option<DateTime> {
     let between = [":|时|点", ":|分", "."];
     let at_end = [
-        if half.is_some() {
+        if hours.is_some() {
             "|时|点"
         } else {
             "时|点"
@@ -205,9 +302,12 @@ fn at_clock(day: Date, clock: &[Part<'_>], half: Option<i8>) -> Option<DateTime>
     let digits = |at: usize| clock.get(at).map_or("0", |(digits, _)| digits);
     let number = |at| digits(at).parse::<i8>().ok();
     let ms: i32 = format!("{:0<3.3}", digits(3)).parse().ok()?;
-    let hour = match (number(0)?, half) {
-        (hour @ ..=12, Some(half)) if !clock.is_empty() => hour % 12 + half,
-        (hour, None) | (hour @ 13.., Some(12)) => hour,
+    let hour = match (number(0)?, hours) {
+        (hour, None) => hour,
+        (hour @ ..=12, Some(hours)) if !clock.is_empty() => [hour % 12, hour % 12 + 12, hour + 12]
+            .into_iter()
+            .find(|hour| hours.contains(hour))?,
+        (hour @ 13.., Some(hours)) if hours.contains(&hour) => hour,
         _ => return None,
     };
     match (hour, number(1)?, number(2)?, ms) {

@@ -202,6 +202,8 @@ fn time_text(time: &ExcelDateTime) -> String {
     let clock = format!("{hour:02}:{minute:02}:{second:02}.{ms:03}");
     match clock.trim_end_matches(".000") {
         clock if time.as_f64() < 1.0 => clock.to_owned(),
+        // Typed as 24:00, it is a whole day.
+        "00:00:00" if time.as_f64() < 2.0 => "24:00:00".to_owned(),
         "00:00:00" => date,
         clock => format!("{date} {clock}"),
     }

@@ -38,7 +38,10 @@ fn counts_and_lengths_of_time() {
             "1.5|1,2|1,20,0|about 5|5 kg|NaN|n/a|5%|1-2|1e99|一百",
             json!("not_a_number"),
         ),
-        ("0|-1|2147483649", json!("out_of_range")),
+        ("每人1件|限购1件|每人限购1件|1件/人|1/账号", json!(1)),
+        ("2件/单|每单2件|1件/天|每天1件", json!("other_limit")),
+        ("0", json!("zero_limit")),
+        ("-1|2147483649", json!("out_of_range")),
         ("#N/A|#DIV/0!", json!("error_cell")),
     ];
     check(&node, "每人限购", "/limits/per_pin", &counts);
@@ -123,8 +126,18 @@ fn times() {
         ),
         (
             "11/30/2127 8:30 PM|November 30, 2127 20:30|2127-11-30 13:30 UTC+1",
+            evening.clone(),
+        ),
+        (
+            "2127年11月30日 晚上8点半|2127年11月30日（周日）20:30|Sunday, November 30, 2127 8:30 PM",
             evening,
         ),
+        (
+            "2127/11/11 凌晨0点|2127/11/10 晚上12点|2127/11/11 星期二 0点整|2127/11/11 0点场",
+            json!(MIDNIGHT),
+        ),
+        ("2127/11/11 中午12点", json!("2127-11-11T04:00:00.000Z")),
+        ("2127/11/11 周三 0:00", json!("other_day")),
         // Shanghai skipped the last of these hours.
         (
             "01/02/2127|11/11/27 0:00|1988-04-17 2:30",
@@ -135,7 +148,7 @@ fn times() {
             json!("not_a_time"),
         ),
         (
-            "2127-11-11 10:00-12:00|2127-11-11 下午|2127-11-11 0:00 CST",
+            "2127-11-11 晚上1点|2127-11-11 下午|2127-11-11 0:00 CST",
             json!("not_a_time"),
         ),
         ("1900-01-01|9999-12-31", json!("out_of_range")),
@@ -149,6 +162,98 @@ fn times() {
     );
     let apart = "id,qty,开始日期,开始时间,时区\nA,1,2127/11/11,1:00,Asia/Tokyo";
     assert_eq!(rows(&preview(&node, apart))[0][1]["starts_at"], MIDNIGHT);
+}
+
+#[test]
+fn start_and_end_may_share_a_cell_or_a_day() {
+    let node = Node::start();
+    let read = |headings: &str, cells: &str| {
+        let file = format!("活动编号,数量,{headings}\nA,1,{cells}");
+        match rows(&preview(&node, file))[0][1].take() {
+            Value::String(problem) => json!(problem),
+            promotion => json!([promotion["starts_at"], promotion["ends_at"]]),
+        }
+    };
+    for (headings, cells) in [
+        ("活动时间", "2127/10/30 10:00-12:00"),
+        ("活动时间", "2127-10-30 10:00:00 - 2127-10-30 12:00:00"),
+        ("秒杀时间", "2127年10月30日10点至12点"),
+        ("Period", "30 Oct 2127 10:00-12:00"),
+        ("Period", "30 Oct 2127 10 AM to 12 PM"),
+        ("日期,场次", "2127/10/30,10:00～12:00"),
+        ("活动日期,开始时间,结束时间", "2127/10/30,10:00,12:00"),
+        (
+            "活动日期,开始时间,结束时间",
+            "2127/10/30,2127/10/30 10:00,12:00",
+        ),
+        (
+            "时间（开始）,时间（结束）",
+            "2127/10/30 10:00,2127/10/30 12:00",
+        ),
+        (
+            "Start/开始时间,End (必填)",
+            "2127/10/30 10:00,2127/10/30 12:00",
+        ),
+    ] {
+        let meant = json!(["2127-10-30T02:00:00.000Z", "2127-10-30T04:00:00.000Z"]);
+        assert_eq!(read(headings, cells), meant, "{headings}: {cells}");
+    }
+    for (headings, cells, problem) in [
+        ("活动时间", "2127/10/30 22:00-2:00", "C2 ends_before_start"),
+        ("Period", "2127/10/30 8:00-10:00 PM", "C2 not_a_time"),
+        ("Period", "2127/10/30 8:00-10:00 UTC", "C2 not_a_time"),
+        ("Start,End", "2127/10/30 8:00 UTC,22:00", "D2 not_a_time"),
+        (
+            "日期,开始时间",
+            "2127/10/29,2127/10/30 10:00",
+            "D2 other_day",
+        ),
+        (
+            "开始时间（美东时间）",
+            "2127/10/30 10:00",
+            "C2 unknown_zone",
+        ),
+        ("Start (PST)", "2127/10/30 10:00", "C2 unknown_zone"),
+    ] {
+        assert_eq!(read(headings, cells), problem, "{headings}: {cells}");
+    }
+}
+
+#[test]
+fn an_end_that_leaves_its_last_day_out_is_warned_of() {
+    let node = Node::start();
+    for (headings, cells, is_warned) in [
+        ("开始日期,结束日期", "2127/11/1,2127/11/11", true),
+        ("活动时间", "2127/11/1-2127/11/11", true),
+        ("开始日期,结束日期", "2127/11/1,2127/11/11 0:00", false),
+        ("开始时间,结束时间", "2127/11/1,2127年11月11日0点", false),
+    ] {
+        let answer = preview(&node, format!("id,qty,limit,{headings}\nA,1,1,{cells}"));
+        let row = &answer.expect(200)["rows"][0];
+        assert_eq!(row["promotion"]["ends_at"], MIDNIGHT);
+        let warnings = Vec::from_iter(is_warned.then_some("ends_as_day_begins"));
+        assert_eq!(row["warnings"], json!(warnings), "{cells}");
+    }
+}
+
+#[test]
+fn the_note_of_a_heading_says_whose_limit_it_is() {
+    let node = Node::start();
+    for (headings, member) in [
+        (
+            "限购数量（每单）|限购（件/单）|限购/单|Limit (order)|单笔限购件数",
+            "per_order",
+        ),
+        ("限购数量（每IP）", "per_ip"),
+        (
+            "限购数量|限购件数（每人）|每人限购（单）|单人限购数量",
+            "per_pin",
+        ),
+    ] {
+        for heading in headings.split('|') {
+            check(&node, heading, "/limits", &[("2", json!({member: 2}))]);
+        }
+    }
 }
 
 #[test]
@@ -211,7 +316,10 @@ fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
             "valid",
             ["starts_at_once", "price_above_original", "no_limit_per_pin"]
         ]),
-        json!(["valid", ["started_in_the_past", "already_over"]]),
+        json!([
+            "valid",
+            ["started_in_the_past", "already_over", "ends_as_day_begins"]
+        ]),
         json!(["exists", []]),
     ];
     assert_eq!(told, expected);

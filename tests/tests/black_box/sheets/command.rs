@@ -53,8 +53,9 @@ fn nothing_is_created_without_a_zone_or_while_a_row_is_bad() {
         &["0 created", "1 refused", "--skip-bad", "备注 (G1)", "F3"],
     );
     let seen = [
-        "2127-11-11T00:00:00+08:00 (in ",
-        "3999.00 CNY",
+        "2127-11-11 00:00 (in ",
+        "times are in UTC+08",
+        "3999.00 CNY   4999.00 CNY",
         "no limit per person",
         "F3 (SKU)",
     ];
@@ -152,8 +153,9 @@ fn times_are_in_the_zone_of_the_user_and_prices_are_money() {
     let created = create(&format!(
         "--starts-at {MIDNIGHT} --price 980 --original-price 1,200 --currency JPY"
     ));
+    shows(created.ok(), &["1200 JPY"]);
     for shown in [created, in_shanghai(&node, "promo list")] {
-        shows(shown.ok(), &["2127-11-11T00:00:00+08:00 (in ", "1200 JPY"]);
+        shows(shown.ok(), &["2127-11-11T00:00:00+08:00 (in ", "980 JPY"]);
         assert!(!shown.stdout.contains("cents"), "{shown}");
     }
     let changed = in_shanghai(&node, "promo update A --price 900 -o json").json();

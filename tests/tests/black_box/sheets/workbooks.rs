@@ -88,6 +88,28 @@ fn a_workbook_is_read_as_it_is_seen() {
 }
 
 #[test]
+fn an_end_typed_as_24_o_clock_is_that_of_the_day() {
+    let node = Node::start();
+    let texts = |texts: &[&str]| -> String {
+        let cell = |text| format!(r#"<c t="inlineStr"><is><t>{text}</t></is></c>"#);
+        texts.iter().map(cell).collect()
+    };
+    let headings = texts(&["id", "qty", "活动日期", "开始时间", "结束时间"]);
+    let cells =
+        texts(&["A", "1", "2127/11/10"]) + r#"<c s="0"><v>0.5</v></c><c s="1"><v>1</v></c>"#;
+    // h:mm and [h]:mm:ss
+    let styles = r#"<cellXfs><xf numFmtId="20"/><xf numFmtId="46"/></cellXfs>"#;
+    let file = workbook(
+        &format!("<row>{headings}</row><row>{cells}</row>"),
+        "",
+        styles,
+    );
+    let read = &rows(&preview(&node, file))[0][1];
+    assert_eq!(read["starts_at"], "2127-11-10T04:00:00.000Z", "{read}");
+    assert_eq!(read["ends_at"], MIDNIGHT);
+}
+
+#[test]
 fn a_small_file_cannot_make_a_node_hold_much() {
     let node = Node::start();
     let row = r#"<row><c t="s"><v>2</v></c><c><v>1</v></c></row>"#;

@@ -1,0 +1,117 @@
+//! When a row's sale starts and ends. Sheets have that in one column, in two, or with the days apart.
+//!
+//! Invariant: a time is read in the zone that its cell, its row, its heading or the caller names,
+//! and in no other.
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use super::Reader;
+use crate::sheets::cell::{self, Fault, is_among, time, trimmed};
+use crate::sheets::error::Error;
+use crate::sheets::file::cell_name;
+use crate::sheets::headings::Field;
+use crate::sheets::warnings::Warning;
+
+/// A time as one text, and the column to blame for it.
+type Typed = (Field, String);
+
+impl Reader<'_> {
+    /// Sets both times. Returns what is doubtful about the way they are written.
+    pub(super) fn times(&mut self) -> Result<Option<Warning>, Error> {
+        let zone = self.read(Field::Zone, |cell, _| {
+            let unknown = |_| Fault::new("unknown_zone", "is no time zone, such as Asia/Shanghai");
+            time::zone(trimmed(cell)).map_err(unknown)
+        });
+        let (start, end) = self.start_and_end();
+        // In a workbook a day cannot be told from its 0:00, but by the heading.
+        let is_day = |(field, text): &Typed| {
+            time::is_day_alone(text) && (*field != Field::End || self.cells.fields > 0)
+        };
+        let ends_early = end.as_ref().is_some_and(is_day);
+        let starts_at = self.moment(start.as_ref(), zone.as_ref())?;
+        let ends_at = self.moment(end.as_ref(), zone.as_ref())?;
+        if let (Some(starts_at), Some(ends_at), Some((field, _))) = (starts_at, ends_at, end)
+            && ends_at <= starts_at
+        {
+            let fault = Fault::new("ends_before_start", "does not end later than the start");
+            self.refuse(field, &fault);
+        }
+        self.set("starts_at", starts_at.map(|at| format!("{at:.3}")));
+        self.set("ends_at", ends_at.map(|at| format!("{at:.3}")));
+        Ok(ends_early.then_some(Warning::EndsAsDayBegins))
+    }
+
+    fn start_and_end(&mut self) -> (Option<Typed>, Option<Typed>) {
+        let mut start = self.typed(Field::StartDay, Field::Start);
+        let mut end = self.typed(Field::EndDay, Field::End);
+        if let (Some((field, text)), None) = (&mut start, &end)
+            && let Some((from, until)) = time::period(text)
+        {
+            *text = from;
+            end = Some((*field, until));
+        }
+        let start = start.and_then(|start| self.on_day(Field::StartDay, start));
+        let mut end = end.and_then(|end| self.on_day(Field::EndDay, end));
+        if let (Some((_, start)), Some((_, end))) = (&start, &mut end) {
+            *end = time::after(start, end);
+        }
+        (start, end)
+    }
+
+    /// The cell for the time, or else that for the day.
+    fn typed(&self, day: Field, clock: Field) -> Option<Typed> {
+        let typed = |field| Some((field, self.given(field)?.0.to_owned()));
+        typed(clock).or_else(|| typed(day))
+    }
+
+    fn on_day(&mut self, day: Field, (field, text): Typed) -> Option<Typed> {
+        let Some((day, _)) = self.given(day).filter(|_| field != day) else {
+            return Some((field, text));
+        };
+        let whole = self.read(field, |_, _| time::on_day(day, &text))?;
+        Some((field, whole))
+    }
+
+    fn moment(
+        &mut self,
+        typed: Option<&Typed>,
+        of_row: Option<&TimeZone>,
+    ) -> Result<Option<Timestamp>, Error> {
+        let Some((field, text)) = typed else {
+            return Ok(None);
+        };
+        let of_caller = self.options.time_zone.as_ref();
+        let read = self.read(*field, |_, note| match time::moment(text, of_row)? {
+            Some(at) => Ok(Some(at)),
+            None => time::moment(text, zone_of_heading(note)?.as_ref().or(of_caller)),
+        });
+        match (read, self.headings.column(*field)) {
+            (Some(None), Some(column)) => Err(Error::ZoneNeeded {
+                cell: cell_name(column.at, self.row),
+                text: cell::shortened(self.cells.at(column.at)),
+            }),
+            _ => Ok(read.flatten()),
+        }
+    }
+}
+
+/// The zone that the note of a heading names. One such as `PST` or `美东时间` is not passed over.
+fn zone_of_heading(note: &str) -> Result<Option<TimeZone>, Fault> {
+    if note.is_empty() || is_among(note, "本地时间|当地时间|local time") {
+        return Ok(None);
+    }
+    let is_zone = note.ends_with("时间")
+        || note.ends_with(" time")
+        || note.len() <= 4
+            && ["st", "dt", "pt", "et"]
+                .iter()
+                .any(|end| note.ends_with(end));
+    match time::zone(note) {
+        Err(_) if is_zone => {
+            let what = "is in a zone that is not known: name it as in Start (Asia/Shanghai)";
+            Err(Fault::new("unknown_zone", what))
+        }
+        zone => Ok(zone.ok()),
+    }
+}
