@@ -64,6 +64,8 @@ const isCutOff = ({ cluster, problem }) => cluster && !problem?.isSilence && lac
 
 /** @param {Known} known */
 const whyNothing = (known) =>
+  // Of what is not there the notice has said all.
+  known.problem?.status !== 404 &&
   paragraph("empty", t(isCutOff(known) ? "frame.needs_quorum" : known.problem ? "frame.unread" : "frame.loading"));
 
 /** @type {(known: Known, place: Place) => Child} */

@@ -49,6 +49,7 @@ export function health(cluster, unready) {
     ...new Set(idle.map(({ stopped }) => stopped)),
     ...[...alike].map(([state, nodes]) => t("health.nodes", { nodes: ids(nodes), state })),
     ...nodes.map(wrongClock),
+    idle.length === 0 && hasNoneToSpare(cluster) && t("health.none_to_spare"),
     idle.length === 0 && unready && t("health.unready", { reason: unready }),
   ].filter(Boolean);
   if (wrong.length === 0) return paragraph("notice well", t("health.well"));
@@ -67,6 +68,15 @@ const CLOCK_TOLERANCE_MS = 500;
 function wrongClock({ id, clock_offset_ms: ms }) {
   if (!ms || Math.abs(ms) <= CLOCK_TOLERANCE_MS) return false;
   return t(ms > 0 ? "health.clock_ahead" : "health.clock_behind", { id, seconds: (Math.abs(ms) / 1000).toFixed(1) });
+}
+
+/**
+ * As after a recovery, which leaves two. Of a node that is alone nobody expects more.
+ * @param {Cluster} cluster
+ */
+function hasNoneToSpare({ nodes }) {
+  const voters = nodes.filter(({ voter }) => voter);
+  return voters.length > 1 && (voters.filter((node) => !isAway(node)).length - 1) * 2 <= voters.length;
 }
 
 /** @param {ClusterNode[]} nodes */

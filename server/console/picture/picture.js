@@ -85,8 +85,11 @@ export function picture(timeline, { view, range = "whole", from, to, ...shown },
  * What is asked next morning.
  * @param {Timeline} timeline
  */
-function answers({ promotion_id, first_granted_at, sold_out_at, totals }) {
+function answers({ promotion_id, first_granted_at, sold_out_at, totals, missing_nodes }) {
   const { sold_out = 0, ended = 0 } = totals.refused;
+  /** @param {number} grabs */
+  const withRefused = (grabs) => (missing_nodes.length > 0 ? "≥ " : "") + count(grabs);
+  const refused = sum(Object.values(totals.refused));
   // More may be granted than there ever were, which must not look like overselling.
   const back = totals.expired + totals.cancelled + totals.refunded;
   const took = sold_out_at && first_granted_at && span(Date.parse(sold_out_at) - Date.parse(first_granted_at));
@@ -95,9 +98,9 @@ function answers({ promotion_id, first_granted_at, sold_out_at, totals }) {
   return tiles([
     promotion_id
       ? [t("picture.sold_out"), soldOut ?? "–", took ? t("picture.took", { span: took }) : t("picture.not_sold_out")]
-      : [t("picture.grabs"), count(totals.orders + sum(Object.values(totals.refused))), t("picture.grabs_means")],
+      : [t("picture.grabs"), withRefused(totals.orders + refused), t("picture.grabs_means")],
     [t("picture.granted"), count(totals.granted), t("picture.granted_means", { back })],
-    [t("picture.too_late"), count(sold_out + ended), t("picture.too_late_means")],
+    [t("picture.too_late"), withRefused(sold_out + ended), t("picture.too_late_means")],
     [t("picture.never_paid"), count(totals.expired), t("picture.never_paid_means")],
   ]);
 }

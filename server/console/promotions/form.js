@@ -7,7 +7,7 @@ import { api } from "../base/api.js";
 import { valuesOf } from "../base/dom.js";
 import { digits, money, toAmount, toCents, toNumber } from "../base/format.js";
 import { linkTo } from "../base/place.js";
-import { DAY_MS, fromField, MINUTE_MS, now } from "../base/time.js";
+import { DAY_MS, fromField, MINUTE_MS, now, toField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
 import { rateFields, rateOf } from "../parts/rate.js";
@@ -34,11 +34,11 @@ export function createPromotion(model) {
     promotion_id: values.promotion_id,
     quantity: Number(values.quantity),
     // Those of the model may have commas within them.
-    sku_ids: values.sku_ids === skus ? terms.sku_ids : values.sku_ids.split(/\s*[,，、;；]\s*/).filter(Boolean),
+    sku_ids: values.sku_ids === skus ? terms.sku_ids : skusOf(values.sku_ids),
     kind: Number(values.kind),
     ...checkEnd(termsOf(values)),
   });
-  openDialog({
+  const dialog = openDialog({
     title: model ? t("duplicate.title", { id: model.promotion_id }) : t("create.button"),
     fields: [
       { name: "promotion_id", label: t("terms.id"), required: true, maxlength: 128 },
@@ -62,6 +62,30 @@ export function createPromotion(model) {
       location.hash = linkTo("promotion", { id });
       return t("create.done", { id });
     },
+  });
+  if (model?.ends_at) keepLength(dialog, Date.parse(model.ends_at) - Date.parse(model.starts_at ?? model.created_at));
+}
+
+/** @param {string} text */
+function skusOf(text) {
+  const skus = text.split(/\s*[,，、;；]\s*/).filter(Boolean);
+  // Pasted from a spreadsheet: 1.00012E+11.
+  if (skus.some((sku) => /^\d(\.\d+)?e\+\d+$/i.test(sku))) throw mistake("sku_ids", t("cell.mangled_number"));
+  return skus;
+}
+
+/**
+ * The end of a duplicate moves with its start, until somebody gives it another.
+ * @type {(dialog: HTMLDialogElement, lengthMs: number) => void}
+ */
+function keepLength(dialog, lengthMs) {
+  const [start, end] = dialog.querySelectorAll(/** @type {"input"} */ ("[type=datetime-local]"));
+  let moved = end.value;
+  start.addEventListener("input", () => {
+    if (!start.value || end.value !== moved) return;
+    end.value = toField(Date.parse(start.value) + lengthMs);
+    moved = end.value;
+    end.dispatchEvent(new Event("input", { bubbles: true }));
   });
 }
 

@@ -9,7 +9,7 @@ import { ZONE } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { save } from "../parts/download.js";
 import { button, choice, heading, link, pages, paragraph, small, subheading } from "../parts/parts.js";
-import { explain } from "../parts/refusal.js";
+import { explain, mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
 import { doubtsOfRow, rowTable } from "./sheet_rows.js";
@@ -60,9 +60,17 @@ export const show = (_, place) => [
     ),
     chosen.sheets && sheetChoice(chosen.sheets),
   ),
-  read.problem && element("div", { class: "notice trouble", role: "alert" }, explain(read.problem)),
+  read.problem && element("div", { class: "notice trouble", role: "alert" }, whyUnread(read.problem)),
   read.rows ? preview(read.rows, place) : chosen.file && !read.problem && paragraph("empty", t("frame.loading")),
 ];
+
+/** @param {Problem} problem */
+function whyUnread(problem) {
+  const { field } = problem.told;
+  if (field === "time_zone") return explain(mistake(field, t("cell.unknown_zone")), t("word.zone"));
+  if (field === "currency") return explain(mistake(field, t("mistake.currency")), t("terms.currency"));
+  return explain(problem);
+}
 
 /** Excel takes a file for UTF-8 by the mark at its beginning. */
 const saveTemplate = () => save(`${t("promotions.title")}.csv`, new Blob([`\ufeff${t("sheet.headings")}\r\n`]));

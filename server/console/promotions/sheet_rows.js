@@ -34,10 +34,17 @@ const badRow = ({ row, promotion_id, outcome, problems }) => ({
 
 /** @param {Row["problems"][number]} problem */
 function problemText({ code, cell, heading, text, detail }) {
-  const what = textIfKnown(`cell.${code}`, { detail }) ?? textIfKnown(`refusal.${code}`) ?? detail;
+  const kind = code === "missing" && !cell ? "missing_column" : code;
+  const what = textIfKnown(`cell.${kind}`, { detail }) ?? textIfKnown(`refusal.${code}`) ?? detail;
   const where = cell && [element("strong", {}, cell), " ", heading, " ", text && element("code", {}, text), " "];
   return element("div", {}, where, element("span", { class: "problem" }, what));
 }
+
+/** @param {Terms["limits"]} limits */
+const otherLimits = (limits) =>
+  /** @type {const} */ (["per_order", "per_ip"]).map(
+    (name) => Boolean(limits?.[name]) && small(t("word.named", { name: t(`terms.${name}`), text: limits?.[name] })),
+  );
 
 /** @param {Row} row */
 function goodRow(row) {
@@ -52,7 +59,7 @@ function goodRow(row) {
     [badge(row.outcome), isToCome && flags(doubtsOfRow(row))],
     count(quantity),
     prices(terms),
-    limit(limits?.per_pin),
+    [limit(limits?.per_pin), otherLimits(limits)],
     starts_at ? momentAndHowFar(starts_at) : t("word.at_once"),
     ends_at ? moment(ends_at) : t("word.never"),
   ];

@@ -15,7 +15,12 @@ fn the_console_tells_of_a_dead_leader_and_leads_from_a_lost_quorum_to_recovery()
     cluster.node_mut(1).kill();
     page.sees("The cluster sells, but needs attention.")
         .sees("leads while node 1 is away")
+        .sees("No further node can be spared")
         .does_not_see("leadership goes");
+
+    page.open(cluster.node(3), "day")
+        .sees("Came too late ≥ 0")
+        .press("Cluster");
 
     cluster.node_mut(2).kill();
     page.sees("No quorum")
@@ -39,6 +44,9 @@ fn the_console_tells_of_a_dead_leader_and_leads_from_a_lost_quorum_to_recovery()
         .cli(&["raft", "recover", "--dc", "b", "--yes"])
         .ok();
     page.press("Promotions").sees("phone on sale");
+    page.press("Cluster")
+        .sees("Node 3")
+        .sees("No further node can be spared");
 }
 
 #[test]
@@ -55,4 +63,8 @@ fn a_follower_tells_of_the_lost_quorum_although_it_hears_its_leader() {
     page.press("What to do")
         .sees("Node 1, 2: not serving")
         .sees("Bring back node 3, 4");
+    page.open(cluster.node(2), "sheet")
+        .upload("sale.csv", b"id,quantity\ntea,5\n")
+        .sees("The cluster cannot do this at the moment.")
+        .does_not_see("bad row");
 }

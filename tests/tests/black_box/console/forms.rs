@@ -169,3 +169,30 @@ fn orders_and_sales_are_corrected_without_undoing_what_others_did() {
     page.press("Call the sale off").sees("Remaining 13 of 13");
     page.press("Go on").press("Go on").sees("Delete on sale");
 }
+
+#[test]
+fn a_duplicate_lasts_as_long_as_its_model_and_takes_no_sku_that_has_lost_digits() {
+    let Some(page) = Browser::speaking("en") else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("noon")
+        .per_pin(1)
+        .with("starts_at", "2099-11-11T04:00:00Z")
+        .with("ends_at", "2099-11-11T05:00:00Z")
+        .create();
+    page.open(&node, "promotion?id=noon").press("Duplicate");
+    page.fill("Promotion id", "morning")
+        .fill("Starts", "2099-11-10T09:00")
+        .fill("Starts", "2099-11-11T09:00")
+        .fill("SKUs", "7，1.00012E+11");
+    page.press("Create").sees("SKUs: The spreadsheet has cut");
+    page.fill("SKUs", "7")
+        .press("Create")
+        .sees("Ends 2099-11-11 10:00:00");
+    page.press("Duplicate")
+        .fill("Promotion id", "long")
+        .fill("Ends", "2099-11-12T00:00")
+        .fill("Starts", "2099-11-11T08:00");
+    page.press("Create").sees("Ends 2099-11-12 00:00:00");
+}

@@ -118,6 +118,14 @@ fn the_preview_has_times_and_money_as_the_file_means_them() {
     ] {
         page.fill("Currency", currency).sees(shown);
     }
+    page.upload(
+        "tea.csv",
+        b"id,quantity,per order,sale price\ntea,5,2,\nrice,5,,19\n",
+    )
+    .sees("Per order: 2")
+    .sees("A column is lacking: the two prices");
+    page.fill("Times in the file are in", "Peking")
+        .sees("Time zone: Its time zone is not known");
 }
 
 /// So many callers at once, each for so many buyers of one phone.
