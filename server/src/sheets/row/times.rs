@@ -1,4 +1,4 @@
-//! When a row's sale starts and ends. Sheets have that in one column, in two, or with the days apart.
+//! When a row's sale starts and ends: in one column, in two, or with the days apart.
 //!
 //! Invariant: a time is read in the zone that its cell, its row, its heading or the caller names,
 //! and in no other.
