@@ -6,5 +6,6 @@
 mod compare;
 mod node;
 mod proxy;
+mod rehearsal;
 mod usage;
 mod workloads;

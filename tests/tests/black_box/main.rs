@@ -4,6 +4,7 @@
 mod cluster;
 mod command_line;
 mod console;
+mod deploy;
 mod http;
 mod node;
 mod redis;

@@ -1,0 +1,215 @@
+# When each alert fires, and when it must not: promtool test rules alerts_test.yml
+# A case without exp_alerts expects none.
+
+rule_files: [alerts.yml]
+evaluation_interval: 5s
+
+tests:
+  - name: a failover is no alert, a lost quorum is, whatever meta and other clusters do
+    interval: 5s
+    input_series:
+      - {series: 'qiang_shard_deciding{job="qiang", instance="n1", shard="0"}', values: 1 1 0x30}
+      - {series: 'qiang_shard_has_quorum{job="qiang", instance="n1", shard="0"}', values: 1 1 0 1x8 0x20}
+      - {series: 'qiang_shard_deciding{job="qiang", instance="n2", shard="0"}', values: 0 0 0 1x30}
+      - {series: 'qiang_shard_has_quorum{job="qiang", instance="n2", shard="0"}', values: 1 1 0 1x8 0x20}
+      - {series: 'qiang_shard_deciding{job="qiang", instance="n1", shard="meta"}', values: 0x32}
+      - {series: 'qiang_shard_has_quorum{job="qiang", instance="n1", shard="meta"}', values: 1x32}
+      - {series: 'qiang_shard_deciding{job="qiang-other", instance="o1", shard="0"}', values: 1x32}
+      - {series: 'qiang_shard_has_quorum{job="qiang-other", instance="o1", shard="0"}', values: 1x32}
+    alert_rule_test:
+      - {eval_time: 10s, alertname: QiangNotSelling}
+      - {eval_time: 55s, alertname: QiangNotSelling}
+      - eval_time: 70s
+        alertname: QiangNotSelling
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang}
+            exp_annotations: {summary: "qiang does not sell: no node that answers decides with a quorum"}
+      - {eval_time: 2m, alertname: QiangNodeCutOff}
+
+  - name: one node dies, then the last
+    interval: 5s
+    input_series:
+      - {series: 'up{job="qiang", instance="n1"}', values: 1 0x20}
+      - {series: 'up{job="qiang", instance="n2"}', values: 1x10 0x10}
+      - {series: 'up{job="other", instance="x"}', values: 0x21}
+    alert_rule_test:
+      - {eval_time: 15s, alertname: QiangNodeDown}
+      - eval_time: 20s
+        alertname: QiangNodeDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 gives no metrics"}
+      - {eval_time: 50s, alertname: QiangNotSelling}
+      - eval_time: 65s
+        alertname: QiangNotSelling
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang}
+            exp_annotations: {summary: "qiang does not sell: no node that answers decides with a quorum"}
+      - {eval_time: 90s, alertname: QiangNotScraped}
+
+  - name: the job has another name
+    interval: 5s
+    input_series:
+      - {series: 'up{job="flash-sale", instance="n1"}', values: 1x20}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: QiangNotScraped
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "no job's name begins with qiang, so nobody notices a node that is down"}
+
+  - name: what cannot wait is told at once
+    interval: 5s
+    input_series:
+      - {series: 'qiang_second_life{job="qiang", instance="n1"}', values: 0 1}
+      - {series: 'qiang_storage_faulted{job="qiang", instance="n1"}', values: 0 1}
+    alert_rule_test:
+      - {eval_time: 0s, alertname: QiangSecondLife}
+      - {eval_time: 0s, alertname: QiangStorageFaulted}
+      - eval_time: 5s
+        alertname: QiangSecondLife
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang}
+            exp_annotations: {summary: "qiang was recovered on both sides, which sell the same units"}
+      - eval_time: 5s
+        alertname: QiangStorageFaulted
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 takes no more writes"}
+
+  - name: buyers who are turned away by a node count, those who come too late do not
+    interval: 5s
+    input_series:
+      - {series: 'qiang_grabs_total{job="qiang", instance="n1", result="sold_out"}', values: 0+50000x30}
+      - {series: 'qiang_grabs_total{job="qiang", instance="n1", result="outcome_unknown"}', values: 0x5 1x24}
+      - {series: 'qiang_grabs_total{job="qiang", instance="n1", result="overloaded"}', values: 0x5 900x24}
+      - {series: 'qiang_connections_refused_total{job="qiang", instance="n1"}', values: 0x5 7x24}
+    alert_rule_test:
+      - {eval_time: 25s, alertname: QiangGrabsFail}
+      - {eval_time: 25s, alertname: QiangOverloaded}
+      - {eval_time: 25s, alertname: QiangConnectionsRefused}
+      - eval_time: 30s
+        alertname: QiangGrabsFail
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang, result: outcome_unknown}
+            exp_annotations: {summary: "qiang answers grabs with outcome_unknown"}
+      - eval_time: 30s
+        alertname: QiangOverloaded
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 refuses grabs as overloaded"}
+      - eval_time: 30s
+        alertname: QiangConnectionsRefused
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 has as many connections as it may, and closes further ones"}
+      - {eval_time: 2m, alertname: QiangGrabsFail}
+
+  - name: one node is cut off from a cluster that sells
+    interval: 5s
+    input_series:
+      - {series: 'qiang_shard_deciding{job="qiang", instance="n1", shard="0"}', values: 1x10}
+      - {series: 'qiang_shard_has_quorum{job="qiang", instance="n1", shard="0"}', values: 1x10}
+      - {series: 'qiang_shard_deciding{job="qiang", instance="n2", shard="0"}', values: 0x10}
+      - {series: 'qiang_shard_has_quorum{job="qiang", instance="n2", shard="0"}', values: 1 0x9}
+    alert_rule_test:
+      - {eval_time: 30s, alertname: QiangNodeCutOff}
+      - eval_time: 35s
+        alertname: QiangNodeCutOff
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n2}
+            exp_annotations: {summary: "n2 runs, but has no part in the quorum of the others"}
+      - {eval_time: 35s, alertname: QiangNotSelling}
+
+  - name: a node that is scraped a moment earlier is not behind, one that stands still is
+    interval: 5s
+    input_series:
+      - {series: 'qiang_shard_commit_index{job="qiang", instance="n1", shard="0"}', values: 20000+20000x30}
+      - {series: 'qiang_shard_applied_index{job="qiang", instance="n2", shard="0"}', values: 0+20000x30}
+      - {series: 'qiang_shard_applied_index{job="qiang", instance="n3", shard="0"}', values: 20000x30}
+    alert_rule_test:
+      - {eval_time: 90s, alertname: QiangNodeBehind}
+      - eval_time: 2m
+        alertname: QiangNodeBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n3}
+            exp_annotations: {summary: "n3 lacks what was committed half a minute ago"}
+
+  - name: a restart of the leader makes two elections, an unsteady one more
+    interval: 5s
+    input_series:
+      - {series: 'qiang_shard_term{job="qiang", instance="n1", shard="0"}', values: 1 2 3x9 4 5x9}
+    alert_rule_test:
+      - {eval_time: 50s, alertname: QiangLeaderUnsteady}
+      - eval_time: 70s
+        alertname: QiangLeaderUnsteady
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang}
+            exp_annotations: {summary: "qiang has had more than three elections in five minutes"}
+
+  - name: a clock that is behind is one alert, however many nodes tell of it
+    interval: 5s
+    input_series:
+      - {series: 'qiang_clock_offset_seconds{job="qiang", instance="n1", node="1"}', values: 0.4x10}
+      - {series: 'qiang_clock_offset_seconds{job="qiang", instance="n1", node="2"}', values: 0 -0.6x9}
+      - {series: 'qiang_clock_offset_seconds{job="qiang", instance="n2", node="2"}', values: 0 -0.6x9}
+    alert_rule_test:
+      - {eval_time: 30s, alertname: QiangClockOff}
+      - eval_time: 35s
+        alertname: QiangClockOff
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, node: "2"}
+            exp_annotations: {summary: "the clock of node 2 is off by more than half a second"}
+
+  - name: one disk is slow
+    interval: 5s
+    input_series:
+      - {series: 'qiang_storage_sync_duration_seconds_bucket{job="qiang", instance="n1", le="0.01"}', values: 0+995x30}
+      - {series: 'qiang_storage_sync_duration_seconds_bucket{job="qiang", instance="n1", le="0.25"}', values: 0+1000x30}
+      - {series: 'qiang_storage_sync_duration_seconds_bucket{job="qiang", instance="n1", le="+Inf"}', values: 0+1000x30}
+      - {series: 'qiang_storage_sync_duration_seconds_bucket{job="qiang", instance="n2", le="0.01"}', values: 0+900x30}
+      - {series: 'qiang_storage_sync_duration_seconds_bucket{job="qiang", instance="n2", le="0.25"}', values: 0+1000x30}
+      - {series: 'qiang_storage_sync_duration_seconds_bucket{job="qiang", instance="n2", le="+Inf"}', values: 0+1000x30}
+    alert_rule_test:
+      - {eval_time: 30s, alertname: QiangDiskSlow}
+      - eval_time: 2m
+        alertname: QiangDiskSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n2}
+            exp_annotations: {summary: "one sync in a hundred takes n2 more than 50 ms"}
+
+  - name: a disk is nearly full
+    interval: 5s
+    input_series:
+      - {series: 'qiang_storage_free_bytes{job="qiang", instance="n1"}', values: 4e9x30}
+      - {series: 'qiang_storage_free_bytes{job="qiang", instance="n2"}', values: 1e11-1e7x30}
+    alert_rule_test:
+      - eval_time: 150s
+        alertname: QiangDiskFills
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 has less than 5 GiB free, or fills its disk within an hour"}
+
+  - name: a large disk fills quickly
+    interval: 5s
+    input_series:
+      - {series: 'qiang_storage_free_bytes{job="qiang", instance="n1"}', values: 1e11-2e8x30}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: QiangDiskFills}
+      - eval_time: 150s
+        alertname: QiangDiskFills
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 has less than 5 GiB free, or fills its disk within an hour"}
+
+  - name: the limits were lowered and forgotten
+    interval: 5s
+    input_series:
+      - {series: 'qiang_degraded{job="qiang", instance="n1"}', values: 1x720}
+    alert_rule_test:
+      - {eval_time: 59m, alertname: QiangLimitsLeftLowered}
+      - eval_time: 1h
+        alertname: QiangLimitsLeftLowered
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang}
+            exp_annotations: {summary: "the limits of qiang have been lowered for an hour"}

@@ -1,0 +1,190 @@
+//! The files of `deploy/` work with a real Prometheus and a real node.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use qiang_tests::{Node, free_port, in_url, not_tested, run, wait_until};
+use serde_json::Value;
+use tempfile::TempDir;
+
+const WITHIN: Duration = Duration::from_mins(1);
+
+fn path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name)
+}
+
+fn read(name: &str) -> String {
+    fs::read_to_string(path(name)).expect(name)
+}
+
+fn is_installed(program: &str) -> bool {
+    let tried = Command::new(program).arg("--version").output();
+    let tried = tried.inspect_err(|error| not_tested(&format!("{program} cannot be run: {error}")));
+    tried.is_ok()
+}
+
+/// The names in a text that begin so.
+fn names<'a>(text: &'a str, start: &'a str) -> impl Iterator<Item = &'a str> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    words.filter(move |word| word.starts_with(start))
+}
+
+/// Prometheus with the files of `deploy/`, but for the targets and for how often it looks.
+struct Prometheus {
+    process: Child,
+    address: String,
+    _home: TempDir,
+}
+
+impl Prometheus {
+    fn scraping(node: &Node) -> Self {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let write = |name, text: String| {
+            let text = text.replace("interval: 5s", "interval: 200ms");
+            fs::write(home.path().join(name), text).expect("a scratch file");
+        };
+        let settings = read("deploy/prometheus/prometheus.yml");
+        let (settings, _) = settings.split_once("targets:").expect("targets");
+        let target = node.http_address();
+        write("prometheus.yml", format!("{settings}targets: [{target:?}]"));
+        write("alerts.yml", read("deploy/prometheus/alerts.yml"));
+        let address = format!("127.0.0.1:{}", free_port());
+        let process = Command::new("prometheus")
+            .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])
+            .arg("--scrape.discovery-reload-interval=100ms")
+            .arg(format!("--web.listen-address={address}"))
+            .current_dir(home.path())
+            .stderr(File::create(home.path().join("log")).expect("a file for its log"))
+            .spawn()
+            .expect("it was tried before");
+        Self {
+            process,
+            address,
+            _home: home,
+        }
+    }
+
+    fn data(&self, path: &str) -> Result<Value, String> {
+        let request = ureq::get(format!("http://{}/api/v1/{path}", self.address));
+        let answer = request.config().proxy(None).build().call();
+        let text = answer.and_then(|mut answer| answer.body_mut().read_to_string());
+        let text = text.map_err(|error| error.to_string())?;
+        Ok(serde_json::from_str::<Value>(&text).expect("JSON")["data"].take())
+    }
+
+    /// Waits until a query has a series whose value `fits`.
+    #[track_caller]
+    fn shows(&self, query: &str, fits: impl Fn(f64) -> bool) {
+        wait_until(WITHIN, query, || {
+            let data = self.data(&format!("query?query={}", in_url(query)))?;
+            let series = data["result"].as_array().into_iter().flatten();
+            let mut values = series.filter_map(|one| one["value"][1].as_str()?.parse().ok());
+            values.any(&fits).then_some(()).ok_or(data.to_string())
+        });
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// The title of each panel with each of its queries, filled in as Grafana does for all promotions.
+fn queries(dashboard: &Value) -> Vec<(&str, String)> {
+    let mut queries = Vec::new();
+    for panel in dashboard["panels"].as_array().expect("panels") {
+        for target in panel["targets"].as_array().expect("queries") {
+            let query = target["expr"].as_str().expect("a query");
+            let query = query.replace("$job", "qiang").replace("$promotion", ".*");
+            queries.push((panel["title"].as_str().expect("a title"), query));
+        }
+    }
+    queries
+}
+
+#[test]
+fn promtool_accepts_the_rules_and_each_fires_when_its_cases_say() {
+    if !is_installed("promtool") {
+        return;
+    }
+    for arguments in ["check config prometheus.yml", "test rules alerts_test.yml"] {
+        let mut promtool = Command::new("promtool");
+        promtool.current_dir(path("deploy/prometheus"));
+        run(promtool.args(arguments.split(' '))).ok();
+    }
+}
+
+#[test]
+fn every_alert_has_a_case_and_says_what_to_do() {
+    let rules = read("deploy/prometheus/alerts.yml");
+    for file in ["deploy/prometheus/alerts_test.yml", "docs/sale_night.md"] {
+        let text = read(file);
+        let [alerts, named] =
+            [&rules, &text].map(|text| names(text, "Qiang").collect::<BTreeSet<_>>());
+        assert_eq!(alerts, named, "{file}");
+    }
+}
+
+#[test]
+fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
+    if !is_installed("prometheus") {
+        return;
+    }
+    let mut node = Node::start();
+    node.promotion("phone").quantity(10).per_pin(3).create();
+    let prometheus = Prometheus::scraping(&node);
+    node.grab("o-1", "alice").of("phone", 3).granted();
+    // Rates need something before and something after.
+    prometheus.shows("qiang_promotion_held", |units| units > 0.0);
+    node.grab("o-2", "bob").of("phone", 2).granted();
+    node.grab("o-3", "alice")
+        .of("phone", 1)
+        .refused(409, "pin_limit");
+    node.order("o-2").confirm().expect(200);
+
+    let dashboard = serde_json::from_str(&read("deploy/grafana/dashboard.json")).expect("JSON");
+    let queries = queries(&dashboard);
+    let panel_shows = |panel, expected: u8| {
+        let (_, query) = queries
+            .iter()
+            .find(|(title, _)| *title == panel)
+            .expect(panel);
+        prometheus.shows(query, |value| value.total_cmp(&expected.into()).is_eq());
+    };
+    for (_, query) in &queries {
+        prometheus.shows(query, f64::is_finite);
+    }
+    for (panel, expected) in [
+        ("Selling", 1),
+        ("Nodes down", 0),
+        ("Open promotions", 1),
+        ("Orders in memory", 2),
+        ("Remaining", 5),
+        ("Reserved and paid", 3),
+        ("Refused so far", 1),
+    ] {
+        panel_shows(panel, expected);
+    }
+    // A rule on a metric that no node has never fires, and promtool cannot know.
+    let (rules, variables) = (
+        read("deploy/prometheus/alerts.yml"),
+        dashboard["templating"].to_string(),
+    );
+    for metric in names(&rules, "qiang_").chain(names(&variables, "qiang_")) {
+        prometheus.shows(metric, f64::is_finite);
+    }
+    let alerts = prometheus.data("alerts").expect("it answers").to_string();
+    assert!(!alerts.contains("critical"), "{alerts}");
+
+    node.kill();
+    panel_shows("Selling", 0);
+    panel_shows("Nodes down", 1);
+    for alert in ["QiangNodeDown", "QiangNotSelling"] {
+        prometheus.shows(&format!("ALERTS{{alertname={alert:?}}}"), f64::is_finite);
+    }
+}
