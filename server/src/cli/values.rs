@@ -6,6 +6,7 @@
 use std::io::{BufRead, IsTerminal, Read, Write};
 use std::str::FromStr;
 
+use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 use qiang_engine::PromotionId;
@@ -92,7 +93,12 @@ impl TimeArg {
                 .and_then(|later: SignedDuration| now.checked_add(later)),
             None => text.parse(),
         };
-        parsed.map(Self).map_err(|_| Self::advice(text))
+        // jiff takes offsets of up to 26 hours.
+        let pieces = Pieces::parse(text).ok();
+        let offset = pieces.and_then(|pieces| pieces.to_numeric_offset());
+        let exists = offset.is_none_or(|offset| offset.seconds().abs() < 24 * 3600);
+        let parsed = parsed.ok().filter(|_| exists);
+        parsed.map(Self).ok_or_else(|| Self::advice(text))
     }
 
     /// What to write instead, with the offset that this machine has at that time.
@@ -280,6 +286,7 @@ mod tests {
             "soon",
             "2026-06-18",
             "2026-13-01T00:00:00Z",
+            "2026-06-18T00:00:00+25:00",
         ] {
             assert!(time(wrong).is_err(), "{wrong:?} was taken");
         }

@@ -49,15 +49,17 @@ pub(crate) fn write_time(at: UnixMs) -> [u8; TIME_BYTES] {
 /// # Errors
 /// What is wrong with it, to stand behind the name of its member.
 pub(crate) fn parse_time(text: &str) -> Result<UnixMs, String> {
-    const EXAMPLE: &str = "write an RFC 3339 time such as 2026-06-18T00:00:00Z";
-    // jiff reads more forms than RFC 3339 has: spaces, shortened times, zones by name.
+    const EXAMPLE: &str =
+        "write an RFC 3339 time such as 2026-06-18T00:00:00Z or 2026-06-18T08:00:00+08:00";
+    // jiff reads more forms than RFC 3339 has: spaces, shortened times, zones by name, and
+    // offsets without minutes, with seconds or of more than a day.
     let bytes = text.as_bytes();
     let marks = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
     let in_form = bytes.len() >= 20
         && marks
             .iter()
             .all(|(at, mark)| bytes[*at].eq_ignore_ascii_case(mark))
-        && !bytes.contains(&b'[');
+        && is_fraction_and_offset(&bytes[19..]);
     if !in_form {
         return Err(format!("{text:?} is not a time: {EXAMPLE}"));
     }
@@ -71,6 +73,20 @@ pub(crate) fn parse_time(text: &str) -> Result<UnixMs, String> {
         return Err(format!("{text:?} is out of range: {range}"));
     }
     Ok(UnixMs(ms))
+}
+
+/// Whether this is what RFC 3339 lets follow the seconds.
+fn is_fraction_and_offset(text: &[u8]) -> bool {
+    let (fraction, is_offset) = match text {
+        [fraction @ .., b'Z' | b'z'] => (fraction, true),
+        [fraction @ .., b'+' | b'-', tens, ones, b':', _, _] => (fraction, [*tens, *ones] < *b"24"),
+        _ => return false,
+    };
+    let is_fraction = match fraction {
+        [b'.', digits @ ..] => digits.iter().all(u8::is_ascii_digit),
+        other => other.is_empty(),
+    };
+    is_fraction && is_offset
 }
 
 fn put_digits(out: &mut [u8], mut number: u64) {
@@ -126,6 +142,8 @@ mod tests {
         let read = |text| parse_time(text).unwrap().0;
         assert_eq!(read("1970-01-01T08:00:00+08:00"), 0);
         assert_eq!(read("1970-01-01T00:00:01.2349Z"), 1234);
+        assert_eq!(read("1970-01-01T23:59:00.5+23:59"), 500);
+        assert_eq!(read("1970-01-01T00:00:00-00:00"), 0);
         assert_eq!(read("1970-01-01t00:00:01z"), 1000);
         assert_eq!(read("2500-01-01T00:00:00Z"), TIME_MS_MAX);
     }
@@ -145,6 +163,14 @@ mod tests {
             "2026-13-01T00:00:00Z",
             "2026-06-18T25:00:00Z",
             "2026-06-18T00:00:00+08:00[Asia/Shanghai]",
+            "2026-06-18T00:00:00+24:00",
+            "2026-06-18T00:00:00-25:00",
+            "2026-06-18T00:00:00+08:60",
+            "2026-06-18T00:00:00+08",
+            "2026-06-18T00:00:00+0800",
+            "2026-06-18T00:00:00+08:00:30",
+            "2026-06-18T00:00:00,5Z",
+            "2026-06-18T00:00:00.Z",
             "99999-01-01T00:00:00Z",
             "1969-12-31T23:59:59Z",
             "2500-01-01T00:00:00.001Z",

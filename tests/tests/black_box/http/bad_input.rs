@@ -240,6 +240,10 @@ fn each_wrong_member_of_a_promotion_is_named() {
         ),
         (
             "starts_at",
+            json!({"promotion_id": "B", "quantity": 1, "starts_at": "2030-01-01T00:00:00+25:00"}),
+        ),
+        (
+            "starts_at",
             json!({"promotion_id": "B", "quantity": 1, "starts_at": 0}),
         ),
         (
