@@ -15,7 +15,7 @@ use crate::front::Front;
 use crate::http::{self, Door, DoorError};
 use crate::redis;
 use crate::service::{Service, policy_before_any};
-use crate::settings::node_config::{HttpSection, NodeConfig};
+use crate::settings::node_config::NodeConfig;
 
 /// How long a node that was told to stop still takes requests while it says that it is not ready,
 /// so that whoever balances load stops sending them.
@@ -104,7 +104,7 @@ pub async fn run(
     // The signals are caught before anything is started that they would have to stop.
     let told_to_stop = stop_signal()?;
     let hang_up = watch(SignalKind::hangup())?;
-    tokio::spawn(renew(door.clone(), config.http.clone(), hang_up));
+    tokio::spawn(renew(door.clone(), config.clone(), hang_up));
     // Nobody is let in before there is an answer: whoever calls then goes to another node.
     let callers = bind(&mut config.http.listen)?;
     let redis = config.redis.listen.0.as_mut().map(bind).transpose()?;
@@ -163,7 +163,7 @@ pub async fn run(
             "tokens travel in the clear: set http.tls_certificate and http.tls_key, unless a gateway in front of this node speaks TLS"
         );
     }
-    if let Some(warning) = open_peer_port(&config) {
+    for warning in warnings(&config, &door) {
         tracing::warn!("{warning}");
     }
     let draining = node.clone();
@@ -186,8 +186,14 @@ pub async fn run(
     })
 }
 
+/// What a node starts with, and operators should know of.
+fn warnings(config: &NodeConfig, door: &Door) -> Vec<String> {
+    let all = [open_peer_port(config), door.certificate_out_of_time()];
+    all.into_iter().flatten().collect()
+}
+
 /// What to tell operators where other machines can reach the peer port and need no certificate.
-pub fn open_peer_port(config: &NodeConfig) -> Option<String> {
+fn open_peer_port(config: &NodeConfig) -> Option<String> {
     let address = config.peer.listen;
     (!address.ip().is_loopback() && config.peer_tls().is_none()).then(|| {
         format!(
@@ -198,14 +204,14 @@ pub fn open_peer_port(config: &NodeConfig) -> Option<String> {
     })
 }
 
-/// Reads the files that settings name: what a start would refuse.
+/// Reads the files that settings name; what a start would warn of.
 ///
 /// # Errors
-/// What cannot be used.
-pub fn check_files(config: &NodeConfig) -> Result<(), ServeError> {
-    Door::load(&config.http)?;
+/// What a start would refuse.
+pub fn check_files(config: &NodeConfig) -> Result<Vec<String>, ServeError> {
+    let door = Door::load(&config.http)?;
     config.peer_tls().as_ref().map(Tls::load).transpose()?;
-    Ok(())
+    Ok(warnings(config, &door))
 }
 
 /// Takes `address`, which then has the port that the system chose for port 0.
@@ -257,9 +263,11 @@ fn node_options(config: &NodeConfig, begin: Begin) -> NodeOptions {
 
 /// Reads tokens and certificate again whenever `hang_up` comes: who has left may no
 /// more, and nobody else notices.
-async fn renew(door: Arc<Door>, section: HttpSection, mut hang_up: Signal) {
+async fn renew(door: Arc<Door>, config: NodeConfig, mut hang_up: Signal) {
+    let address = config.http_address();
+    let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
     while hang_up.recv().await.is_some() {
-        match door.renew(&section) {
+        match door.renew(&config.http, host.trim_matches(['[', ']'])) {
             Ok(()) => tracing::info!("tokens and certificate for clients were read again"),
             Err(error) => {
                 tracing::error!(%error, "tokens and certificate for clients stay as they were");

@@ -2,7 +2,9 @@
 //!
 //! Invariant: its files are gone with it, and no two authorities vouch for each other's nodes.
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
+};
 use std::fs;
 use tempfile::TempDir;
 
@@ -14,6 +16,11 @@ pub struct Authority(TempDir);
 impl Authority {
     /// A new one.
     pub fn new() -> Self {
+        Self::issuing("127.0.0.1", 4000)
+    }
+
+    /// One whose certificate is for another host, or expires at the start of this year.
+    pub fn issuing(host: &str, until_year: i32) -> Self {
         let home = TempDir::with_prefix("qiang-test-").expect("a temporary directory");
         let key = || KeyPair::generate().expect("a key");
         let mut params = CertificateParams::default();
@@ -24,7 +31,8 @@ impl Authority {
         name.push(DnType::CommonName, "an authority of tests");
         let authority = CertifiedIssuer::self_signed(params, key()).expect("an authority");
         let own = key();
-        let params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("an address");
+        let mut params = CertificateParams::new([host.to_owned()]).expect("a host");
+        params.not_after = date_time_ymd(until_year, 1, 1);
         let certificate = params.signed_by(&own, &authority).expect("a certificate");
         let write = |name: &str, text: String| {
             fs::write(home.path().join(name), text).expect("a file in the test's directory");

@@ -120,7 +120,9 @@ impl Raw {
             .position(|window| window == b"\r\n\r\n")?;
         let head = String::from_utf8_lossy(&self.buffer[..end]).into_owned();
         let mut lines = head.split("\r\n");
-        let status = lines.next()?.split(' ').nth(1)?.parse().ok()?;
+        let first = lines.next()?;
+        assert!(first.starts_with("HTTP/1."), "no answer begins so: {first}");
+        let status = first.split(' ').nth(1)?.parse().ok()?;
         let headers: Vec<(String, String)> = lines
             .filter_map(|line| line.split_once(':'))
             .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))

@@ -188,8 +188,8 @@ fn history(answer: &Answer, out: &mut Output) -> Result<(), Failure> {
 /// Reads the file as a start would, without the environment: a file is right or wrong by itself.
 fn check(args: &CheckArgs, out: &mut Output) -> Result<(), Failure> {
     let effective = Effective::load(Some(&args.file), [], &[]).map_err(|error| unusable(&error))?;
-    serve::check_files(&effective.config).map_err(|error| Failure::Usage(error.to_string()))?;
-    if let Some(warning) = serve::open_peer_port(&effective.config) {
+    let warnings = serve::check_files(&effective.config);
+    for warning in warnings.map_err(|error| Failure::Usage(error.to_string()))? {
         super::tell(format_args!("warning: {warning}"));
     }
     if out.is_json() {

@@ -3,7 +3,7 @@
 //! Invariant: what is taken for a grab here, hyper's path takes for the same. Whatever looks
 //! unusual is left to it.
 
-use crate::http::{Caller, SEC_FETCH_SITE};
+use crate::http::{Caller, SEC_FETCH_SITE, host};
 
 /// How a single grab begins.
 const START: &[u8] = b"POST /v1/grabs HTTP/1.1\r\n";
@@ -65,7 +65,11 @@ fn read(input: &[u8]) -> Option<Found<'_>> {
                 return None;
             }
         } else if is("host") {
-            caller.host.get_or_insert(value);
+            if caller.host.replace(value).is_some() {
+                return None;
+            }
+        } else if is("origin") {
+            caller.origin.get_or_insert(value);
         } else if is("authorization") {
             caller.authorization.get_or_insert(value);
         } else if is(SEC_FETCH_SITE.as_str()) {
@@ -79,7 +83,7 @@ fn read(input: &[u8]) -> Option<Found<'_>> {
         }
     }
     let end = head.checked_add(length?)?;
-    if end > REQUEST_BYTES_MAX {
+    if end > REQUEST_BYTES_MAX || !host::is_valid(caller.host?) {
         return None;
     }
     Some(match input.get(head..end) {
@@ -146,6 +150,7 @@ mod tests {
             "content-length: 2\r\nexpect: 100-continue\r\n\r\n{}",
             "content-length: 2\r\nconnection: close\r\n\r\n{}",
             "content-length: 2\r\nconnection: upgrade\r\nupgrade: h2c\r\n\r\n{}",
+            "host: test\r\ncontent-length: 2\r\n\r\n{}",
             "bad header\r\n\r\n",
         ] {
             assert_eq!(found(rest), "Other", "{rest:?}");

@@ -26,8 +26,9 @@ use tokio_rustls::TlsAcceptor;
 
 use super::access::caller::Caller;
 use super::access::door::Door;
+use super::access::host;
 use super::connection::client::Client;
-use super::connection::idle::{Answering, Connections, Ended};
+use super::connection::idle::{Answering, Connections, Ended, Line};
 use super::connection::socket::Socket;
 use super::connection::tls;
 use super::connection::workers::Workers;
@@ -236,11 +237,18 @@ async fn run_requests(stream: impl AsyncRead + AsyncWrite + Unpin, http: &Http, 
         read,
     } = client;
     let asked = AtomicBool::new(has_asked);
-    let respond = service_fn(|request| {
+    let socket = Socket::new(stream, read, line.clone());
+    let (socket, line) = (&socket, &line);
+    let respond = service_fn(|request: Request<Incoming>| {
         asked.store(true, Ordering::Relaxed);
         let under_way = line.begin();
         async move {
-            let mut response = respond(http, request).await;
+            let may_wait = Route::of(request.uri().path()) == Route::Flows;
+            let mut response = tokio::select! {
+                biased;
+                response = respond(http, request, line) => response,
+                never = socket.probe(), if may_wait => match never {},
+            };
             if http.service.draining() {
                 // The client is to go elsewhere before this node hangs up.
                 let close = HeaderValue::from_static("close");
@@ -252,7 +260,6 @@ async fn run_requests(stream: impl AsyncRead + AsyncWrite + Unpin, http: &Http, 
             }))
         }
     });
-    let socket = Socket::new(stream, read, line.clone());
     let connection = http1::Builder::new()
         .header_read_timeout(None)
         .half_close(true)
@@ -260,7 +267,9 @@ async fn run_requests(stream: impl AsyncRead + AsyncWrite + Unpin, http: &Http, 
         // left, and may not notice when they are gone.
         .writev(false)
         .max_buf_size(BUFFER_BYTES)
-        .serve_connection(TokioIo::new(&socket), respond);
+        // The buffer's bound alone lets a larger head pass that comes at once.
+        .max_header_size(BUFFER_BYTES)
+        .serve_connection(TokioIo::new(socket), respond);
     tokio::pin!(connection);
     // How a connection ends is the client's affair: what matters of it was answered and counted.
     match line.drive(socket.drive(connection.as_mut())).await {
@@ -284,15 +293,15 @@ async fn run_requests(stream: impl AsyncRead + AsyncWrite + Unpin, http: &Http, 
     drop(permit);
 }
 
-async fn respond(http: &Http, request: Request<Incoming>) -> Response<ReplyBody> {
+async fn respond(http: &Http, request: Request<Incoming>, line: &Line) -> Response<ReplyBody> {
     let started = Instant::now();
     let (head, body) = request.into_parts();
     let path = head.uri.path();
     let route = Route::of(path);
-    let admitted = check_method(route, &head.method, path).and_then(|()| {
-        http.door
-            .check(route, &head.method, &Caller::of(&head.headers))
-    });
+    let caller = Caller::of(&head.headers);
+    let admitted = host::check(head.version, &head.headers)
+        .and_then(|()| check_method(route, &head.method, path))
+        .and_then(|()| http.door.check(route, &head.method, &caller));
     let body = match admitted {
         // No read has a body, and whoever may read without a token is a stranger.
         Ok(()) if matches!(head.method, Method::GET | Method::HEAD) => {
@@ -313,6 +322,7 @@ async fn respond(http: &Http, request: Request<Incoming>) -> Response<ReplyBody>
                 query: head.uri.query(),
                 headers: &head.headers,
                 body: &body,
+                line,
             };
             answer(http, route, asked).await
         }

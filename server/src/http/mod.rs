@@ -23,6 +23,7 @@ mod routes;
 
 pub(crate) use access::caller::{Caller, SEC_FETCH_SITE};
 pub use access::door::{Door, DoorError};
+pub(crate) use access::host;
 pub(crate) use connection::client::Client;
 pub(crate) use connection::idle::{Ended, UnderWay};
 pub(crate) use connection::tls;

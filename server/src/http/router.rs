@@ -1,7 +1,7 @@
 //! Who answers a request, and whether anybody does.
 //!
 //! Invariant: an unknown path is 404 and a known one with another method is 405 with `Allow`,
-//! whatever else is wrong with the request.
+//! whatever else is wrong with a request that is HTTP and has its `Host`.
 
 use hyper::Method;
 
@@ -49,7 +49,7 @@ pub(super) async fn answer(http: &Http, route: Route<'_>, asked: Asked<'_>) -> O
         Route::PromotionResume(id) => promotions::stop(http, id, false, query, body).await,
         Route::PromotionCallOff(id) => promotions::call_off(http, id, query, body).await,
         Route::Flows => flows::read(http, query).await,
-        Route::Events => events::listen(http, query, asked.headers),
+        Route::Events => events::listen(http, asked),
         Route::Timeline => timeline::read(http, query).await,
         Route::Config if method == Method::PUT => config::put(http, query, body).await,
         Route::Config => config::get(http, query),

@@ -1,7 +1,7 @@
 //! What a request's headers say of whoever asks. Of a header that is there twice the first counts.
 
 use hyper::HeaderMap;
-use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue};
+use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, ORIGIN};
 
 /// In what relation the site of a page stands to the one that it asks: [Fetch
 /// Metadata](https://www.w3.org/TR/fetch-metadata/).
@@ -12,6 +12,7 @@ pub(crate) static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetc
 pub(crate) struct Caller<'a> {
     pub(crate) authorization: Option<&'a [u8]>,
     pub(crate) host: Option<&'a [u8]>,
+    pub(crate) origin: Option<&'a [u8]>,
     pub(crate) fetch_site: Option<&'a [u8]>,
 }
 
@@ -22,6 +23,7 @@ impl<'a> Caller<'a> {
         Caller {
             authorization: value(&AUTHORIZATION),
             host: value(&HOST),
+            origin: value(&ORIGIN),
             fetch_site: value(&SEC_FETCH_SITE),
         }
     }

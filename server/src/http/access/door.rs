@@ -3,14 +3,17 @@
 //! Invariant: a door that has tokens or TLS keeps them as long as the node runs. They can be
 //! renewed, and what cannot be used changes nothing.
 
-use std::net::Ipv4Addr;
+use std::path::PathBuf;
 use std::sync::{PoisonError, RwLock};
 
 use hyper::Method;
-use qiang_raft::peer::TlsError;
+use jiff::Timestamp;
+use qiang_raft::peer::{TlsError, certificates};
 use tokio_rustls::TlsAcceptor;
 
 use super::caller::Caller;
+use super::certificate::Certificate;
+use super::host::{is_origin_of, is_public_name};
 use super::roles::{Access, OtherRole, Role};
 use crate::http::connection::tls;
 use crate::http::reply::problem::Problem;
@@ -41,7 +44,21 @@ pub enum DoorError {
 #[derive(Default)]
 pub struct Door {
     access: Option<RwLock<Access>>,
-    tls: Option<RwLock<TlsAcceptor>>,
+    tls: Option<RwLock<Tls>>,
+}
+
+/// TLS as it is spoken, and the certificate that it shows.
+struct Tls {
+    acceptor: TlsAcceptor,
+    certificate: Certificate,
+    path: PathBuf,
+}
+
+impl Tls {
+    fn unusable(&self, why: String) -> TlsError {
+        let path = self.path.clone();
+        TlsError::Certificate { path, why }
+    }
 }
 
 impl Door {
@@ -58,19 +75,36 @@ impl Door {
     }
 
     /// Reads them again and goes on with what is there now. Connections stay; their next requests
-    /// need a token that is known now.
+    /// need a token that is known now. `host` is the one that this node tells clients to ask.
     ///
     /// # Errors
-    /// As [`Self::load`]; nothing has changed then.
-    pub fn renew(&self, section: &HttpSection) -> Result<(), DoorError> {
+    /// As [`Self::load`], or the certificate is not valid now, or another host's; nothing has
+    /// changed then.
+    pub fn renew(&self, section: &HttpSection, host: &str) -> Result<(), DoorError> {
         let (new_access, new_tls) = (read_tokens(section)?, read_tls(section)?);
+        if let (Some(tls), Some(new)) = (&self.tls, new_tls) {
+            let mut tls = tls.write().unwrap_or_else(PoisonError::into_inner);
+            let (next, present) = (&new.certificate, &tls.certificate);
+            let checked = next.check_after(present, host, Timestamp::now());
+            checked.map_err(|why| new.unusable(why))?;
+            *tls = new;
+        }
         if let Some(access) = &self.access {
             *access.write().unwrap_or_else(PoisonError::into_inner) = new_access;
         }
-        if let (Some(tls), Some(new)) = (&self.tls, new_tls) {
-            *tls.write().unwrap_or_else(PoisonError::into_inner) = new;
-        }
         Ok(())
+    }
+
+    /// What to tell operators where the certificate is not valid now. A node runs with it all the
+    /// same: the cluster may need its vote.
+    pub fn certificate_out_of_time(&self) -> Option<String> {
+        let tls = self.tls.as_ref()?.read();
+        let tls = tls.unwrap_or_else(PoisonError::into_inner);
+        let why = tls.certificate.check_time(Timestamp::now()).err()?;
+        let path = tls.path.display();
+        Some(format!(
+            "clients will refuse the certificate in {path}: {why}; replace it and reload"
+        ))
     }
 
     /// Whether callers must show a token.
@@ -86,7 +120,7 @@ impl Door {
     /// TLS for a new connection, where it is spoken.
     pub(crate) fn tls(&self) -> Option<TlsAcceptor> {
         let tls = self.tls.as_ref()?.read();
-        Some(tls.unwrap_or_else(PoisonError::into_inner).clone())
+        Some(tls.unwrap_or_else(PoisonError::into_inner).acceptor.clone())
     }
 
     /// Whether the caller may do everything.
@@ -145,22 +179,21 @@ impl Door {
 /// name that others give out is refused altogether.
 fn refuse_foreign_page(method: &Method, caller: &Caller<'_>) -> Result<(), Problem> {
     let only_reads = matches!(*method, Method::GET | Method::HEAD);
-    let is_foreign = |site| site != b"same-origin" && site != b"none";
-    if !only_reads && caller.fetch_site.is_some_and(is_foreign)
-        || caller.host.is_some_and(is_public_name)
-    {
+    if !only_reads && is_foreign_page(caller) || caller.host.is_some_and(is_public_name) {
         return Err(Problem::foreign_page());
     }
     Ok(())
 }
 
-/// Whether a `Host` is a name within a domain, which whoever owns that may have lead anywhere.
-fn is_public_name(host: &[u8]) -> bool {
-    let host = String::from_utf8_lossy(host).to_ascii_lowercase();
-    let name = host.split(':').next().unwrap_or_default();
-    let name = name.trim_end_matches('.');
-    let is_address = name.parse::<Ipv4Addr>().is_ok() || name.starts_with('[');
-    !is_address && name.contains('.') && !name.ends_with(".localhost")
+/// Browsers send `Sec-Fetch-Site` only over TLS and to loopback addresses, and `Origin` with every
+/// change. The first holds also behind a gateway that sends a `Host` of its own.
+fn is_foreign_page(caller: &Caller<'_>) -> bool {
+    let is_own = |origin| caller.host.is_some_and(|host| is_origin_of(host, origin));
+    match caller.fetch_site {
+        Some(b"same-origin") => false,
+        Some(b"none") | None => !caller.origin.is_none_or(is_own),
+        Some(_) => true,
+    }
 }
 
 fn read_tokens(section: &HttpSection) -> Result<Access, DoorError> {
@@ -177,10 +210,22 @@ fn read_tokens(section: &HttpSection) -> Result<Access, DoorError> {
     Ok(access)
 }
 
-fn read_tls(section: &HttpSection) -> Result<Option<TlsAcceptor>, DoorError> {
-    let files = section.tls();
-    let tls = files.map(|(certificate, key)| tls::acceptor(certificate, key));
-    Ok(tls.transpose()?)
+fn read_tls(section: &HttpSection) -> Result<Option<Tls>, TlsError> {
+    let Some((path, key)) = section.tls() else {
+        return Ok(None);
+    };
+    let chain = certificates(path)?;
+    let certificate = chain.first().and_then(|own| Certificate::read(own));
+    let acceptor = tls::acceptor(chain, path, key)?;
+    let certificate = certificate.ok_or_else(|| TlsError::Certificate {
+        path: path.to_owned(),
+        why: "the time for which it is valid cannot be read".to_owned(),
+    })?;
+    Ok(Some(Tls {
+        acceptor,
+        certificate,
+        path: path.to_owned(),
+    }))
 }
 
 #[cfg(test)]
@@ -220,11 +265,11 @@ mod tests {
         assert!(door.needs_tokens() && !door.is_secured());
         assert!(asked(&door, TOKEN) && !asked(&door, &next));
         write(&next);
-        door.renew(&settings).unwrap();
+        door.renew(&settings, "node").unwrap();
         assert!(!asked(&door, TOKEN) && asked(&door, &next));
         for unusable in ["", "short"] {
             write(unusable);
-            door.renew(&settings).unwrap_err();
+            door.renew(&settings, "node").unwrap_err();
             assert!(asked(&door, &next));
         }
     }

@@ -14,6 +14,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use hyper::body::{Body, Frame, SizeHint};
+use tokio::sync::oneshot;
+
+use super::probes::Probes;
 
 /// How often connections are looked at, at least and at most, whatever the header timeout is.
 const LOOK_MIN: Duration = Duration::from_millis(10);
@@ -30,6 +33,7 @@ pub(crate) struct Connections {
 }
 
 /// One open connection, as seen from outside.
+#[derive(Debug)]
 pub(crate) struct Line {
     /// Requests whose head was read and whose answer is not written yet.
     under_way: AtomicU32,
@@ -41,6 +45,8 @@ pub(crate) struct Line {
     /// The node is stopping.
     is_draining: AtomicBool,
     waker: Mutex<Option<Waker>>,
+    /// Who is to hear that the client sends no more.
+    end: Mutex<Option<oneshot::Sender<()>>>,
 }
 
 /// How waiting for a connection ended.
@@ -77,6 +83,7 @@ impl Connections {
             is_late: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
             waker: Mutex::default(),
+            end: Mutex::default(),
         });
         self.lock().push(Arc::downgrade(&line));
         line
@@ -124,6 +131,23 @@ impl Line {
     /// The client has taken a part of an answer: it is not idle.
     pub(crate) fn note_taken(&self) {
         self.idle_since_ms.store(NOT_SEEN, Ordering::Relaxed);
+    }
+
+    /// For the request under way, which may wait for long: when to try whether its client is still
+    /// there. To be called in the connection's task.
+    pub(crate) fn probes(&self) -> Probes {
+        let (told, end) = oneshot::channel();
+        *self.end.lock().unwrap_or_else(PoisonError::into_inner) = Some(told);
+        Probes::after(end)
+    }
+
+    /// If a request waits to hear that its client sends no more, tells it when `has_ended` says so.
+    pub(super) fn look_for_end(&self, has_ended: impl FnOnce() -> bool) {
+        let mut end = self.end.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(told) = end.take_if(|told| told.is_closed() || has_ended()) {
+            // The request may be over.
+            let _ = told.send(());
+        }
     }
 
     /// Drives `connection`, always in the same task, until it ends or is called.

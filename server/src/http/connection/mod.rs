@@ -3,6 +3,7 @@
 
 pub(crate) mod client;
 pub(crate) mod idle;
+pub(crate) mod probes;
 pub(crate) mod socket;
 pub(crate) mod tls;
 pub(crate) mod workers;

@@ -7,7 +7,8 @@
 //! Invariant: when the connection has been polled nothing waits here, unless the stream takes no
 //! more; and never do more than [`GATHERED_BYTES_MAX`] wait.
 
-use std::future::poll_fn;
+use std::convert::Infallible;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,6 +25,12 @@ const GATHERED_BYTES_MAX: usize = 64 << 10;
 /// Room that a connection keeps while nothing waits: enough for a few answers.
 const GATHERED_BYTES_KEPT: usize = 4 << 10;
 
+/// Bytes that are read behind a request that waits, to find the end of what its client sends.
+const AHEAD_BYTES_MAX: usize = 16 << 10;
+
+/// What every answer begins with, whatever it will be.
+const ANSWER_START: &[u8] = b"HTTP/1.";
+
 /// A stream, shared by hyper and by whoever drives the connection, in one task.
 pub(crate) struct Socket<S>(Mutex<Gathering<S>>);
 
@@ -35,9 +42,13 @@ struct Gathering<S> {
     gathered: Vec<u8>,
     /// How many of the gathered bytes the stream has taken.
     sent: usize,
+    /// hyper holds nothing back of the answers so far.
+    is_flushed: bool,
+    /// How many bytes of the next answer were sent before it was there.
+    begun: usize,
 }
 
-impl<S: AsyncWrite + Unpin> Socket<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// `read` is what was read of the stream before.
     pub(crate) fn new(stream: S, read: Bytes, line: Arc<Line>) -> Self {
         Socket(Mutex::new(Gathering {
@@ -46,6 +57,8 @@ impl<S: AsyncWrite + Unpin> Socket<S> {
             line,
             gathered: Vec::new(),
             sent: 0,
+            is_flushed: true,
+            begun: 0,
         }))
     }
 
@@ -56,7 +69,12 @@ impl<S: AsyncWrite + Unpin> Socket<S> {
         let mut has_ended = false;
         poll_fn(|context| {
             has_ended = has_ended || connection.as_mut().poll(context).is_ready();
-            match self.lock().poll_send(context) {
+            let mut gathering = self.lock();
+            let Gathering {
+                stream, read, line, ..
+            } = &mut *gathering;
+            line.look_for_end(|| poll_end(stream, read, context).is_ready());
+            match gathering.poll_send(context) {
                 Poll::Ready(Ok(())) if !has_ended => Poll::Pending,
                 sent => sent.map(drop),
             }
@@ -64,9 +82,49 @@ impl<S: AsyncWrite + Unpin> Socket<S> {
         .await;
     }
 
+    /// For as long as a request waits for its answer: has the connection fail if the client has
+    /// left. The probes are the first bytes of that answer, so one that still reads gets nothing
+    /// else than it would have.
+    pub(crate) async fn probe(&self) -> Infallible {
+        let mut probes = self.lock().line.probes();
+        for _ in ANSWER_START {
+            probes.next().await;
+            let mut gathering = self.lock();
+            // Otherwise an earlier answer is still being sent, which tells as much.
+            if gathering.is_flushed
+                && let Some(byte) = ANSWER_START.get(gathering.begun)
+            {
+                gathering.gathered.push(*byte);
+                gathering.begun += 1;
+            }
+        }
+        pending().await
+    }
+
     fn lock(&self) -> MutexGuard<'_, Gathering<S>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Ready when the client sends no more. hyper does not look for that while it waits for an answer;
+/// what comes before the end is kept for it in `read`.
+fn poll_end(
+    stream: &mut (impl AsyncRead + Unpin),
+    read: &mut Bytes,
+    context: &mut Context<'_>,
+) -> Poll<()> {
+    let mut buffer = [0; 1 << 10];
+    while read.len() < AHEAD_BYTES_MAX {
+        let mut came = ReadBuf::new(&mut buffer);
+        let outcome = ready!(Pin::new(&mut *stream).poll_read(context, &mut came));
+        if outcome.is_err() || came.filled().is_empty() {
+            return Poll::Ready(());
+        }
+        *read = [read, came.filled()].concat().into();
+        // hyper may have been waiting for just this.
+        context.waker().wake_by_ref();
+    }
+    Poll::Pending
 }
 
 impl<S: AsyncWrite + Unpin> Gathering<S> {
@@ -103,13 +161,19 @@ impl<S: AsyncRead + Unpin + AsyncWrite> AsyncRead for &Socket<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for &Socket<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for &Socket<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let mut gathering = self.lock();
+        gathering.is_flushed = false;
+        if gathering.begun > 0 {
+            let known = gathering.begun.min(bytes.len());
+            gathering.begun -= known;
+            return Poll::Ready(Ok(known));
+        }
         if gathering.gathered.len() + bytes.len() > GATHERED_BYTES_MAX {
             ready!(gathering.poll_send(context))?;
             if bytes.len() > GATHERED_BYTES_MAX {
@@ -122,8 +186,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Socket<S> {
         Poll::Ready(Ok(bytes.len()))
     }
 
-    /// Does nothing: whoever drives the connection sends what waits.
+    /// Sends nothing: whoever drives the connection sends what waits.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.lock().is_flushed = true;
         Poll::Ready(Ok(()))
     }
 
@@ -136,7 +201,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Socket<S> {
 
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::time::Duration;
 
@@ -146,7 +210,7 @@ mod tests {
     use super::*;
     use crate::http::connection::idle::Connections;
 
-    fn socket<S: AsyncWrite + Unpin>(stream: S) -> Socket<S> {
+    fn socket<S: AsyncRead + AsyncWrite + Unpin>(stream: S) -> Socket<S> {
         let line = Connections::new(Duration::from_secs(10)).open();
         Socket::new(stream, Bytes::new(), line)
     }

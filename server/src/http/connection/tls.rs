@@ -5,12 +5,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use qiang_raft::peer::{TlsError, certificates, private_key};
+use qiang_raft::peer::{TlsError, private_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::server::TlsStream;
 
 use crate::http::reply::problem::Problem;
@@ -22,20 +23,25 @@ const HANDSHAKE: u8 = 22;
 /// connection, and the reset would overtake the answer.
 const DISCARD_BYTES: usize = 16 << 10;
 
-/// TLS with a certificate, followed by those between it and the authority, and its key.
+/// TLS with a certificate, followed by those between it and the authority, as they were read from
+/// `path`, and its key.
 ///
 /// # Errors
-/// A file cannot be read, or the two do not go together.
-pub(crate) fn acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, TlsError> {
+/// The key cannot be read, or the two do not go together.
+pub(crate) fn acceptor(
+    chain: Vec<CertificateDer<'static>>,
+    path: &Path,
+    key: &Path,
+) -> Result<TlsAcceptor, TlsError> {
     let wrong = |error| TlsError::Certificate {
-        path: certificate.to_owned(),
+        path: path.to_owned(),
         why: format!("{error}"),
     };
     let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(wrong)?
         .with_no_client_auth()
-        .with_single_cert(certificates(certificate)?, private_key(key)?)
+        .with_single_cert(chain, private_key(key)?)
         .map_err(wrong)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config).into())

@@ -10,6 +10,8 @@ pub(crate) mod route;
 use hyper::Method;
 use hyper::header::HeaderMap;
 
+use super::connection::idle::Line;
+
 /// A request that has been read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Asked<'a> {
@@ -18,4 +20,6 @@ pub(crate) struct Asked<'a> {
     pub(crate) query: Option<&'a str>,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) body: &'a [u8],
+    /// The connection that it came on.
+    pub(crate) line: &'a Line,
 }

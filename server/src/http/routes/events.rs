@@ -12,13 +12,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use hyper::header::HeaderMap;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::{Http, Phase, past};
+use crate::http::connection::probes::Probes;
 use crate::http::reply::response::{Media, Outcome, Reply};
 use crate::http::reply::streamed::{Block, STALLED_AFTER};
+use crate::http::request::Asked;
 use crate::http::request::query::Query;
 
 pub(crate) use self::news::News;
@@ -38,27 +39,43 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// close what is silent for a minute.
 const BEAT_EVERY: Duration = Duration::from_secs(15);
 
+/// What says nothing to a listener.
+const COMMENT: Bytes = Bytes::from_static(b":\n\n");
+
 /// The header in which a listener that comes back says what it has heard.
 const LAST_EVENT_ID: &str = "last-event-id";
 
 /// Begins to tell a listener what it has not heard yet.
-pub(crate) fn listen(http: &Http, query: Option<&str>, headers: &HeaderMap) -> Outcome {
-    Query::parse(query)?.finish()?;
+pub(crate) fn listen(http: &Http, asked: Asked<'_>) -> Outcome {
+    Query::parse(asked.query)?.finish()?;
     let news = http.news.subscribe();
-    let id = headers.get(LAST_EVENT_ID).and_then(|id| id.to_str().ok());
+    let id = asked.headers.get(LAST_EVENT_ID);
+    let id = id.and_then(|id| id.to_str().ok());
     let heard = id.map_or(0, |id| news.borrow().number_of(id));
     let (to, body) = mpsc::channel(1);
     let mut phase = http.phase.clone();
     let end = to.clone();
+    let probes = asked.line.probes();
     tokio::spawn(async move {
         tokio::select! {
             () = tell(news, heard, to) => {}
+            () = probe(probes, &end) => {}
             () = past(&mut phase, Phase::Serving) => {
                 let _ = end.send_timeout(Ok(Bytes::new()), STALLED_AFTER).await;
             }
         }
     });
     Ok(Reply::streamed(200, Media::EventStream, body))
+}
+
+/// Has the connection of a listener fail that has left.
+async fn probe(mut probes: Probes, to: &mpsc::Sender<Block>) {
+    loop {
+        probes.next().await;
+        if to.send(Ok(COMMENT)).await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Tells a listener what comes after number `heard`, until it leaves or reads nothing any more.
@@ -81,7 +98,7 @@ async fn tell(mut news: watch::Receiver<News>, mut heard: u64, to: mpsc::Sender<
         } else {
             tokio::select! {
                 Ok(()) = news.changed() => continue,
-                () = sleep(BEAT_EVERY) => Bytes::from_static(b":\n\n"),
+                () = sleep(BEAT_EVERY) => COMMENT,
                 () = to.closed() => return,
             }
         };

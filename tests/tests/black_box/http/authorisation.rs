@@ -132,6 +132,49 @@ fn without_tokens_a_page_of_another_site_reads_at_most() {
     assert_eq!(ask("POST", stop, "same-origin").status, 200);
 }
 
+/// Asks for a change with these headers.
+fn post_with(node: &Node, path: &str, headers: &str, body: &str) -> Answer {
+    let mut connection = Raw::connect(&node.http_address());
+    let length = body.len();
+    connection.send(format!(
+        "POST {path} HTTP/1.1\r\n{headers}\r\ncontent-length: {length}\r\n\r\n{body}"
+    ));
+    connection.read(ANSWER_WITHIN).answer()
+}
+
+#[test]
+fn without_tokens_a_page_of_another_origin_changes_nothing_where_its_browser_says_no_more() {
+    let node = Node::start();
+    node.promotion("A").create();
+    let grab = r#"{"order_id":"o-1","pin":"alice","ip":"203.0.113.9","channel":"app","items":[{"promotion_id":"A","quantity":1}]}"#;
+    let changes = [("/v1/grabs", grab), ("/v1/promotions/A/stop", "")];
+    for origin in ["http://other.example", "http://node:8080", "null"] {
+        for (path, body) in changes {
+            let headers = format!("host: node:7400\r\norigin: {origin}");
+            post_with(&node, path, &headers, body).refused(403, "foreign_page");
+        }
+    }
+    assert_eq!(node.offered("A").remaining(), 100);
+    for (path, body) in changes {
+        let headers = "host: node:7400\r\norigin: http://node:7400";
+        post_with(&node, path, headers, body).expect(200);
+    }
+    let by_gateway = "host: node\r\norigin: https://shop.example\r\nsec-fetch-site: same-origin";
+    post_with(&node, "/v1/promotions/A/resume", by_gateway, "").expect(200);
+}
+
+#[test]
+fn with_a_token_a_gateway_may_send_any_host_and_origin() {
+    let node = guarded();
+    node.showing(ADMIN).promotion("A").create();
+    for host in ["qiang_backend", "shop.example"] {
+        let headers = format!(
+            "host: {host}\r\norigin: http://office.example\r\nauthorization: Bearer {ADMIN}"
+        );
+        post_with(&node, "/v1/promotions/A/stop", &headers, "").expect(200);
+    }
+}
+
 #[test]
 fn a_grab_without_a_token_takes_nothing_however_large_it_is() {
     let node = guarded();

@@ -62,7 +62,7 @@ fn spoil(random: &mut Random, mut text: String) -> String {
 
 fn request(random: &mut Random) -> String {
     let body = grab(random);
-    match random.below(24) {
+    match random.below(28) {
         0 | 1 => post("", &spoil(random, body)),
         2 => post("", ""),
         3 => post("connection: keep-alive\r\naccept: */*\r\n", &body),
@@ -84,6 +84,10 @@ fn request(random: &mut Random) -> String {
         13 => post(&format!("x-long: {}\r\n", "y".repeat(20_000)), &body),
         14 => post("", &format!("{body}{}", " ".repeat(20_000))),
         15 => post(&"x-one-of-many: 1\r\n".repeat(40), &body),
+        16 => post("", &body).replace("host: test\r\n", ""),
+        17 => post("", &body).replace("host: test", "host: a/b"),
+        18 => post("origin: http://other\r\n", &body),
+        19 => post("origin: http://test\r\n", &body),
         _ => post("", &body),
     }
 }

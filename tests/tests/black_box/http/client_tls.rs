@@ -120,6 +120,50 @@ fn a_renewed_certificate_is_shown_without_a_restart() {
 }
 
 #[test]
+fn a_certificate_that_has_expired_or_is_another_hosts_does_not_take_the_place_of_a_good_one() {
+    let authority = Authority::new();
+    let node = start(&authority, Node::builder());
+    for (next, why) in [
+        (
+            Authority::issuing("127.0.0.1", 2020),
+            "expired at 2020-01-01",
+        ),
+        (
+            Authority::issuing("other.example", 4000),
+            "not for 127.0.0.1",
+        ),
+    ] {
+        for name in ["node.pem", "node.key"] {
+            fs::copy(next.file(name), authority.file(name)).expect("copied");
+        }
+        node.hang_up();
+        says(&node, why);
+        secured(&node, &authority, &["promo", "get", "A"]).ok();
+    }
+}
+
+#[test]
+fn a_node_starts_with_a_certificate_that_has_expired_and_says_so() {
+    let authority = Authority::issuing("127.0.0.1", 2020);
+    let mut node = Node::builder()
+        .env("QIANG_HTTP__TLS_CERTIFICATE", &authority.file("node.pem"))
+        .env("QIANG_HTTP__TLS_KEY", &authority.file("node.key"))
+        .prepare();
+    node.launch(true);
+    says(&node, "expired at 2020-01-01");
+    node.hang_up();
+    says(&node, "were read again");
+}
+
+#[track_caller]
+fn says(node: &Node, text: &str) {
+    wait_until(WITHIN / 4, text, || {
+        let log = node.log();
+        log.contains(text).then_some(()).ok_or(log)
+    });
+}
+
+#[test]
 fn a_certificate_that_cannot_be_used_is_named_before_anything_is_begun() {
     let (authority, other) = (Authority::new(), Authority::new());
     let (certificate, key) = (authority.file("node.pem"), authority.file("node.key"));

@@ -241,6 +241,59 @@ fn headers_without_measure_are_refused() {
 }
 
 #[test]
+fn a_head_has_64_kib_at_most_however_it_comes() {
+    let node = selling();
+    let head = |bytes: usize| {
+        let start = "GET /livez HTTP/1.1\r\nhost: test\r\nx-padding: ";
+        format!("{start}{}\r\n\r\n", "y".repeat(bytes - start.len() - 4))
+    };
+    for (bytes, status) in [(65_536, 200), (65_537, 431), (70_000, 431), (100_000, 431)] {
+        for before in [0, 100, 30_000, 60_000] {
+            let mut raw = Raw::connect(node.address());
+            if before > 0 {
+                assert_eq!(raw.send(head(before)).read(AT_ONCE).answer().status, 200);
+            }
+            let answer = raw.send(head(bytes)).read(AT_ONCE).answer();
+            assert_eq!(answer.status, status, "{bytes} bytes after {before}");
+        }
+    }
+}
+
+#[test]
+fn a_host_that_is_missing_twice_or_invalid_is_refused() {
+    let node = selling();
+    let hosts = [
+        "",
+        "host: a\r\nhost: a\r\n",
+        "host: a b\r\n",
+        "host: a:b\r\n",
+    ];
+    for host in hosts {
+        for (line, body) in [("POST /v1/grabs", GRAB), ("GET /v1/promotions/A", "")] {
+            let mut raw = Raw::connect(node.address());
+            let length = body.len();
+            raw.send(format!(
+                "{line} HTTP/1.1\r\n{host}content-length: {length}\r\n\r\n{body}"
+            ));
+            raw.read(AT_ONCE).answer().bad("Host");
+        }
+    }
+    assert_eq!(node.offered("A").remaining(), 100);
+}
+
+#[test]
+fn a_health_checker_of_http_1_0_needs_no_host() {
+    let node = selling();
+    let ask = |host: &str| {
+        let mut raw = Raw::connect(node.address());
+        raw.send(format!("GET /readyz HTTP/1.0\r\n{host}\r\n"));
+        raw.read(AT_ONCE).answer().status
+    };
+    assert_eq!(ask(""), 200);
+    assert_eq!(ask("host: a\r\nhost: b\r\n"), 400);
+}
+
+#[test]
 fn pipelined_requests_are_answered_in_their_order() {
     let node = selling();
     let mut raw = Raw::connect(node.address());

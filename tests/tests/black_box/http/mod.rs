@@ -7,4 +7,5 @@ mod both_ways;
 mod client_tls;
 mod connections;
 mod health;
+mod leaving;
 mod openapi;

@@ -1,0 +1,82 @@
+//! What is read of a certificate, and which one may follow which.
+
+use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+
+use super::*;
+
+/// One for these hosts, from the start of one year to that of another.
+fn issued(hosts: &[&str], (from, to): (i32, i32)) -> Vec<u8> {
+    let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+    let mut params = CertificateParams::new(hosts).unwrap();
+    params.not_before = date_time_ymd(from, 1, 1);
+    params.not_after = date_time_ymd(to, 12, 31);
+    let key = KeyPair::generate().unwrap();
+    params.self_signed(&key).unwrap().der().to_vec()
+}
+
+fn certificate(hosts: &[&str], years: (i32, i32)) -> Certificate {
+    Certificate::read(&issued(hosts, years)).unwrap()
+}
+
+fn at(text: &str) -> Timestamp {
+    text.parse().unwrap()
+}
+
+#[test]
+fn times_of_both_kinds_names_and_addresses_are_read() {
+    let expected = Certificate {
+        not_before: at("1999-01-01T00:00:00Z"),
+        not_after: at("2051-12-31T00:00:00Z"),
+        hosts: ["node.example", "10.0.0.1", "::1"].map(String::from).into(),
+    };
+    let read = certificate(&["Node.example", "10.0.0.1", "::1"], (1999, 2051));
+    assert_eq!(read, expected);
+    assert_eq!(certificate(&[], (2026, 9999)).not_after, Timestamp::MAX);
+}
+
+#[test]
+fn what_is_cut_short_is_no_certificate() {
+    let whole = issued(&["node.example"], (2026, 2027));
+    for length in 0..whole.len() {
+        assert_eq!(Certificate::read(&whole[..length]), None, "{length}");
+    }
+}
+
+#[test]
+fn one_that_is_not_valid_follows_only_itself() {
+    let follows = |years, now| {
+        let present = certificate(&["a"], (2020, 2021));
+        certificate(&["a"], years).check_after(&present, "a", at(now))
+    };
+    assert_eq!(follows((2027, 2027), "2026-12-31T23:59:30Z"), Ok(()));
+    let early = follows((2027, 2027), "2026-12-31T23:58:00Z").unwrap_err();
+    assert_eq!(early, "it is not valid before 2027-01-01T00:00:00Z");
+    let late = follows((2027, 2027), "2027-12-31T00:00:01Z").unwrap_err();
+    assert_eq!(late, "it expired at 2027-12-31T00:00:00Z");
+    assert_eq!(follows((2020, 2021), "2027-01-01T00:00:00Z"), Ok(()));
+}
+
+#[test]
+fn one_for_another_host_follows_none() {
+    let cases: [(&[&str], &[&str], bool); 9] = [
+        (&["10.0.0.1", "one.example"], &["10.0.0.1"], true),
+        (
+            &["10.0.0.1", "all.example"],
+            &["10.0.0.2", "all.example"],
+            false,
+        ),
+        (&["wrong.example"], &["10.0.0.1"], true),
+        (&["one.example", "old.example"], &["one.example"], true),
+        (&["one.example"], &["*.example"], true),
+        (&["*.example"], &["one.example"], true),
+        (&["one.example"], &["two.example"], false),
+        (&["192.0.2.1"], &[], false),
+        (&[], &["one.example"], true),
+    ];
+    for (present, next, may) in cases {
+        let present = certificate(present, (2026, 2027));
+        let next = certificate(next, (2026, 2028));
+        let checked = next.check_after(&present, "10.0.0.1", at("2027-06-01T00:00:00Z"));
+        assert_eq!(checked.is_ok(), may, "{next:?} after {present:?}");
+    }
+}
