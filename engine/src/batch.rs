@@ -130,6 +130,13 @@ impl Batch {
         Ok(Vec::new())
     }
 
+    /// The shards that an encoded batch has records of, as far as it is whole.
+    pub fn places_in(bytes: &[u8]) -> impl Iterator<Item = Place> {
+        let parts = Self::peek(bytes).is_ok().then(|| parts_in(bytes));
+        let parts = parts.into_iter().flatten().flatten();
+        parts.map(|(place, _)| place)
+    }
+
     /// The tags of an encoded batch, without decoding its records: all the proposer needs to see.
     pub fn peek(bytes: &[u8]) -> Result<(Tag, Tag), DecodeError> {
         match bytes.first() {

@@ -27,6 +27,7 @@ use crate::control::beats::{CLOCKS_PROTOCOL, run_beats};
 use crate::control::reconcile::run_reconciler;
 use crate::control::recover::second_life::run_search;
 use crate::group::agreed_time::AgreedTime;
+use crate::group::deleted_flows::DeletedFlows;
 use crate::group::flow_reader::FlowReader;
 use crate::group::groups::{Groups, group_error};
 use crate::group::keeper::run_keeper;
@@ -82,6 +83,7 @@ impl Node {
         };
         let stop = Arc::new(AtomicBool::new(false));
         let (shards, actor) = start_actor(&around, &stop);
+        *shards.deleted() = DeletedFlows::load(&store);
         let credentials = Credentials::of(&store);
         credentials.set_protocols(options.protocols.clone());
         let Cluster { nodes, removed, .. } = &*known.cluster;

@@ -2,6 +2,7 @@
 //! move, nodes die and come back.
 
 mod clock;
+mod quiet;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -240,6 +240,7 @@ impl ActorTask {
                 break;
             };
             heard = true;
+            self.group.note(&event);
             match event {
                 LogEvent::Batch { index, bytes } => actor.handle_batch(index, &bytes)?,
                 LogEvent::Blank { index, leader } => self.hear_blank(actor, index, leader)?,

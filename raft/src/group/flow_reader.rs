@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::{Batch, OrderId, PromotionId, Record, ShardId, UnixMs};
 use qiang_storage::{GroupLog, node_number};
 use serde::{Deserialize, Serialize};
@@ -26,12 +25,12 @@ use crate::group::shard_group::ShardGroup;
 use crate::group::steady_time::EARLIEST;
 use crate::log::types::batch_in;
 use crate::peer::FRAME_BYTES_MAX;
-use crate::world::{blocking, room, watch};
+use crate::world::{blocking, room};
 
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 1 << 20;
 
-/// How often a reader that waits looks at most, however often its log advances.
+/// How often a reader that waits looks at most, however often its shard has new flows.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// Bytes that are read first to find what is old, and last: in all a third more.
@@ -280,12 +279,12 @@ impl FlowReader {
         let mut runs = self.runs().into_iter();
         let first = runs.find(|run| run.start >= begins_at);
         let first = first.map_or(applied + 1, |run| run.start);
-        if next < first {
+        if next < first && !self.group.deleted().had_none(self.shard, next, first) {
             return Err(FlowError::Forgotten {
                 oldest: before(first),
             });
         }
-        Ok(next)
+        Ok(next.max(first))
     }
 
     /// The first index from `index` on that may hold flows of the shard: between the end of the log
@@ -335,32 +334,36 @@ impl FlowReader {
         stop: impl Fn() -> bool,
     ) -> Result<Page, FlowError> {
         let until = Instant::now() + query.wait;
-        // Subscribed before the first look, so that no advance is missed.
-        let mut advances = self.advances();
         let query = Arc::new(query.clone());
         let mut after = query.after;
         loop {
             let looked_at = Instant::now();
-            advances.mark_seen();
+            // Subscribed before the look, so that no flow is missed.
+            let mut news = self.group.news.next(self.shard);
             let applied = *self.group.applied.borrow();
-            let (reader, asked) = (self.clone(), query.clone());
-            let read = move || reader.read(after, asked.limit, |record| asked.wants(record));
-            let page = blocking(read).await;
-            let page = page.map_err(|error| FlowError::Storage(error.to_string()))??;
+            let page = self.look(after, &query).await?;
             let waiting = page.flows.is_empty() && page.gap.is_none() && !stop();
-            if !waiting || !matches!(timeout_at(until, advances.next()).await, Ok(true)) {
+            if !waiting || !matches!(timeout_at(until, news.next()).await, Ok(true)) {
                 return Ok(page);
             }
-            // What was looked at in vain is not looked at with every commit again, nor does a
-            // reader look with every commit where only others' flows come.
-            after = after.max(before(applied + 1));
+            // What was looked at in vain is not looked at again, nor what other shards had since;
+            // nor does a reader look with every commit where only flows come that it does not want.
+            let first = *news.borrow();
+            after = after.max(before(first.max(applied + 1)));
             sleep_until(until.min(looked_at + LOOK_EVERY)).await;
         }
     }
 
-    /// Tells of every advance of the log.
-    fn advances(&self) -> watch::Receiver<u64> {
-        self.group.applied.subscribe()
+    /// What is there now. It takes a thread only if the shard has anything after the cursor.
+    async fn look(&self, after: u64, query: &Arc<FlowQuery>) -> Result<Page, FlowError> {
+        if self.start(after)? > self.group.news.last(self.shard) {
+            let (flows, gap) = (Vec::new(), None);
+            return Ok(Page { flows, gap });
+        }
+        let (reader, asked) = (self.clone(), query.clone());
+        let read = move || reader.read(after, asked.limit, |record| asked.wants(record));
+        let page = blocking(read).await;
+        page.map_err(|error| FlowError::Storage(error.to_string()))?
     }
 }
 
@@ -380,7 +383,7 @@ impl OldFlows {
         let mut end = None;
         // Most often the first entry is young.
         let mut bytes_max = LOOK_BYTES_MIN;
-        for run in log.runs() {
+        for run in log.runs().into_iter().take_while(|run| run.start < to) {
             self.next = self.next.max(run.start);
             while self.next < run.end.min(to) {
                 if bytes_max > LOOK_BYTES_MAX {

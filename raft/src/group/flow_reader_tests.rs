@@ -1,6 +1,7 @@
 //! What a reader makes of one log: where it goes on, where it ends, and what it says of gaps.
 
 use bytes::Bytes;
+use openraft::async_runtime::watch::WatchSender;
 use openraft::entry::RaftEntry;
 use qiang_engine::{Place, Tag, TryId};
 use qiang_storage::{GroupId, Store};
@@ -272,4 +273,16 @@ fn what_says_nothing_is_passed_over_for_good() {
         assert!(looks < 10, "it goes on");
     }
     assert!(looks > 0, "it takes more than one look");
+}
+
+#[test]
+fn a_look_that_ends_before_a_gap_goes_on_where_it_ended() {
+    let shelf = Shelf::new();
+    shelf.append_at(1, later(50), 1, 0);
+    shelf.append_at(2, later(50), 1, 0);
+    shelf.skip_to(4);
+    shelf.append_at(5, later(150), 1, 0);
+    let mut old = OldFlows::default();
+    let mut look = |to| old.look(&shelf.reader.log, later(100), later(200), to);
+    assert_eq!((look(2), look(6)), (Some(2), Some(3)));
 }

@@ -1,29 +1,32 @@
 //! The keeper: now and then it has a group's next snapshot built by replay, lets
 //! Raft purge what the snapshot holds, and deletes flows past their retention. One
 //! group at a time, in the background.
+//!
+//! A snapshot is due when the log has grown enough, or when old flows wait for one: so time alone
+//! deletes them, however quiet a shop is.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use qiang_engine::UnixMs;
 use qiang_storage::{GroupId, SnapshotDir, SnapshotInfo, Store};
 use tokio::time::Instant;
 
 use crate::group::agreed_time::AgreedTime;
-use crate::group::flow_reader::OldFlows;
+use crate::group::flow_retention::{Age, FlowRetention};
 use crate::group::groups::Groups;
+use crate::group::leadership::Leadership;
 use crate::group::old_logs::flow_groups;
 use crate::group::raft::GroupRaft;
-use crate::group::shard_group::ShardGroup;
 use crate::group::steady_time::Timekeeper;
 use crate::log::group_id::{GROUPS, SALES};
+use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, TypeConfig};
 use crate::options::PolicyCell;
 use crate::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
-use crate::world::blocking;
+use crate::world::{blocking, spawn};
 
 /// How often the keeper looks at all groups.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -40,9 +43,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// Bytes of the disk that stay free for the log while a snapshot is written, or received.
 pub const ROOM_FOR_THE_LOG: u64 = 64 << 20;
-
-/// Looks for old flows in one round, as long as each finds more: some hundred megabytes.
-const LOOKS_AT_ONCE: usize = 32;
 
 /// The pause between two looks whether a snapshot is made.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -84,7 +84,7 @@ pub async fn run_keeper(
     mut timekeeper: Timekeeper,
 ) {
     let mut failures: BTreeMap<GroupId, Failure> = BTreeMap::new();
-    let mut old: BTreeMap<GroupId, OldFlows> = BTreeMap::new();
+    let mut old: BTreeMap<GroupId, FlowRetention> = BTreeMap::new();
     loop {
         timekeeper.look(clock.now()).await;
         tokio::time::sleep(ROUND_INTERVAL).await;
@@ -96,7 +96,11 @@ pub async fn run_keeper(
             let before = failures.get(&group);
             if before.is_none_or(|before| before.at.elapsed() >= RETRY_AFTER) {
                 let replays = before.map_or(0, |before| before.replays);
-                match snapshot_if_due(&groups, group, &raft, snapshot_entries).await {
+                let mut made = snapshot_if_due(&groups, group, &raft, snapshot_entries).await;
+                if let Some(old) = old.get(&group).filter(|_| group == SALES && made.is_ok()) {
+                    made = let_go(&groups, &raft, old.end()).await;
+                }
+                match made {
                     Ok(()) => drop(failures.remove(&group)),
                     Err(error) => {
                         tracing::warn!(group = group.0, %error, "a snapshot was not made");
@@ -113,8 +117,13 @@ pub async fn run_keeper(
             let now = clock.now();
             let retention_ms = policy.get().flow_retention_ms;
             let before = timekeeper.time().before(now, retention_ms);
+            let age = Age {
+                retention_ms,
+                before,
+                now,
+            };
             let known = old.remove(&group).unwrap_or_default();
-            let known = forget_flows(&groups, group, known, before, now).await;
+            let known = forget_flows(&groups, group, known, age).await;
             old.insert(group, known);
         }
     }
@@ -131,12 +140,7 @@ async fn snapshot_if_due(
         (index(metrics.last_applied), index(metrics.snapshot))
     };
     let (applied, snapshot) = raft.look(reached);
-    let shard = groups.shards_of(group);
-    let bytes = |counter: fn(&ShardGroup) -> &AtomicU64| {
-        shard.map_or(0, |shard| counter(shard).load(Ordering::Relaxed))
-    };
-    let log_bytes = bytes(|shard| &shard.log_bytes);
-    let grown = log_bytes.saturating_sub(bytes(|shard| &shard.snapshot_bytes));
+    let grown = grown(groups, group);
     let newest = newest(&groups.store.snapshots(group));
     let newest_bytes = newest.as_ref().map_or(0, |newest| newest.bytes);
     let due = Due::after(newest_bytes, snapshot_entries);
@@ -149,11 +153,76 @@ async fn snapshot_if_due(
         return Ok(());
     }
     let bytes = newest_bytes + grown.min(due.bytes);
-    make_snapshot(groups, group, raft, bytes).await?;
-    if let Some(shard) = shard {
-        shard.snapshot_bytes.store(log_bytes, Ordering::Relaxed);
+    make_snapshot(groups, group, raft, bytes).await
+}
+
+/// Does what it takes for the old entries of the sales, those before `end`, to be deleted: two
+/// snapshots must hold them, and Raft must have purged them.
+async fn let_go(groups: &Groups, raft: &GroupRaft, end: u64) -> Result<(), BuildError> {
+    let fail = |why: String| BuildError::Write(io::Error::other(why));
+    // What went while there was a single snapshot still asks for a second.
+    let end = end.max(groups.shards.deleted().end());
+    let Some(last_old) = end.checked_sub(1) else {
+        return Ok(());
+    };
+    let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
+    let (applied, snapshot, purged) = raft
+        .look(|metrics| [metrics.last_applied, metrics.snapshot, metrics.purged].map(index))
+        .into();
+    let kept = groups.store.snapshots(SALES).list();
+    let kept = kept.map_err(|error| fail(error.to_string()))?;
+    let is_held = matches!(&kept[..], [oldest, _, ..] if oldest.index.min(snapshot) >= last_old);
+    if !is_held && applied > snapshot.max(last_old) {
+        let bytes = kept.last().map_or(0, |newest| newest.bytes) + grown(groups, SALES);
+        if snapshot < last_old {
+            let log = groups.store.log(SALES);
+            let log = LogStore::new(log.map_err(|error| fail(error.to_string()))?);
+            let before_last = log.id_at(applied - 1).map_err(BuildError::Replay)?;
+            // A snapshot from the leader has taken its place meanwhile.
+            if before_last.is_none() {
+                return Ok(());
+            }
+            write_snapshot(groups, SALES, before_last, bytes).await?;
+        }
+        make_snapshot(groups, SALES, raft, bytes).await?;
+    } else if !is_held {
+        go_on(groups, raft);
+        // The last entry is old itself, so the leader goes on, whoever that is.
+        if applied <= last_old {
+            return Ok(());
+        }
+    }
+    if purged < last_old {
+        let told = raft.trigger().purge_log(last_old).await;
+        told.map_err(|error| fail(error.to_string()))?;
     }
     Ok(())
+}
+
+/// Has a leader whose log stands still write a blank entry: two snapshots need two entries to end
+/// at, on every node.
+fn go_on(groups: &Groups, raft: &GroupRaft) {
+    let stands_still = raft.look(|metrics| {
+        metrics.last_log_index == metrics.last_applied.map(|applied| applied.index)
+    });
+    let is_paused = groups.shards.paused.load(Ordering::Acquire);
+    let leads = raft.look(|metrics| Leadership(metrics).is_caught_up());
+    if stands_still && leads && !is_paused {
+        let raft = raft.clone();
+        spawn(async move {
+            if let Err(error) = raft.write_blank().await {
+                tracing::debug!(%error, "a blank entry was not written");
+            }
+        });
+    }
+}
+
+/// Bytes of log since a group's last snapshot.
+fn grown(groups: &Groups, group: GroupId) -> u64 {
+    groups.shards_of(group).map_or(0, |shards| {
+        let log_bytes = shards.log_bytes.load(Ordering::Relaxed);
+        log_bytes.saturating_sub(shards.snapshot_bytes.load(Ordering::Relaxed))
+    })
 }
 
 /// Whether a group has a single snapshot that no flows can make again, because several logs were
@@ -165,12 +234,11 @@ fn is_irreplaceable(store: &Store, group: GroupId) -> bool {
     is_joined && kept.is_ok_and(|kept| kept.len() < SNAPSHOTS_KEPT)
 }
 
-/// Writes a snapshot, likely of about so many bytes, of all that a group has applied by now, and
-/// has its Raft take that over.
-pub async fn make_snapshot(
+/// Writes a group's snapshot up to an entry that is applied, likely of about so many bytes.
+async fn write_snapshot(
     groups: &Groups,
     group: GroupId,
-    raft: &GroupRaft,
+    last_log_id: Option<LogId>,
     bytes: u64,
 ) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
@@ -182,18 +250,32 @@ pub async fn make_snapshot(
             "no space: {needed} bytes must be free on the disk, and {free} are"
         )));
     }
-    let applied = raft.look(|metrics| metrics.last_applied);
     let builder = SnapshotBuilder {
         log: groups
             .store
             .log(group)
             .map_err(|error| fail(error.to_string()))?,
         snapshots: groups.store.snapshots(group),
-        last_log_id: applied,
+        last_log_id,
         is_written: false,
     };
     let built = blocking(move || builder.build()).await;
-    built.map_err(BuildError::Write)??;
+    built.map_err(BuildError::Write)?
+}
+
+/// Writes a snapshot, likely of about so many bytes, of all that a group has applied by now, and
+/// has its Raft take that over.
+pub async fn make_snapshot(
+    groups: &Groups,
+    group: GroupId,
+    raft: &GroupRaft,
+    bytes: u64,
+) -> Result<(), BuildError> {
+    let fail = |why: String| BuildError::Write(io::Error::other(why));
+    let shards = groups.shards_of(group);
+    let log_bytes = shards.map_or(0, |shards| shards.log_bytes.load(Ordering::Relaxed));
+    let applied = raft.look(|metrics| metrics.last_applied);
+    write_snapshot(groups, group, applied, bytes).await?;
     let told = raft.trigger().snapshot().await;
     told.map_err(|error| fail(error.to_string()))?;
     let mut told_at = Instant::now();
@@ -212,6 +294,9 @@ pub async fn make_snapshot(
             let told = raft.trigger().snapshot().await;
             told.map_err(|error| fail(error.to_string()))?;
         }
+    }
+    if let Some(shards) = shards {
+        shards.snapshot_bytes.store(log_bytes, Ordering::Relaxed);
     }
     Ok(())
 }
@@ -255,51 +340,24 @@ fn newest(snapshots: &SnapshotDir) -> Option<SnapshotInfo> {
     snapshots.list().ok()?.pop()
 }
 
-/// Deletes flows of before `before`, as far as an older snapshot than the newest
-/// holds their effects: from what stays the shard can be rebuilt even if the newest goes bad.
+/// Deletes what is old in a group's log and may go.
 async fn forget_flows(
     groups: &Arc<Groups>,
     id: GroupId,
-    mut old: OldFlows,
-    before: UnixMs,
-    now: UnixMs,
-) -> OldFlows {
+    mut retention: FlowRetention,
+    age: Age,
+) -> FlowRetention {
     let groups = groups.clone();
     let forget = move || {
-        let forgotten = forget_old(&groups.store, id, &mut old, before, now);
-        if let Err(error) = forgotten {
+        if let Err(error) = retention.forget_old(&groups, id, age) {
             tracing::warn!(%error, "flows past their retention could not be deleted");
         }
-        old
+        retention
     };
     blocking(forget).await.unwrap_or_else(|error| {
         tracing::error!(%error, "deleting flows panicked");
-        OldFlows::default()
+        FlowRetention::default()
     })
-}
-
-fn forget_old(
-    store: &Store,
-    id: GroupId,
-    old: &mut OldFlows,
-    before: UnixMs,
-    now: UnixMs,
-) -> io::Result<()> {
-    let log = store.log(id).map_err(io::Error::other)?;
-    let kept = store.snapshots(id).list().map_err(io::Error::other)?;
-    let to = match (kept.as_slice(), log.floor()) {
-        ([oldest, _, ..], Some((floor, _))) => oldest.index.min(floor),
-        // One that was joined to another is needed by readers alone.
-        (_, Some((floor, _))) if id != SALES => floor + 1,
-        _ => return Ok(()),
-    };
-    for _ in 0..LOOKS_AT_ONCE {
-        let Some(end) = old.look(&log, before, now, to) else {
-            break;
-        };
-        log.forget_below(end).map_err(io::Error::other)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

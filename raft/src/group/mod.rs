@@ -2,7 +2,10 @@
 
 pub mod agreed_time;
 pub mod contacts;
+pub mod deleted_flows;
+pub mod flow_news;
 pub mod flow_reader;
+pub mod flow_retention;
 pub mod groups;
 pub mod history;
 pub mod keeper;

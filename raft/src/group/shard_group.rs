@@ -13,12 +13,14 @@ use qiang_engine::seen::Met;
 use qiang_engine::{ShardId, protocol};
 
 use crate::group::contacts::Contacts;
+use crate::group::deleted_flows::DeletedFlows;
+use crate::group::flow_news::FlowNews;
 use crate::group::leadership::Leadership;
 use crate::group::raft::GroupRaft;
 use crate::group::status::{GroupStatus, raft_status};
 use crate::log::types::TypeConfig;
-use crate::mailbox::Mailbox;
 use crate::mailbox::question::Reply;
+use crate::mailbox::{LogEvent, Mailbox};
 use crate::world::{random_u64, watch};
 
 /// The group of all shards on this node: they share a log, and thereby its Raft instance and its
@@ -41,6 +43,10 @@ pub struct ShardGroup {
     protocol: AtomicU16,
     /// Log index up to which the actor has taken committed entries.
     pub applied: watch::Sender<u64>,
+    /// Which shards the applied entries have flows of.
+    pub news: FlowNews,
+    /// The same of those that retention has deleted.
+    deleted: Mutex<DeletedFlows>,
     /// Log indexes of void batches, ascending.
     pub voids: RwLock<Vec<u64>>,
     /// Why the shard was stopped, if it was.
@@ -78,6 +84,8 @@ impl ShardGroup {
             given_away: AtomicU64::new(0),
             protocol: AtomicU16::new(protocol::OLDEST),
             applied: watch::Sender::new(0),
+            news: FlowNews::default(),
+            deleted: Mutex::default(),
             voids: RwLock::default(),
             stopped: RwLock::default(),
             deciding: AtomicBool::new(false),
@@ -163,6 +171,16 @@ impl ShardGroup {
         };
     }
 
+    /// Notes for readers of flows what the actor is about to hear of the log.
+    pub fn note(&self, event: &LogEvent) {
+        match event {
+            LogEvent::Batch { index, bytes } => self.news.note_batch(*index, bytes),
+            LogEvent::Snapshot { index, .. } => self.news.note_all(*index),
+            LogEvent::Reset => self.news.note_all(0),
+            _ => {}
+        }
+    }
+
     /// Shows others how far the actor is.
     pub fn show(&self, actor: &Actor<Reply>) {
         let index = actor.applied_index();
@@ -184,6 +202,7 @@ impl ShardGroup {
             voids.clone_into(&mut self.voids.write().unwrap_or_else(PoisonError::into_inner));
         }
         show_applied();
+        self.news.tell();
         for (facade, shard) in self.shards.iter().zip(&actor.replica().shards) {
             if actor.pending() == 0 {
                 facade.show_digest(index, shard.digest());
@@ -212,6 +231,11 @@ impl ShardGroup {
             .unwrap_or_else(PoisonError::into_inner)
             .binary_search(&index)
             .is_ok()
+    }
+
+    /// What is known of the entries that retention has deleted, for a moment.
+    pub fn deleted(&self) -> MutexGuard<'_, DeletedFlows> {
+        self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A shard of this group.

@@ -18,7 +18,6 @@ use crate::world::blocking;
 
 /// Where it is kept in the data directory, in milliseconds of Unix time.
 const FILE: &str = "steady-time";
-const FILE_NEXT: &str = "steady-time.next";
 
 /// How often it is written down: often enough that a restart costs nothing, see [`BELIEVED`].
 const SAVE_EVERY: Duration = Duration::from_mins(10);
@@ -127,7 +126,8 @@ impl Timekeeper {
         }
         self.saved_at = Some(Instant::now());
         let (dir, now) = (self.dir.clone(), self.time.now());
-        let saved = blocking(move || save(&dir, now)).await.flatten();
+        let save = move || replace_file(&dir, FILE, &format!("{}\n", now.0));
+        let saved = blocking(save).await.flatten();
         if let Err(error) = saved {
             tracing::debug!(%error, "steady time was not written down");
         }
@@ -145,13 +145,13 @@ impl Timekeeper {
     }
 }
 
-/// Writes it down so that a crash leaves this or what was there before.
-fn save(dir: &Path, now: UnixMs) -> io::Result<()> {
-    let next = dir.join(FILE_NEXT);
+/// Writes a small file so that a crash leaves this or what was there before.
+pub(super) fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
+    let next = dir.join(format!("{name}.next"));
     let mut file = File::create(&next)?;
-    writeln!(file, "{}", now.0)?;
+    file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(next, dir.join(FILE))
+    fs::rename(next, dir.join(name))
 }
 
 #[cfg(test)]

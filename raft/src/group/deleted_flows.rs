@@ -1,0 +1,145 @@
+//! Where each shard had its last flow among the entries that retention has deleted.
+//!
+//! A reader's cursor stays at the last flow of its shard while the log goes on. By this a reader of
+//! a quiet shard, who has missed nothing, is told from one who comes too late.
+//!
+//! Invariant: what is not known counts as a flow of every shard. So a file that is lost, damaged
+//! or behind can have a reader refused, and never lets one miss a flow.
+
+use std::fs;
+use std::io;
+
+use qiang_engine::routing::SHARDS;
+use qiang_engine::{Batch, ShardId};
+use qiang_storage::{GroupLog, Store};
+
+use crate::group::steady_time::replace_file;
+use crate::log::types::batch_in;
+
+/// Where it is kept in the data directory: one line of words, which are the format, the history,
+/// `end`, `last` and a checksum of all before it.
+const FILE: &str = "deleted-flows";
+const FORMAT: &str = "1";
+
+/// Bytes of entries read at once.
+const READ_BYTES: usize = 1 << 20;
+
+/// What is known of the beginning of the log of the sales.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DeletedFlows {
+    /// The history that it is true of.
+    history: String,
+    /// It speaks of the entries before this one.
+    end: u64,
+    /// For each shard, the last of them that may have had flows of it.
+    last: [u64; SHARDS as usize],
+}
+
+impl DeletedFlows {
+    /// What was written down in this store of its present history.
+    pub fn load(store: &Store) -> Self {
+        let text = fs::read_to_string(store.dir().join(FILE)).unwrap_or_default();
+        let mut known = Self::parse(&text).unwrap_or_default();
+        known.keep_if_of(store.identity().history());
+        known
+    }
+
+    /// Writes it down.
+    pub fn save(&self, store: &Store) -> io::Result<()> {
+        replace_file(store.dir(), FILE, &self.text())
+    }
+
+    /// Begins anew, unless it is of this history.
+    pub fn keep_if_of(&mut self, history: &str) {
+        if self.history != history {
+            *self = DeletedFlows {
+                history: history.to_owned(),
+                ..Self::default()
+            };
+        }
+    }
+
+    /// The entry before which all is deleted, or about to be.
+    pub fn end(&self) -> u64 {
+        self.end
+    }
+
+    /// Whether the shard is known to have had no flows from entry `from` to before `to`.
+    pub fn had_none(&self, shard: ShardId, from: u64, to: u64) -> bool {
+        self.last[usize::from(shard.0)] < from && to <= self.end
+    }
+
+    /// Goes through the entries before `end`, which are about to be deleted. Blocks on the disk.
+    pub fn pass(&mut self, log: &GroupLog, end: u64, is_void: impl Fn(u64) -> bool) {
+        // Before logs were joined, shards had other places.
+        let joined = log.joined_up_to().map_or(0, |joined| joined + 1);
+        self.pass_unread(log.first_index().unwrap_or(end).max(joined).min(end));
+        while self.end < end {
+            let values = log.read(self.end, end, READ_BYTES).unwrap_or_default();
+            if values.is_empty() {
+                return self.pass_unread(end);
+            }
+            for value in values {
+                let Ok(batch) = batch_in(self.end, &value) else {
+                    return self.pass_unread(end);
+                };
+                let batch = batch.filter(|_| !is_void(self.end)).unwrap_or_default();
+                for place in Batch::places_in(&batch) {
+                    if let Some(last) = self.last.get_mut(place.index()) {
+                        *last = self.end;
+                    }
+                }
+                self.end += 1;
+            }
+        }
+    }
+
+    fn pass_unread(&mut self, end: u64) {
+        if end > self.end {
+            self.last.fill(end - 1);
+            self.end = end;
+        }
+    }
+
+    fn text(&self) -> String {
+        let last = self.last.map(|last| last.to_string()).join(" ");
+        let words = format!("{FORMAT} {} {} {last}", self.history, self.end);
+        format!("{words} {:08x}\n", crc32c::crc32c(words.as_bytes()))
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split(' ').skip(1);
+        let mut known = DeletedFlows {
+            history: words.next()?.to_owned(),
+            end: words.next()?.parse().ok()?,
+            ..Self::default()
+        };
+        for last in &mut known.last {
+            *last = words.next()?.parse().ok()?;
+        }
+        // That compares format and checksum.
+        (known.text() == text).then_some(known)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GOLDEN: &str = include_str!("deleted_flows_v1.golden");
+
+    #[test]
+    fn the_file_is_read_as_it_was_written_or_not_at_all() {
+        let mut known = DeletedFlows::default();
+        known.keep_if_of("93f7");
+        known.end = 900;
+        known.last[3] = 417;
+        assert_eq!(DeletedFlows::parse(GOLDEN), Some(known.clone()));
+        assert_eq!(known.text(), GOLDEN);
+        assert_eq!(DeletedFlows::parse(&GOLDEN.replace("417", "416")), None);
+        assert_eq!(DeletedFlows::parse(&GOLDEN[..20]), None);
+        assert!(known.had_none(ShardId(3), 418, 900));
+        known.keep_if_of("another");
+        assert!(!known.had_none(ShardId(3), 418, 900));
+    }
+}
