@@ -23,7 +23,7 @@ const BYTES_MAX = 1 << 20;
 const ROWS_AT_ONCE = 200;
 
 /** @type {Values} How the file is to be read. */
-let settings = { time_zone: ZONE, currency: "CNY" };
+let settings = { time_zone: ZONE, currency: "" };
 
 /** @type {{ file?: File, sheets?: string[] }} */
 let chosen = {};
@@ -56,7 +56,7 @@ export const show = (_, place) => [
       "label",
       {},
       t("terms.currency"),
-      element("input", { name: "currency", value: settings.currency, size: 4 }),
+      element("input", { name: "currency", value: settings.currency, size: 4, placeholder: "CNY" }),
     ),
     chosen.sheets && sheetChoice(chosen.sheets),
   ),

@@ -17,6 +17,9 @@ const ROWS_SEARCHED: usize = 50;
 /// Cells of such a row that may be headings: ten times as many as mean something.
 const HEADINGS_MAX: usize = 256;
 
+/// What stands between the words of a heading, behind its name.
+const BETWEEN_WORDS: [char; 10] = [' ', '(', ')', '[', ']', '【', '】', ',', ';', '、'];
+
 /// What a column holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Field {
@@ -165,7 +168,8 @@ pub(super) struct Column {
     /// Which column it is, from 0.
     pub(super) at: u32,
     pub(super) heading: String,
-    /// What the heading says of the unit, currency or zone: `元` of `原价（元）`.
+    /// The words of the heading beside its name, with blanks between them. They may say the unit,
+    /// currency or zone: `元 必填` of `原价（单位：元，必填）`.
     pub(super) note: String,
 }
 
@@ -302,7 +306,15 @@ fn column(at: u32, heading: String) -> Option<Column> {
     } else {
         note
     };
-    let note = unit.unwrap_or(note).to_owned();
+    // 活动价 USD
+    let is_short = |word: &&str| !word.is_ascii() || word.len() <= 3 || word.contains('+');
+    let words = name
+        .split(' ')
+        .filter(is_short)
+        .chain(note.split(BETWEEN_WORDS));
+    let words = words.map(|word| word.trim_start_matches("单位").trim_matches([':', '*']));
+    let words = words.filter(|word| !word.is_empty() && field_named(word).is_none());
+    let note = words.chain(unit).collect::<Vec<_>>().join(" ");
     Some(Column {
         field,
         rank,

@@ -130,10 +130,13 @@ fn start_of(promotion: &Value) -> Option<Timestamp> {
 }
 
 fn runs_on(promotion: &Value, day: Date, zone: &TimeZone) -> bool {
-    promotion["state"] != "deleted"
-        && start_of(promotion).is_none_or(|start| zone.to_datetime(start).date() <= day)
-        && time_of(&promotion["ends_at"])
-            .is_none_or(|end| zone.to_datetime(end) > day.at(0, 0, 0, 0))
+    let first_day = start_of(promotion).map(|start| zone.to_datetime(start).date());
+    let goes_on = match time_of(&promotion["ends_at"]) {
+        Some(end) => zone.to_datetime(end) > day.at(0, 0, 0, 0),
+        // One that was called off does not say when.
+        None => promotion["state"] != "ended" || first_day == Some(day),
+    };
+    promotion["state"] != "deleted" && first_day.is_none_or(|first| first <= day) && goes_on
 }
 
 fn row(promotion: &Value, zone: &TimeZone) -> Vec<String> {

@@ -43,11 +43,11 @@ pub(super) struct TermsArgs {
         long,
         value_name = "AMOUNT",
         alias = "promotion-price",
-        conflicts_with = "promotion_cents"
+        conflicts_with_all = ["original_cents", "promotion_cents"]
     )]
     price: Option<String>,
     /// Price outside the promotion
-    #[arg(long, value_name = "AMOUNT", conflicts_with = "original_cents")]
+    #[arg(long, value_name = "AMOUNT", conflicts_with_all = ["original_cents", "promotion_cents"])]
     original_price: Option<String>,
     /// As --original-price, in minor units
     #[arg(long, value_name = "CENTS", requires_all = ["promotion_cents", "currency"])]

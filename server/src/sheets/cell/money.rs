@@ -2,7 +2,7 @@
 //!
 //! Invariant: an amount is never rounded, nor taken for one of another currency than it names.
 
-use super::number::{check_clear, split_factor, split_unit, times};
+use super::number::{check_clear, factor_of, split_factor, split_unit, times};
 use super::{Fault, is_among, plain};
 
 /// The currency of prices for which nobody names one.
@@ -13,7 +13,7 @@ pub(crate) const CENTS_MAX: u64 = (1 << 53) - 1;
 
 /// Signs and words for currencies, and which they may stand for: the first unless another is named.
 /// `$` alone says none.
-const SIGNS: [(&str, &str); 9] = [
+const SIGNS: [(&str, &str); 10] = [
     ("¥", "CNY|JPY"),
     ("元", "CNY|HKD|TWD|MOP"),
     ("rmb|yuan|人民币", "CNY"),
@@ -21,7 +21,8 @@ const SIGNS: [(&str, &str); 9] = [
     ("£|英镑", "GBP"),
     ("円|日元", "JPY"),
     ("hk$|港币|港元", "HKD"),
-    ("us$|美元", "USD"),
+    ("nt$|台币|新台币", "TWD"),
+    ("us$|美元|美金", "USD"),
     ("$", "|USD|AUD|CAD|HKD|MXN|NZD|SGD|TWD"),
 ];
 
@@ -86,10 +87,22 @@ fn parts(text: &str) -> (&str, &str, &str) {
 pub(crate) fn currency_in(cell: &str, note: &str) -> Option<String> {
     let text = plain(cell);
     let (before, number, after) = parts(&text);
-    let mut signs = [note, after, before]
-        .into_iter()
-        .filter(|_| !number.is_empty());
-    signs.find_map(meaning)
+    let signs = signs_of(note).chain([after, before]);
+    signs.filter(|_| !number.is_empty()).find_map(meaning)
+}
+
+/// The words of a heading's note as they may be signs: `元` of `万元`, `人民币` of `人民币分`.
+fn signs_of(note: &str) -> impl Iterator<Item = &str> {
+    let words = note.split(' ');
+    words.map(|word| factor_of(word).1.trim_end_matches('分'))
+}
+
+/// Whether a heading says that amounts are in minor units.
+fn says_cents(note: &str) -> bool {
+    note.split(' ').any(|word| {
+        let of_currency = word.strip_suffix('分').and_then(meanings);
+        is_among(word, "分|cent|cents") || of_currency.is_some()
+    })
 }
 
 /// Minor units of `currency`, in a column whose heading has this `note`.
@@ -103,19 +116,26 @@ pub(crate) fn cents(cell: &str, note: &str, currency: &str) -> Result<u64, Fault
     };
     let text = plain(cell);
     let (before, number, after) = parts(&text);
-    let (factor, after) = split_factor(after, note);
+    let (factor, after) = split_factor(after, note, |unit| {
+        unit.is_empty() || meanings(unit).is_some()
+    });
     let signs = [before, after].into_iter().filter(|sign| !sign.is_empty());
     let named: Vec<&str> = signs
         .map(meanings)
         .collect::<Option<_>>()
         .ok_or_else(wrong)?;
-    let in_cents = named.is_empty() && is_among(note, "分|cent|cents");
+    let in_cents = named.is_empty() && says_cents(note);
     let decimals = if in_cents { 0 } else { decimals(currency) };
     check_clear(number, if decimals == 3 { ',' } else { '.' })?;
     let cents = times(number, factor * 10_u64.pow(decimals)).ok_or_else(wrong)?;
+    let is_unknown = |sign: &&str| sign.ends_with(['元', '币', '角']) && meanings(sign).is_none();
+    if let Some(sign) = signs_of(note).find(is_unknown) {
+        let what = format!("stands under {sign}, which is not known: write a code, such as USD");
+        return Err(Fault::new("unclear_currency", what));
+    }
     if !named
-        .iter()
-        .chain(&meanings(note))
+        .into_iter()
+        .chain(signs_of(note).filter_map(meanings))
         .all(|meant| is_among(currency, meant))
     {
         let what = format!("is not in {currency}: say which currency it is in, such as USD");

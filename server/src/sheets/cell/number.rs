@@ -27,7 +27,7 @@ pub(in crate::sheets) fn count(
     let wrong = || Fault::new("not_a_number", "is not a whole number");
     let text = plain(cell);
     let (number, unit) = split_unit(&text);
-    let (factor, unit) = split_factor(unit, note);
+    let (factor, unit) = split_factor(unit, note, |unit| is_among(unit, PIECES));
     if !is_among(unit, PIECES) {
         return Err(wrong());
     }
@@ -72,11 +72,12 @@ pub(in crate::sheets) fn duration(cell: &str, note: &str, most_ms: u64) -> Resul
     };
     let text = plain(cell);
     let (number, unit) = split_unit(&text);
-    let unit = if unit.is_empty() { note } else { unit };
-    let (_, ms) = DURATIONS
-        .iter()
-        .find(|(names, _)| is_among(unit, names))
-        .ok_or_else(wrong)?;
+    let known = |word| DURATIONS.iter().find(|(names, _)| is_among(word, names));
+    let (_, ms) = match unit {
+        "" => note.split(' ').find_map(known),
+        _ => known(unit),
+    }
+    .ok_or_else(wrong)?;
     check_clear(number, '.')?;
     within(times(number, *ms).ok_or_else(wrong)?, 1..=most_ms, " ms")
 }
@@ -100,14 +101,26 @@ pub(super) fn split_unit(text: &str) -> (&str, &str) {
     (number, text[number.len()..].trim())
 }
 
-/// 10,000 and `件` of `万件`. Without a unit of its own a cell has the factor of its heading.
-pub(super) fn split_factor<'a>(unit: &'a str, note: &str) -> (u64, &'a str) {
-    for (word, factor) in [('万', 10_000), ('千', 1000)] {
-        if unit.starts_with(word) || unit.is_empty() && note.starts_with(word) {
-            return (factor, unit.strip_prefix(word).unwrap_or(unit));
-        }
+/// 10,000 and `件` of `万件`. Without a unit of its own a cell has the factor of its heading, if that
+/// stands before what `is_unit` knows: `千克` are no thousands.
+pub(super) fn split_factor<'a>(
+    unit: &'a str,
+    note: &str,
+    is_unit: impl Fn(&str) -> bool,
+) -> (u64, &'a str) {
+    if !unit.is_empty() {
+        return factor_of(unit);
     }
-    (1, unit)
+    let mut of_heading = note.split(' ').map(factor_of);
+    let of_heading = of_heading.find(|(factor, unit)| *factor > 1 && is_unit(unit));
+    (of_heading.map_or(1, |(factor, _)| factor), unit)
+}
+
+/// The factor that a word begins with, and the rest of it.
+pub(super) fn factor_of(word: &str) -> (u64, &str) {
+    let mut factors = [('万', 10_000), ('千', 1000)].into_iter();
+    let split = factors.find_map(|(sign, factor)| Some((factor, word.strip_prefix(sign)?)));
+    split.unwrap_or((1, word))
 }
 
 /// Whether `mark` stands between its thousands.

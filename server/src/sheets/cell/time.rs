@@ -218,6 +218,10 @@ fn take_word(text: &mut String, words: &str) -> bool {
 
 /// A day and a time of day, which is 0:00 where there is none.
 fn civil(text: &str) -> Result<DateTime, Fault> {
+    if text.replace(' ', "").contains("上午12") {
+        let what = "may be noon or midnight: write 12:00 or 0:00";
+        return Err(Fault::new("unclear_time", what));
+    }
     // 8点半, 20点整, 20点场
     let mut text = text.trim_end_matches(['整', '场']).replace("点半", "点30");
     let weekday = WEEKDAYS

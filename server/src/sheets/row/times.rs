@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::Reader;
-use crate::sheets::cell::{self, Fault, is_among, time, trimmed};
+use crate::sheets::cell::{self, Fault, time, trimmed};
 use crate::sheets::error::Error;
 use crate::sheets::file::cell_name;
 use crate::sheets::headings::Field;
@@ -82,9 +82,18 @@ impl Reader<'_> {
             return Ok(None);
         };
         let of_caller = self.options.time_zone.as_ref();
+        let day = if matches!(field, Field::Start | Field::StartDay) {
+            Field::StartDay
+        } else {
+            Field::EndDay
+        };
+        let note_of_day = self.given(day).map_or("", |(_, note)| note);
         let read = self.read(*field, |_, note| match time::moment(text, of_row)? {
             Some(at) => Ok(Some(at)),
-            None => time::moment(text, zone_of_heading(note)?.as_ref().or(of_caller)),
+            None => {
+                let named = zone_of_heading(note)?.or(zone_of_heading(note_of_day)?);
+                time::moment(text, named.as_ref().or(of_caller))
+            }
         });
         match (read, self.headings.column(*field)) {
             (Some(None), Some(column)) => Err(Error::ZoneNeeded {
@@ -98,20 +107,24 @@ impl Reader<'_> {
 
 /// The zone that the note of a heading names. One such as `PST` or `美东时间` is not passed over.
 fn zone_of_heading(note: &str) -> Result<Option<TimeZone>, Fault> {
-    if note.is_empty() || is_among(note, "本地时间|当地时间|local time") {
-        return Ok(None);
+    let joined = note.replace(" +", "+").replace(" -", "-");
+    let mut words = [note].into_iter().chain(joined.split(' '));
+    if let Some(zone) = words.clone().find_map(|word| time::zone(word).ok()) {
+        return Ok(Some(zone));
     }
-    let is_zone = note.ends_with("时间")
-        || note.ends_with(" time")
-        || note.len() <= 4
+    let is_zone = |word: &str| {
+        let is_short = word.len() <= 4
             && ["st", "dt", "pt", "et"]
                 .iter()
-                .any(|end| note.ends_with(end));
-    match time::zone(note) {
-        Err(_) if is_zone => {
-            let what = "is in a zone that is not known: name it as in Start (Asia/Shanghai)";
-            Err(Fault::new("unknown_zone", what))
-        }
-        zone => Ok(zone.ok()),
+                .any(|end| word.ends_with(end));
+        let is_local = ["本地时间", "当地时间", "local time"]
+            .iter()
+            .any(|own| word.ends_with(own));
+        !is_local && (is_short || word.ends_with("时间") || word.ends_with(" time"))
+    };
+    if words.any(is_zone) {
+        let what = "is in a zone that is not known: name it as in Start (Asia/Shanghai)";
+        return Err(Fault::new("unknown_zone", what));
     }
+    Ok(None)
 }

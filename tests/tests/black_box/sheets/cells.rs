@@ -51,6 +51,9 @@ fn counts_and_lengths_of_time() {
         "/limits/per_pin",
         &[("2|2万", json!(20_000))],
     );
+    let two = [("2", json!(2))];
+    check(&node, "每人限购（千克）", "/limits/per_pin", &two);
+    check(&node, "限购数量（每单）", "/limits/per_order", &two);
     let lengths = [
         ("15分钟|15 min|900s|0.25h", json!(900_000)),
         ("15|soon", json!("not_a_duration")),
@@ -93,7 +96,20 @@ fn money() {
     check(&node, "List price (net)", "/price/currency", &words);
     let dollars = [("5|$5", json!("USD")), ("€5", json!("unclear_currency"))];
     check(&node, "List price (USD)", "/price/currency", &dollars);
-    for heading in ["原价（分）", "price.original_cents"] {
+    for heading in ["原价 USD", "原价（美金，必填）"] {
+        check(&node, heading, "/price/currency", &[("5", json!("USD"))]);
+    }
+    let five = [("5", json!(500))];
+    check(&node, "原价/千克", "/price/original_cents", &five);
+    let unknown = [("5", json!("unclear_currency"))];
+    check(&node, "原价（韩元）", "/price/original_cents", &unknown);
+    for heading in [
+        "原价（分）",
+        "原价 单位：分",
+        "原价（分）（必填）",
+        "原价（人民币分）",
+        "price.original_cents",
+    ] {
         check(
             &node,
             heading,
@@ -140,7 +156,7 @@ fn times() {
         ("2127/11/11 周三 0:00", json!("other_day")),
         // Shanghai skipped the last of these hours.
         (
-            "01/02/2127|11/11/27 0:00|1988-04-17 2:30",
+            "01/02/2127|11/11/27 0:00|1988-04-17 2:30|2127年11月11日 上午12点",
             json!("unclear_time"),
         ),
         (
@@ -154,12 +170,22 @@ fn times() {
         ("1900-01-01|9999-12-31", json!("out_of_range")),
     ];
     check(&node, "开始时间", "/starts_at", &times);
-    check(
-        &node,
-        "Start (UTC)",
-        "/starts_at",
-        &[("2127-11-10 16:00", json!(MIDNIGHT))],
-    );
+    for (heading, expected) in [
+        ("Start (UTC)", MIDNIGHT),
+        ("开始时间 UTC", MIDNIGHT),
+        ("开始时间（必填，GMT +0）", MIDNIGHT),
+        (
+            "开始时间（格式：yyyy-MM-dd HH:mm）",
+            "2127-11-10T08:00:00.000Z",
+        ),
+        ("Start (JST)", "unknown_zone"),
+        ("开始时间（美东时间）", "unknown_zone"),
+    ] {
+        let cases = [("2127-11-10 16:00", json!(expected))];
+        check(&node, heading, "/starts_at", &cases);
+    }
+    let apart = "id,qty,开始日期（UTC）,开始时间\nA,1,2127/11/10,16:00";
+    assert_eq!(rows(&preview(&node, apart))[0][1]["starts_at"], MIDNIGHT);
     let apart = "id,qty,开始日期,开始时间,时区\nA,1,2127/11/11,1:00,Asia/Tokyo";
     assert_eq!(rows(&preview(&node, apart))[0][1]["starts_at"], MIDNIGHT);
 }

@@ -183,9 +183,12 @@ fn a_day_of_sales_is_made_of_duplicates_and_listed_by_start() {
     );
     qiang("create C --like A --starts-at 2127-11-10T22:00:00+08:00");
     qiang("create D --like A --starts-at 2127-11-12T00:00:00+08:00");
+    qiang("create E --quantity 1 --starts-at 2127-11-10T23:00:00+08:00");
+    qiang("call-off E --yes");
     for (flags, expected) in [
         ("--day 2127-11-11", "BA"),
-        ("--sort start --limit 3", "CBA"),
+        ("--day 2127-11-10", "CE"),
+        ("--sort start --limit 4", "CEBA"),
     ] {
         let list = qiang(&format!("list {flags}"));
         let listed = list["promotions"].as_array().expect("a list").iter();
@@ -194,4 +197,12 @@ fn a_day_of_sales_is_made_of_duplicates_and_listed_by_start() {
             .collect();
         assert_eq!(ids, expected);
     }
+}
+
+#[test]
+fn a_price_in_money_beside_one_in_cents_is_refused_and_not_dropped() {
+    let node = Node::start();
+    node.promotion("A").price(5900, 4990).create();
+    let both = "promo update A --original-price 59 --promotion-cents 3990 --currency CNY";
+    in_shanghai(&node, both).fails_naming(2, &["--original-price", "--promotion-cents"]);
 }
