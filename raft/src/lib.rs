@@ -12,6 +12,8 @@ pub mod backup;
 mod cluster;
 mod commands;
 mod control;
+#[cfg(test)]
+mod golden_tests;
 mod group;
 mod log;
 mod mailbox;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use qiang_engine::UnixMs;
-use qiang_engine::codec::{self, DecodeError};
+use qiang_engine::codec::{self, DECODED_BYTES_MAX, DecodeError};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::document::Cluster;
@@ -121,8 +121,7 @@ impl MetaState {
 
     /// The state that [`MetaState::encode`] wrote.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut rest = codec::check_version(bytes)?;
-        let (versions, cluster) = codec::take(&mut rest)?;
+        let ((versions, cluster), mut rest) = codec::decode_front::<DECODED_BYTES_MAX, _>(bytes)?;
         let protocol = if rest.is_empty() {
             0
         } else {

@@ -1,0 +1,134 @@
+//! The bytes of the cluster's own state, of votes and of memberships, beside `raft/tests/golden`.
+//!
+//! Invariant: a golden file is never edited. A field that is added (`codec::Since`) leaves these as
+//! they are, and gets a file in which it is set. `QIANG_GOLDEN=write` writes those that are missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{Debug, Write};
+use std::path::Path;
+
+use openraft::impls::leader_id_adv::LeaderId;
+use openraft::type_config::alias::VoteOf;
+use openraft::{EntryPayload, Membership};
+use qiang_engine::{UnixMs, codec};
+use qiang_storage::new_node_id;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::cluster::document::Cluster;
+use crate::cluster::member::{Duty, Member, NodeInfo};
+use crate::cluster::placement::Placement;
+use crate::cluster::state::{ConfigVersion, MetaCommand, MetaState};
+use crate::log::types::{Entry, StoredMembership, TypeConfig, decode_entry, encode_entry};
+use crate::testing::log_id;
+
+/// Makes sure that these are the bytes of the golden file.
+fn golden(name: &str, bytes: &[u8]) {
+    let mut hex = String::new();
+    for line in bytes.chunks(32) {
+        for byte in line {
+            write!(hex, "{byte:02x}").unwrap();
+        }
+        hex.push('\n');
+    }
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/{name}.hex"));
+    if !path.exists() && std::env::var("QIANG_GOLDEN").is_ok_and(|value| value == "write") {
+        std::fs::write(&path, &hex).unwrap();
+    }
+    assert_eq!(std::fs::read_to_string(&path).ok(), Some(hex), "{name}");
+}
+
+/// The same of a value, which is read from them, too.
+fn golden_value<T: Serialize + DeserializeOwned + Debug>(name: &str, value: &T) {
+    let bytes = codec::encode(value);
+    golden(name, &bytes);
+    let read: T = codec::decode(&bytes).unwrap();
+    assert_eq!(format!("{read:?}"), format!("{value:?}"));
+}
+
+fn info(number: u64) -> NodeInfo {
+    NodeInfo {
+        peer_address: format!("10.0.0.{number}:7500"),
+        http_address: format!("10.0.0.{number}:7400"),
+        dc: if number <= 2 { "a" } else { "b" }.to_owned(),
+        name: format!("node-{number}"),
+    }
+}
+
+/// The id of node 2: one that was made.
+fn made() -> u64 {
+    new_node_id(2, 77).unwrap()
+}
+
+fn document() -> Cluster {
+    let member = |number, duty| Member {
+        info: info(number),
+        duty,
+    };
+    Cluster {
+        revision: 300,
+        nodes: BTreeMap::from([
+            (1, member(1, Duty::Serves)),
+            (made(), member(2, Duty::NoLeading)),
+            (3, member(3, Duty::Leaving)),
+            (4, member(4, Duty::Spare)),
+        ]),
+        removed: BTreeSet::from([2]),
+        preferred_dc: "a".to_owned(),
+        placement: Placement {
+            voters: vec![1, made()],
+            leader: Some(1),
+        },
+    }
+}
+
+#[test]
+fn the_commands_and_the_state_of_the_cluster_keep_their_bytes() {
+    let next = ConfigVersion {
+        version: 0,
+        at: UnixMs(1_781_740_800_000),
+        document: r#"{"degraded":true}"#.to_owned(),
+    };
+    let put_config = MetaCommand::PutConfig { expected: 0, next };
+    golden_value("put_config", &put_config);
+    golden_value("put_cluster", &MetaCommand::PutCluster { next: document() });
+    let speak = MetaCommand::Speak { protocol: 13 };
+    golden_value("speak", &speak);
+
+    let mut state = MetaState {
+        cluster: document().into(),
+        ..MetaState::default()
+    };
+    for (name, command) in [("state", put_config), ("state_with_protocol", speak)] {
+        state.execute(command);
+        golden(name, &state.encode());
+        assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
+    }
+}
+
+#[test]
+fn votes_and_memberships_keep_their_bytes() {
+    let vote = VoteOf::<TypeConfig> {
+        leader_id: LeaderId {
+            term: 300,
+            node_id: made(),
+        },
+        committed: true,
+    };
+    golden_value("vote", &vote);
+    golden_value("log_id", &log_id(70_000));
+
+    // Voters are being changed, and node 4 only listens.
+    let voters = vec![BTreeSet::from([1, 3]), BTreeSet::from([1, made()])];
+    let nodes = document().nodes.into_iter();
+    let nodes: BTreeMap<_, _> = nodes.map(|(id, member)| (id, member.info)).collect();
+    let membership = Membership::new(voters, nodes).unwrap();
+    let stored = StoredMembership::new(Some(log_id(5)), membership.clone());
+    golden_value("snapshot_head", &(Some(log_id(9)), stored));
+    let entry = Entry {
+        log_id: log_id(5),
+        payload: EntryPayload::Membership(membership),
+    };
+    golden("membership_entry", &encode_entry(&entry));
+    assert_eq!(decode_entry(5, &encode_entry(&entry)).unwrap(), entry);
+}
