@@ -41,7 +41,7 @@ use crate::node::messages::Introduction;
 use crate::node::{Inner, Node};
 use crate::options::{Begin, NodeOptions, Policy, PolicyCell, StartError, World};
 use crate::peer::rpc::Kind;
-use crate::peer::{Credentials, Handler, Peers, Stream, serve, tell_dropped};
+use crate::peer::{Credentials, Handler, Peers, Stream, protocol_of, serve, tell_dropped};
 use crate::world::{blocking, random_u64, spawn, watch};
 
 /// Entries in one replication message at most.
@@ -391,7 +391,8 @@ async fn bring_over(store: &Store) -> Result<(), StartError> {
 async fn known_state(store: &Store, options: &NodeOptions) -> Result<MetaState, StartError> {
     let known = MetaState::in_store(store).await;
     let known = known.map_err(|error| group_error(&name(META_GROUP), &error))?;
-    let (spoken, newest) = (known.protocol, *options.protocols.end());
+    let spoken = known.protocol.max(protocol_of(store));
+    let newest = *options.protocols.end();
     if spoken > newest {
         return Err(StartError::OlderProgram { spoken, newest });
     }

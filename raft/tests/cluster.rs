@@ -20,6 +20,7 @@ use qiang_raft::{
     Begin, ClusterChange, Flow, FlowError, FlowQuery, GroupStatus, Node, NodeInfo, NodeOptions,
     Policy, StartError, Timing, WITNESS_DC, World,
 };
+use qiang_storage::FIRST_START_FORMAT;
 use qiang_storage::{GroupId, GroupLog, node_number};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -72,6 +73,11 @@ impl Cluster {
 
     /// The same, with elections after so many milliseconds of silence at least.
     async fn electing_after(election_ms_min: u64, count: u64) -> Self {
+        Self::knowing(PROTOCOLS, election_ms_min, count).await
+    }
+
+    /// The same of nodes that know these protocols.
+    async fn knowing(protocols: RangeInclusive<u16>, election_ms_min: u64, count: u64) -> Self {
         static HOSTS: AtomicU8 = AtomicU8::new(1);
         let mut cluster = Cluster {
             host: format!("127.1.1.{}", HOSTS.fetch_add(1, Ordering::Relaxed)),
@@ -79,7 +85,7 @@ impl Cluster {
             home: tempfile::tempdir().expect("a directory"),
             nodes: BTreeMap::new(),
             addresses: BTreeMap::new(),
-            protocols: PROTOCOLS,
+            protocols,
         };
         cluster.start(1, Begin::Bootstrap).await;
         let by = cluster.addresses[&1].clone();
@@ -435,19 +441,24 @@ async fn who_has_lost_its_disk_elects_nobody_whoever_lets_it_in() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_are_upgraded_one_after_another_and_speak_a_newer_protocol_once_all_know_it() {
-    let mut cluster = Cluster::of(3).await;
+    let (older, newer) = (*PROTOCOLS.start()..=*PROTOCOLS.start(), PROTOCOLS);
+    let newest = *newer.end();
+    let mut cluster = Cluster::knowing(older.clone(), 400, 3).await;
     cluster.create(1, "A", 100).await;
-    let newest = PROTOCOLS.end() + 1;
-    let newer = *PROTOCOLS.start()..=newest;
+    let formats = |cluster: &Cluster| -> Vec<u64> {
+        let nodes = cluster.nodes.values();
+        nodes.map(|node| node.store().format()).collect()
+    };
     // Node 1 is upgraded, taken back, and upgraded again.
     let steps = [
         (1, &newer),
         (2, &newer),
-        (1, &PROTOCOLS),
+        (1, &older),
         (3, &newer),
         (1, &newer),
     ];
     for (step, (id, protocols)) in steps.into_iter().enumerate() {
+        assert_eq!(formats(&cluster), [FIRST_START_FORMAT; 3], "step {step}");
         cluster.stop(id).await;
         cluster.protocols = protocols.clone();
         cluster.start(id, Begin::Existing).await;
@@ -456,16 +467,15 @@ async fn nodes_are_upgraded_one_after_another_and_speak_a_newer_protocol_once_al
         cluster.settle().await;
     }
     until("all speak the newer protocol", async || {
-        let spoken = cluster.nodes.values();
-        let spoken = spoken.map(|node| node.meta_state().borrow().protocol);
-        let spoken: Vec<u16> = spoken.collect();
+        let spoken: Vec<u16> = cluster.nodes.values().map(Node::protocol).collect();
         let is_newest = spoken.iter().all(|spoken| *spoken == newest);
         is_newest.then_some(()).ok_or_else(|| format!("{spoken:?}"))
     })
     .await;
     // From then on there is no way back, and no older program comes in.
+    assert_eq!(formats(&cluster), [u64::from(newest); 3]);
     cluster.stop(3).await;
-    cluster.protocols = PROTOCOLS;
+    cluster.protocols = older;
     let refused = cluster.try_start(3, Begin::Existing, dc(3)).await;
     let refused = refused.expect_err("it would not know what the others write");
     assert!(

@@ -10,11 +10,12 @@
 //! snapshots/<group>/<index>.snapshot
 //! ```
 //! Invariant: the lock is taken before anything is read that another process could be writing, a
-//! directory that is refused is left as it was, and its incarnation never goes down.
+//! directory that is refused is left as it was, and its incarnation and format never go down.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -22,7 +23,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, flock};
 
 use crate::give::give_to_owner;
-use crate::identity::{self, CHECKED_FORMAT, FORMAT_VERSION, IDENTITY};
+use crate::identity::{self, CHECKED_FORMAT, FIRST_START_FORMAT, IDENTITY};
 use crate::owner::Owner;
 use crate::synced::{self, Synced};
 use crate::{Identity, IncarnationError, OldLogs, OpenError, snapshot};
@@ -67,8 +68,10 @@ pub(crate) struct Directory {
     /// What is on disk. Held while a new incarnation is written, so that
     /// two at once cannot take it back.
     identity: Mutex<Identity>,
-    /// The version that it was written in; `None` while it is being created.
+    /// The version that it was found in; `None` while it is being created.
     format: Option<u64>,
+    /// The version that it was durably raised to since, if any. Changed under `identity`'s lock.
+    raised_to: AtomicU64,
     #[cfg_attr(
         not(feature = "simulation"),
         expect(dead_code, reason = "held, not looked at")
@@ -110,6 +113,7 @@ impl Directory {
             root: root.to_path_buf(),
             identity: Mutex::new(found),
             format,
+            raised_to: AtomicU64::new(0),
             lock,
         };
         if directory.is_new() {
@@ -148,6 +152,7 @@ impl Directory {
             root: root.to_path_buf(),
             identity: Mutex::new(identity),
             format: Some(format),
+            raised_to: AtomicU64::new(0),
             lock,
         })
     }
@@ -227,10 +232,37 @@ impl Directory {
         self.replace(&mut identity, next)
     }
 
+    /// The version that its identity is written with.
+    pub(crate) fn format(&self) -> u64 {
+        let found = self.format.unwrap_or(0).max(FIRST_START_FORMAT);
+        found.max(self.raised_to.load(Ordering::Acquire))
+    }
+
+    /// Writes the identity anew with a later version, durable on return; nothing if it is none.
+    pub(crate) fn raise_format(&self, format: u64) -> Result<(), IncarnationError> {
+        let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
+        if format <= self.format() {
+            return Ok(());
+        }
+        let same = identity.clone();
+        self.replace_in(format, &mut identity, same)?;
+        self.raised_to.store(format, Ordering::Release);
+        Ok(())
+    }
+
     fn replace(&self, identity: &mut Identity, next: Identity) -> Result<(), IncarnationError> {
+        self.replace_in(self.format(), identity, next)
+    }
+
+    fn replace_in(
+        &self,
+        format: u64,
+        identity: &mut Identity,
+        next: Identity,
+    ) -> Result<(), IncarnationError> {
         let replaced = || -> io::Result<()> {
             let unfinished = self.root.join(IDENTITY_NEXT);
-            identity::write(&unfinished, &next)?;
+            identity::write(&unfinished, &next, format)?;
             fs::rename(&unfinished, self.root.join(IDENTITY))?;
             // From here on this is what an open finds, unless the power fails before the last step.
             *identity = next;
@@ -279,7 +311,7 @@ impl Directory {
     pub(crate) fn complete(&self, change: u64) -> Result<Synced, OpenError> {
         let identity = self.identity();
         let synced = Synced::begin(&self.root, &identity, change)?;
-        if self.format == Some(FORMAT_VERSION) {
+        if self.format >= Some(FIRST_START_FORMAT) {
             return Ok(synced);
         }
         let path = self.root.join(IDENTITY);
@@ -287,9 +319,9 @@ impl Directory {
         if self.is_new() {
             self.finish_creation(&path).map_err(fail)?;
         } else {
-            let replace = |write: fn(&Path, &Identity) -> io::Result<()>| -> io::Result<()> {
+            let replace = |write: fn(&Path, &Identity, u64) -> io::Result<()>| -> io::Result<()> {
                 let unfinished = self.root.join(IDENTITY_NEXT);
-                write(&unfinished, &identity)?;
+                write(&unfinished, &identity, FIRST_START_FORMAT)?;
                 sync_directory(&self.root)?;
                 fs::rename(&unfinished, &path)?;
                 sync_directory(&self.root)
@@ -320,7 +352,7 @@ impl Directory {
     fn begin_creation(&self, identity: &Identity) -> Result<(), OpenError> {
         let path = self.root.join(IDENTITY_NEW);
         let begin = || -> io::Result<()> {
-            identity::write(&path, identity)?;
+            identity::write(&path, identity, FIRST_START_FORMAT)?;
             sync_directory(&self.root)?;
             // What an interrupted creation left: it was never opened for use.
             match fs::remove_dir_all(self.database()) {
@@ -440,7 +472,7 @@ mod tests {
     use std::io::Write;
 
     use super::*;
-    use crate::{FORMAT_VERSION, GroupId, Options, Store};
+    use crate::{GroupId, Options, Store};
 
     #[test]
     fn an_interrupted_first_start_keeps_older_programs_away_and_is_begun_again() {
@@ -463,7 +495,7 @@ mod tests {
         assert!(directory.complete(0).is_err(), "snapshots cannot be named");
         let text = fs::read_to_string(dir.path().join(IDENTITY)).unwrap();
         let found: serde_json::Value = serde_json::from_str(&text).unwrap();
-        assert_eq!(found["format"], FORMAT_VERSION);
+        assert_eq!(found["format"], FIRST_START_FORMAT);
         drop(directory);
 
         let directory = take();

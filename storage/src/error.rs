@@ -191,7 +191,7 @@ impl OpenError {
     }
 }
 
-/// Why a directory's incarnation was not set.
+/// Why a directory's incarnation, or something else of its identity, was not set.
 #[derive(Debug, thiserror::Error)]
 pub enum IncarnationError {
     /// The directory has lived on already; what it holds may be known
@@ -215,7 +215,7 @@ pub enum IncarnationError {
         dir: PathBuf,
     },
     /// The file could not be replaced.
-    #[error("writing {}: {source}; the old incarnation or the new one is found at the next open: see to the disk and try again", path.display())]
+    #[error("writing {}: {source}; the old content or the new one is found at the next open: see to the disk and try again", path.display())]
     Io {
         /// The file of the identity.
         path: PathBuf,

@@ -9,14 +9,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::{OpenError, node_number};
 
-/// The version of everything under a data directory that this program writes, and the newest that
-/// it reads. Version 2 added the incarnation to the identity, version 3 the number of logs, version
-/// 4 by which incarnation it is outlived, version 5 whether the node joined, version 6 whether it
-/// has a history, the file `synced`, and the owner's name in the database and each snapshot,
-/// version 7 how the logs ended that were joined to one, orders over several shards that are one
-/// decision, and the history that cursors belong to, version 8 ids of any text, orders that were
-/// changed and what they cost.
-pub const FORMAT_VERSION: u64 = 8;
+/// The newest version of a data directory that this program reads. Behind [`FIRST_START_FORMAT`] a
+/// version has the number of the peer protocol whose records and fields the directory may hold, and
+/// is given by [`crate::Store::raise_format`] alone.
+pub const FORMAT_VERSION: u64 = 13;
+
+/// The version of a new directory, and of an older one after its first start: opening raises none
+/// beyond it, so that the program before this one can go on. Version 2 added the incarnation to the
+/// identity, version 3 the number of logs, version 4 by which incarnation it is outlived, version 5
+/// whether the node joined, version 6 whether it has a history, the file `synced`, and the owner's
+/// name in the database and each snapshot, version 7 how the logs ended that were joined to one,
+/// orders over several shards that are one decision, and the history that cursors belong to,
+/// version 8 ids of any text, orders that were changed and what they cost.
+pub const FIRST_START_FORMAT: u64 = 8;
 
 /// From this version on every part of the directory says whose it is, and how far the log had come.
 pub(crate) const CHECKED_FORMAT: u64 = 6;
@@ -151,18 +156,18 @@ fn first_incarnation() -> u64 {
 }
 
 /// Writes `identity` to `path` and syncs the file; its name is not synced.
-pub(crate) fn write(path: &Path, identity: &Identity) -> io::Result<()> {
-    write_file(path, identity, false)
+pub(crate) fn write(path: &Path, identity: &Identity, format: u64) -> io::Result<()> {
+    write_file(path, identity, format, false)
 }
 
 /// The same for a directory whose other parts are still of an older version.
-pub(crate) fn write_becoming(path: &Path, identity: &Identity) -> io::Result<()> {
-    write_file(path, identity, true)
+pub(crate) fn write_becoming(path: &Path, identity: &Identity, format: u64) -> io::Result<()> {
+    write_file(path, identity, format, true)
 }
 
-fn write_file(path: &Path, identity: &Identity, is_becoming: bool) -> io::Result<()> {
+fn write_file(path: &Path, identity: &Identity, format: u64, is_becoming: bool) -> io::Result<()> {
     let file = IdentityFile {
-        format: FORMAT_VERSION,
+        format,
         cluster_id: identity.cluster_id.clone(),
         node_id: identity.node_id,
         incarnation: identity.incarnation,

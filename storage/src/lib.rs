@@ -48,7 +48,9 @@ pub use bytes::Bytes;
 pub use database::{DiskImage, SimulatedDisk};
 pub use error::{IncarnationError, OpenError, ReadError, SnapshotError, WriteError};
 pub use give::give_to_owner;
-pub use identity::{FIRST_INCARNATION, FORMAT_VERSION, Identity, OldLog, OldLogs};
+pub use identity::{
+    FIRST_INCARNATION, FIRST_START_FORMAT, FORMAT_VERSION, Identity, OldLog, OldLogs,
+};
 pub use log::GroupLog;
 pub use node_id::{new_node_id, node_number};
 pub use operation::Done;

@@ -230,6 +230,26 @@ impl Store {
         self.inner.core.directory.set_has_history()
     }
 
+    /// The version of the directory, and at least that which a first start gives it.
+    pub fn format(&self) -> u64 {
+        self.inner.core.directory.format()
+    }
+
+    /// Gives the directory a later version, before anything of that is written to it: programs that
+    /// do not know it refuse the directory from then on. Durable on return; nothing if it is no
+    /// later one. Blocks for a few syncs of small files.
+    ///
+    /// # Errors
+    /// If the store was opened offline, or the file cannot be written.
+    pub fn raise_format(&self, format: u64) -> Result<(), IncarnationError> {
+        if self.inner.read_only {
+            return Err(IncarnationError::ReadOnly {
+                dir: self.dir().to_path_buf(),
+            });
+        }
+        self.inner.core.directory.raise_format(format)
+    }
+
     /// The data directory.
     pub fn dir(&self) -> &Path {
         self.inner.core.directory.root()

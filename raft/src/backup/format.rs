@@ -18,7 +18,7 @@
 use std::io::{self, Read, Write};
 
 use qiang_engine::routing::Sharing;
-use qiang_engine::{UnixMs, codec};
+use qiang_engine::{UnixMs, codec, protocol};
 use qiang_storage::GroupId;
 use serde::{Deserialize, Serialize};
 
@@ -112,6 +112,15 @@ pub enum BackupError {
     Newer {
         /// The file's version.
         found: u32,
+    },
+    /// Its cluster had been upgraded further than this program.
+    #[error(
+        "its cluster spoke protocol {spoken}, this program speaks {} at most: use a newer one",
+        protocol::NEWEST
+    )]
+    LaterProtocol {
+        /// The protocol.
+        spoken: u16,
     },
     /// It ends before its end.
     #[error("it is cut short after {bytes} bytes")]

@@ -1,7 +1,11 @@
 //! The file of a backup: what was written is read, and nothing else is taken for it.
 
+use qiang_engine::Replica;
+
 use super::*;
-use crate::backup::verify;
+use crate::backup::{inspect, verify};
+use crate::cluster::state::MetaState;
+use crate::log::group_id::GROUPS;
 
 /// As the shards of an old backup may share logs.
 fn sixteen_logs() -> Sharing {
@@ -167,4 +171,26 @@ fn a_header_without_some_group_is_refused() {
     let writer = Writer::begin(Vec::new(), &partial).expect("memory takes it");
     let bytes = writer.finish().expect("memory takes it");
     assert!(refused(&bytes).to_string().contains("every group"));
+}
+
+#[test]
+fn the_backup_of_a_cluster_that_was_upgraded_further_is_refused_as_that() {
+    let later = MetaState {
+        protocol: protocol::NEWEST + 1,
+        ..MetaState::default()
+    };
+    let mut header = header();
+    header.cuts.retain(|cut| GROUPS.contains(&cut.group_id()));
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let mut writer = Writer::begin(file.as_file(), &header).expect("its head");
+    Replica::new(16, 0).save(&mut writer).expect("no sales");
+    writer.end_group().expect("their end");
+    writer.write_all(&later.encode()).expect("the state");
+    writer.end_group().expect("its end");
+    writer.finish().expect("the end");
+    let error = inspect(file.path()).expect_err("its directory would be refused");
+    assert!(
+        matches!(error, BackupError::LaterProtocol { spoken } if spoken == later.protocol),
+        "{error}"
+    );
 }

@@ -19,8 +19,9 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
+use qiang_engine::codec::DecodeError;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Replica, Shard, UnixMs};
+use qiang_engine::{Replica, Shard, UnixMs, protocol};
 use qiang_storage::GroupId;
 
 use crate::cluster::state::MetaState;
@@ -197,7 +198,13 @@ fn open(path: &Path) -> Result<impl Read, BackupError> {
 fn read_meta_state(reader: &mut Reader<impl Read>) -> Result<MetaState, BackupError> {
     let mut bytes = Vec::new();
     reader.take(META_BYTES_MAX).read_to_end(&mut bytes)?;
-    MetaState::decode(&bytes).map_err(|error| undecodable("meta", &error))
+    let spoken = match MetaState::decode(&bytes) {
+        Ok(state) if state.protocol <= protocol::NEWEST => return Ok(state),
+        Ok(state) => state.protocol,
+        Err(DecodeError::Newer { found }) => found.into(),
+        Err(error) => return Err(undecodable("meta", &error)),
+    };
+    Err(BackupError::LaterProtocol { spoken })
 }
 
 fn undecodable(group: &str, why: &dyn std::fmt::Display) -> BackupError {

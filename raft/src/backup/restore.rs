@@ -14,7 +14,7 @@ use std::sync::mpsc;
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
-use qiang_engine::{Replica, codec};
+use qiang_engine::{Replica, codec, protocol};
 use qiang_storage::{Identity, OpenError, Options, Store};
 
 use super::format::{BackupError, Cut, Header, Reader};
@@ -169,6 +169,14 @@ fn fill_store(
     let mut reader = Reader::begin(BufReader::with_capacity(READ_BYTES, file))?;
     if *reader.header() != contents.header {
         return Err(changed().into());
+    }
+    if contents.meta.protocol > protocol::OLDEST {
+        let raised = store.raise_format(contents.meta.protocol.into());
+        raised.map_err(|error| RestoreError::System {
+            doing: "set the format of",
+            path: store.dir().to_path_buf(),
+            source: io::Error::other(error),
+        })?;
     }
     let mut of_old_logs = Vec::new();
     while let Some(cut) = reader.next_group()? {

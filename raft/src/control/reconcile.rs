@@ -105,6 +105,11 @@ pub async fn run_reconciler(node: Node) {
             return;
         }
         let known = state.borrow_and_update().clone();
+        let credentials = node.groups().peers.credentials();
+        if credentials.speak(known.protocol).await.is_err() {
+            // The store has said why, and the next round stops every group.
+            continue;
+        }
         node.learn(&known);
         let cluster = known.cluster;
         if cluster.revision == 0 {

@@ -237,7 +237,6 @@ impl Node {
     /// Takes in what the cluster's own state says of nodes.
     pub(crate) fn learn(&self, state: &MetaState) {
         let (peers, cluster) = (&self.inner.groups.peers, &state.cluster);
-        peers.credentials().speak(state.protocol);
         self.inner.groups.shards.speak(self.protocol());
         for (id, member) in &cluster.nodes {
             peers.set_address(*id, &member.info.peer_address);

@@ -60,12 +60,12 @@ impl Dialler {
     pub async fn run(mut self) {
         while self.link.has_questions().await {
             match self.peers.connect(self.node, self.lane).await {
-                Ok(stream) => {
+                Ok((stream, protocol)) => {
                     if self.told.take().is_some() {
                         tracing::info!(node = node_number(self.node), lane = ?self.lane, "connected again");
                     }
                     self.pause = PAUSE_MIN;
-                    self.converse(stream).await;
+                    self.converse(stream, protocol).await;
                 }
                 Err(error) => self.rest(&error).await,
             }
@@ -86,13 +86,13 @@ impl Dialler {
     }
 
     /// Sends questions and gives out answers until the connection ends.
-    async fn converse(&self, stream: Box<dyn Stream>) {
+    async fn converse(&self, stream: Box<dyn Stream>, protocol: u16) {
         self.link.begin();
         let (reader, writer) = split(stream);
         let is_silent = tokio::select! {
             biased;
             () = read_answers(reader, &self.link) => false,
-            is_silent = self.send_questions(writer) => is_silent,
+            is_silent = self.send_questions(writer, protocol) => is_silent,
         };
         self.link.disconnect();
         if is_silent {
@@ -103,8 +103,9 @@ impl Dialler {
     }
 
     /// Until the connection ends; whether it does because the other side is silent.
-    async fn send_questions(&self, mut writer: WriteHalf<Box<dyn Stream>>) -> bool {
+    async fn send_questions(&self, mut writer: WriteHalf<Box<dyn Stream>>, protocol: u16) -> bool {
         let link = &self.link;
+        let is_current = || self.peers.speaks(protocol);
         let mut look = interval(SILENCE_MAX / 4);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -113,10 +114,11 @@ impl Dialler {
                 open = link.has_questions() => {
                     // One frame carries the questions of many groups.
                     others_first().await;
-                    if !open {
+                    // What waits goes over the next connection, of the newer protocol.
+                    if !open || !is_current() {
                         return false;
                     }
-                    if let Err(error) = send_frames(link, &mut writer).await {
+                    if let Err(error) = send_frames(link, &mut writer, is_current).await {
                         return error.kind() == io::ErrorKind::TimedOut;
                     }
                 }
@@ -129,8 +131,16 @@ impl Dialler {
 }
 
 /// Writes what waits, as long as the other side takes some of it now and then.
-async fn send_frames(link: &Link, writer: &mut WriteHalf<Box<dyn Stream>>) -> io::Result<()> {
+async fn send_frames(
+    link: &Link,
+    writer: &mut WriteHalf<Box<dyn Stream>>,
+    is_current: impl Fn() -> bool,
+) -> io::Result<()> {
     while let Some(mut frame) = link.take_frame() {
+        // Asked when it is known what the frame holds.
+        if !is_current() {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
         while !frame.is_empty() {
             let mut write = pin!(writer.write(&frame));
             // The system takes some at once, whether or not anybody is there.

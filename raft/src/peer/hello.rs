@@ -4,21 +4,30 @@
 //! incarnations of one cluster (but those of recovery itself), or of protocols that do not
 //! know each other. So a node of an abandoned past, cut off when the others were recovered
 //! without it, is heard by nobody.
+//!
+//! Two nodes agree on the newest protocol that one of them knows the cluster to speak, and the data
+//! directories of both say so before anything else passes. For that the number of a handshake's
+//! message is a protocol: in a hello the newest that the node knows, in a welcome the one agreed
+//! on. Programs of protocol 12 send 0 there, and do not look at it.
 
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use qiang_engine::{codec, protocol};
-use qiang_storage::{Store, node_number};
+use qiang_storage::{FORMAT_VERSION, Store, node_number};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::frame::{FrameWriter, read_frame};
 use super::{Lane, Stream};
+use crate::world::blocking;
 
 /// The protocols between nodes that this program speaks.
 pub const PROTOCOLS: RangeInclusive<u16> = protocol::OLDEST..=protocol::NEWEST;
+
+// A data directory has the number of the newest protocol that it may hold something of.
+const _: () = assert!(FORMAT_VERSION == protocol::NEWEST as u64);
 
 /// First bytes of every handshake.
 const MAGIC: [u8; 5] = *b"QIANG";
@@ -41,7 +50,7 @@ pub struct Identified {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     magic: [u8; 5],
-    /// Its protocol.
+    /// The protocol that it speaks; once it is welcome, that of the connection.
     pub protocol: u16,
     /// Who it is.
     pub who: Identified,
@@ -82,6 +91,8 @@ struct Shared {
     state: RwLock<State>,
     /// Has it written down which incarnation outlives this node.
     remember: Box<dyn Fn(u64) + Send + Sync>,
+    /// Where it is written down which protocol the node speaks.
+    store: Option<Store>,
 }
 
 struct State {
@@ -103,15 +114,15 @@ struct State {
 impl Credentials {
     /// The credentials of a node.
     pub fn new(cluster_id: &str, incarnation: u64, node_id: u64) -> Self {
-        Self::remembering(cluster_id, incarnation, node_id, Box::new(|_| {}))
+        Self::remembering(cluster_id, incarnation, node_id, Box::new(|_| {}), None)
     }
 
-    /// Those of the node that a store belongs to; there it is written down
-    /// which incarnation outlives it.
+    /// Those of the node that a store belongs to; there it is written down which incarnation
+    /// outlives it, and which protocol it speaks.
     pub fn of(store: &Store) -> Self {
-        let (identity, store) = (store.identity(), store.clone());
+        let (identity, written) = (store.identity(), store.clone());
         let remember = move |by| {
-            if let Err(error) = store.set_outlived_by(by) {
+            if let Err(error) = written.set_outlived_by(by) {
                 tracing::error!(%error, "that this node is outlived was not written down");
             }
         };
@@ -121,6 +132,7 @@ impl Credentials {
             incarnation,
             node_id,
             Box::new(remember),
+            Some(store.clone()),
         )
     }
 
@@ -129,6 +141,7 @@ impl Credentials {
         incarnation: u64,
         node_id: u64,
         remember: Box<dyn Fn(u64) + Send + Sync>,
+        store: Option<Store>,
     ) -> Self {
         let who = Identified {
             cluster_id: cluster_id.to_owned(),
@@ -138,13 +151,17 @@ impl Credentials {
         let state = RwLock::new(State {
             who,
             protocols: PROTOCOLS,
-            speaks: *PROTOCOLS.start(),
+            speaks: store.as_ref().map_or(protocol::OLDEST, protocol_of),
             members: Vec::new(),
             removed: Vec::new(),
             known: Vec::new(),
             out: None,
         });
-        Credentials(Arc::new(Shared { state, remember }))
+        Credentials(Arc::new(Shared {
+            state,
+            remember,
+            store,
+        }))
     }
 
     fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
@@ -162,10 +179,10 @@ impl Credentials {
         self.read(|state| state.who.clone())
     }
 
-    /// Says which protocols the node knows; it begins with the oldest.
+    /// Says which protocols the node knows; it speaks none before them.
     pub fn set_protocols(&self, protocols: RangeInclusive<u16>) {
         self.write(|state| {
-            state.speaks = *protocols.start();
+            state.speaks = state.speaks.max(*protocols.start());
             state.protocols = protocols;
         });
     }
@@ -180,12 +197,32 @@ impl Credentials {
         self.read(|state| state.speaks)
     }
 
-    /// From now on this is spoken to others, if it is a newer one and known.
-    pub fn speak(&self, protocol: u16) {
-        self.write(|state| {
-            let known = protocol.min(*state.protocols.end());
-            state.speaks = state.speaks.max(known);
-        });
+    /// From now on this is spoken to others, if it is a newer one and known. The data directory
+    /// says so first; where that cannot be written, the store takes no more writes.
+    pub async fn speak(&self, protocol: u16) -> io::Result<()> {
+        let protocol = protocol.min(self.newest_protocol());
+        if protocol <= self.spoken_protocol() {
+            return Ok(());
+        }
+        if let Some(store) = self.0.store.clone() {
+            let raise = move || {
+                let raised = store.raise_format(protocol.into());
+                raised.inspect_err(|error| store.stop_writing(&error.to_string()))
+            };
+            blocking(raise).await?.map_err(io::Error::other)?;
+        }
+        let raise = |state: &mut State| {
+            let before = state.speaks;
+            state.speaks = before.max(protocol);
+            before < protocol
+        };
+        if self.write(raise) {
+            tracing::info!(
+                protocol,
+                "this node speaks a newer protocol, and no older program opens its data"
+            );
+        }
+        Ok(())
     }
 
     /// The same node, speaking the newest protocol that it knows.
@@ -260,8 +297,8 @@ impl Credentials {
         }
     }
 
-    /// The answer to a hello.
-    fn answer(&self, hello: &Hello) -> Welcome {
+    /// The answer to a hello of a node that `knows` this protocol at most.
+    fn answer(&self, hello: &Hello, knows: u16) -> Welcome {
         self.read(|state| {
             let own = &state.who;
             let number = node_number(own.node_id);
@@ -298,8 +335,18 @@ impl Credentials {
                     None,
                 );
             }
+            let if_understood = || {
+                if !hello.is_of_a_link() || knows >= state.speaks {
+                    return Welcome::Yes(own.clone());
+                }
+                let (spoken, other) = (state.speaks, node_number(hello.who.node_id));
+                let reason = format!(
+                    "the cluster speaks protocol {spoken}, and node {other} knows {knows} at most: run a newer program there"
+                );
+                no(reason, None)
+            };
             if hello.lane == Lane::Recovery {
-                return Welcome::Yes(own.clone());
+                return if_understood();
             }
             if hello.who.incarnation != own.incarnation {
                 return no(
@@ -320,18 +367,32 @@ impl Credentials {
                     Some(Out::Removed),
                 );
             }
-            Welcome::Yes(own.clone())
+            if_understood()
         })
     }
 }
 
-/// Introduces this node to whom it has dialled.
+impl Hello {
+    /// Whether a node of a cluster calls one that it knows. Others only ask who is there, and may
+    /// do so in a protocol that nobody speaks yet.
+    pub(super) fn is_of_a_link(&self) -> bool {
+        self.to.is_some() && !self.who.cluster_id.is_empty()
+    }
+}
+
+/// The protocol that a node had come to speak, by its data directory.
+pub(crate) fn protocol_of(store: &Store) -> u16 {
+    let format = u16::try_from(store.format()).unwrap_or(u16::MAX);
+    format.max(protocol::OLDEST)
+}
+
+/// Introduces this node to whom it has dialled: who that is, and the protocol of the connection.
 pub async fn introduce(
     stream: &mut dyn Stream,
     credentials: &Credentials,
     to: Option<u64>,
     lane: Lane,
-) -> io::Result<Identified> {
+) -> io::Result<(Identified, u16)> {
     let hello = Hello {
         magic: MAGIC,
         protocol: credentials.spoken_protocol(),
@@ -339,10 +400,14 @@ pub async fn introduce(
         to,
         lane,
     };
-    send(stream, &hello).await?;
+    send(stream, &hello, credentials.newest_protocol()).await?;
     match receive(stream).await? {
-        Some(Welcome::Yes(who)) => Ok(who),
-        Some(Welcome::No { reason, out }) => {
+        Some((Welcome::Yes(who), agreed)) => {
+            let agreed = agreed.max(hello.protocol);
+            credentials.speak(agreed).await?;
+            Ok((who, agreed))
+        }
+        Some((Welcome::No { reason, out }, _)) => {
             if let Some(out) = out {
                 credentials.set_out(out, &reason);
             }
@@ -358,7 +423,7 @@ pub async fn receive_introduction(
     stream: &mut dyn Stream,
     credentials: &Credentials,
 ) -> io::Result<Option<Hello>> {
-    let Some(hello) = receive::<Hello>(stream).await? else {
+    let Some((mut hello, knows)) = receive::<Hello>(stream).await? else {
         return Ok(None);
     };
     if hello.magic != MAGIC {
@@ -367,7 +432,13 @@ pub async fn receive_introduction(
             "what was said is no handshake",
         ));
     }
-    let answer = credentials.answer(&hello);
+    let knows = knows.max(hello.protocol);
+    let answer = credentials.answer(&hello, knows);
+    if hello.is_of_a_link() && matches!(answer, Welcome::Yes(_)) {
+        credentials.speak(hello.protocol).await?;
+        // Where a later one has come to be spoken meanwhile, the connection is over at once.
+        hello.protocol = credentials.spoken_protocol().min(knows);
+    }
     let own = credentials.who();
     if hello.who.cluster_id == own.cluster_id
         && hello.who.incarnation > own.incarnation
@@ -381,7 +452,7 @@ pub async fn receive_introduction(
         );
         credentials.set_out(Out::OutlivedBy(hello.who.incarnation), &heard);
     }
-    send(stream, &answer).await?;
+    send(stream, &answer, hello.protocol).await?;
     match answer {
         Welcome::Yes(_) => Ok(Some(hello)),
         Welcome::No { reason, .. } => Err(io::Error::new(
@@ -397,19 +468,21 @@ pub async fn receive_introduction(
 async fn send(
     stream: &mut (impl AsyncWrite + Unpin + ?Sized),
     what: &impl Serialize,
+    protocol: u16,
 ) -> io::Result<()> {
     let mut frame = FrameWriter::default();
-    frame.push(0, 0, &codec::encode(what));
+    frame.push(protocol.into(), 0, &codec::encode(what));
     stream.write_all(&frame.finish()).await?;
     stream.flush().await
 }
 
+/// What the other side says, and the protocol beside it.
 async fn receive<T: serde::de::DeserializeOwned>(
     mut stream: &mut dyn Stream,
-) -> io::Result<Option<T>> {
+) -> io::Result<Option<(T, u16)>> {
     let mut said = None;
     let more = read_frame(&mut stream, HELLO_BYTES_MAX, |message| {
-        said = Some(message.payload);
+        said = Some(message);
     })
     .await?;
     if !more {
@@ -417,13 +490,13 @@ async fn receive<T: serde::de::DeserializeOwned>(
     }
     let said =
         said.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "an empty handshake"))?;
-    let what = codec::decode_within::<HELLO_BYTES_MAX, T>(&said).map_err(|error| {
+    let what = codec::decode_within::<HELLO_BYTES_MAX, T>(&said.payload).map_err(|error| {
         io::Error::new(
             io::ErrorKind::InvalidData,
             format!("what was said is no handshake: {error}"),
         )
     })?;
-    Ok(Some(what))
+    Ok(Some((what, u16::try_from(said.id).unwrap_or(0))))
 }
 
 #[cfg(test)]
@@ -439,7 +512,7 @@ mod tests {
         let written = Arc::new(Mutex::new(Vec::new()));
         let write = written.clone();
         let remember = move |by| write.lock().expect("one thread").push(by);
-        let node = Credentials::remembering("sale", 2, 1, Box::new(remember));
+        let node = Credentials::remembering("sale", 2, 1, Box::new(remember), None);
         node.set_out(Out::OutlivedBy(2), "its own life");
         assert_eq!(node.out(), None);
         for by in [4, 4, 3] {
@@ -466,13 +539,13 @@ mod tests {
             lane: Lane::Control,
         };
         for former in [2, 3, new_node_id(2, 2).unwrap()] {
-            let answer = node.answer(&calls(former));
+            let answer = node.answer(&calls(former), protocol::NEWEST);
             assert!(
                 matches!(answer, Welcome::No { out: None, .. }),
                 "{answer:?}"
             );
         }
-        let answer = node.answer(&calls(node.who().node_id));
+        let answer = node.answer(&calls(node.who().node_id), protocol::NEWEST);
         assert_eq!(answer, Welcome::Yes(node.who()));
     }
 }

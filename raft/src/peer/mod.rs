@@ -8,7 +8,8 @@
 //!
 //! Invariants: a question is answered at most once and its caller always learns an end;
 //! `NotSent` is told only of what certainly never left; every queue is bounded; nothing a
-//! stranger sends is more than one log line.
+//! stranger sends is more than one log line; a node that has come to speak a newer protocol sends
+//! nothing more over a connection of an older one.
 
 mod dialler;
 mod frame;
@@ -26,6 +27,7 @@ use std::pin::Pin;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use frame::{FRAME_BYTES_MAX, fits};
+pub(crate) use hello::protocol_of;
 pub use hello::{Credentials, Out, PROTOCOLS};
 pub(crate) use link::time_on_way;
 pub use peers::{Call, CallError, Peers};

@@ -164,7 +164,8 @@ impl Peers {
     ) -> io::Result<(Identified, Bytes)> {
         let asked = async {
             let mut stream = self.0.dial.dial(address, Lane::Control).await?;
-            let who = introduce(stream.as_mut(), &self.0.credentials, None, Lane::Control).await?;
+            let (who, _) =
+                introduce(stream.as_mut(), &self.0.credentials, None, Lane::Control).await?;
             let mut frame = FrameWriter::default();
             frame.push(1, kind, payload);
             stream.write_all(&frame.finish()).await?;
@@ -192,8 +193,14 @@ impl Peers {
 pub struct WeakPeers(Weak<Inner>);
 
 impl WeakPeers {
-    /// A connection to `node`, of which both sides know what it is for.
-    pub async fn connect(&self, node: u64, lane: Lane) -> io::Result<Box<dyn Stream>> {
+    /// Whether the node speaks no later protocol than this.
+    pub fn speaks(&self, protocol: u16) -> bool {
+        let inner = self.0.upgrade();
+        inner.is_some_and(|inner| inner.credentials.spoken_protocol() <= protocol)
+    }
+
+    /// A connection to `node`, of which both sides know what it is for, and its protocol.
+    pub async fn connect(&self, node: u64, lane: Lane) -> io::Result<(Box<dyn Stream>, u16)> {
         let inner = self.0.upgrade();
         let peers = Peers(inner.ok_or(io::ErrorKind::ConnectionAborted)?);
         let address = peers
@@ -201,8 +208,9 @@ impl WeakPeers {
             .ok_or_else(|| io::Error::other("its address is not known"))?;
         let connected = async {
             let mut stream = peers.0.dial.dial(&address, lane).await?;
-            introduce(stream.as_mut(), peers.credentials(), Some(node), lane).await?;
-            Ok(stream)
+            let introduced = introduce(stream.as_mut(), peers.credentials(), Some(node), lane);
+            let (_, protocol) = introduced.await?;
+            Ok((stream, protocol))
         };
         let late = || {
             io::Error::new(

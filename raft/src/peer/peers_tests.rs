@@ -3,6 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use qiang_engine::protocol;
+use qiang_storage::{FIRST_START_FORMAT, FORMAT_VERSION};
 use tokio::io::duplex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -13,6 +15,7 @@ use crate::peer::dialler::PAUSE_MIN;
 use crate::peer::hello::receive_introduction;
 use crate::peer::link::{QUEUE_MAX, SILENCE_MAX, time_on_way};
 use crate::peer::{BoxFuture, Handler, Incoming, Responder, serve};
+use crate::testing::empty_store;
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -86,14 +89,18 @@ impl Dial for Dialer {
 
 /// The links of node 1, and the way to node 2.
 fn links() -> (Peers, Arc<Dialer>) {
+    links_of(Credentials::new("c", 1, 1), Credentials::new("c", 1, 2))
+}
+
+fn links_of(own: Credentials, other: Credentials) -> (Peers, Arc<Dialer>) {
     let dialer = Arc::new(Dialer {
         node: Arc::default(),
-        credentials: Credentials::new("c", 1, 2),
+        credentials: other,
         is_away: AtomicBool::new(false),
         is_frozen: AtomicBool::new(false),
         serving: Mutex::default(),
     });
-    let peers = Peers::new(Credentials::new("c", 1, 1), dialer.clone());
+    let peers = Peers::new(own, dialer.clone());
     peers.set_address(2, "node-2:7500");
     (peers, dialer)
 }
@@ -329,4 +336,57 @@ async fn a_connection_that_nobody_uses_any_more_is_let_go() {
         served.is_finished(),
         "whoever dialled is gone without a word"
     );
+}
+
+#[tokio::test]
+async fn a_newer_protocol_is_written_down_on_both_sides_before_anything_passes() {
+    for first in 0..2 {
+        let stores = [empty_store(), empty_store()];
+        let [own, other] = stores.each_ref().map(|(_, store)| Credentials::of(store));
+        let (peers, dialer) = links_of(own.clone(), other.clone());
+        // Both stores are those of a node 1.
+        peers.set_address(1, "node-1:7500");
+        let formats = || stores.each_ref().map(|(_, store)| store.format());
+        let ahead = peers.ahead();
+        let asked = ahead.ask_stranger("node-1:7500", 10, b"", SOON);
+        let answered = async { answer_all(dialer.node.take(1).await, b"") };
+        tokio::join!(asked, answered)
+            .0
+            .expect("it knows the newest");
+        assert_eq!(formats(), [FIRST_START_FORMAT; 2], "it was only asked");
+
+        let spoken = [&own, &other][first].speak(protocol::NEWEST).await;
+        spoken.expect("it is written down");
+        let _call = peers.call(1, Lane::Log, 1, b"newer");
+        dialer.node.take(1).await;
+        assert_eq!(formats(), [FORMAT_VERSION; 2]);
+        for (_, store) in &stores {
+            assert_eq!(Credentials::of(store).spoken_protocol(), protocol::NEWEST);
+        }
+    }
+}
+
+/// As where a node was rolled back just after it had said that it knows the newer protocol.
+#[tokio::test(start_paused = true)]
+async fn nothing_newer_passes_a_connection_with_an_older_program_in_either_direction() {
+    for older in 0..2 {
+        let sides = [1, 2].map(|node| Credentials::new("c", 1, node));
+        sides[older].set_protocols(protocol::OLDEST..=protocol::OLDEST);
+        let (peers, dialer) = links_of(sides[0].clone(), sides[1].clone());
+        let under_way = ask(&peers, b"older");
+        let kept = dialer.node.take(1).await;
+        let spoken = sides[1 - older].speak(protocol::NEWEST).await;
+        spoken.expect("nothing is to be written");
+        if older == 0 {
+            answer_all(kept, b"newer");
+            assert_eq!(under_way.within(SOON).await, Err(CallError::Broken));
+        }
+        let refused = ask(&peers, b"newer").within(SOON).await;
+        assert!(is_not_sent(&refused), "{refused:?}");
+        assert!(
+            format!("{refused:?}").contains("speaks protocol"),
+            "{refused:?}"
+        );
+        assert_eq!(dialer.node.count(), 0);
+    }
 }

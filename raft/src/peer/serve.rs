@@ -196,12 +196,15 @@ async fn serve_connection(
     let incarnation = credentials.who().incarnation;
     let (reader, writer) = split(stream);
     let line = Arc::new(Line::default());
-    let still_ours =
-        || incoming.lane == Lane::Recovery || credentials.who().incarnation == incarnation;
+    let is_current = || !hello.is_of_a_link() || credentials.spoken_protocol() <= hello.protocol;
+    let still_ours = || {
+        let lives = || credentials.who().incarnation == incarnation;
+        is_current() && (incoming.lane == Lane::Recovery || lives())
+    };
     // Answers before further questions, however many of those come.
     tokio::select! {
         biased;
-        written = write_answers(writer, incoming.lane, &line) => written,
+        written = write_answers(writer, incoming.lane, &line, is_current) => written,
         read = read_questions(reader, incoming, handler, &line, still_ours) => read,
     }
 }
@@ -237,7 +240,7 @@ async fn read_questions(
             more = read => more?,
             () = &mut idle => return Ok(()),
         };
-        // A connection of the cluster's past life ends with it.
+        // A connection of the cluster's past life, or protocol, ends with it.
         if !more || !still_ours() {
             return Ok(());
         }
@@ -260,6 +263,7 @@ async fn write_answers(
     mut writer: WriteHalf<Box<dyn Stream>>,
     lane: Lane,
     line: &Line,
+    is_current: impl Fn() -> bool,
 ) -> io::Result<()> {
     // A snapshot is taken in, or all groups are stopped.
     let may_take_long = matches!(lane, Lane::Bulk | Lane::Recovery);
@@ -280,6 +284,9 @@ async fn write_answers(
             let Some(frame) = line.lock().take() else {
                 break;
             };
+            if !is_current() {
+                return Ok(());
+            }
             writer.write_all(&frame.bytes).await?;
             line.has_room.notify_one();
         }

@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use qiang_storage::{FORMAT_VERSION, Identity, IncarnationError, OpenError, Store};
+use qiang_storage::{
+    FIRST_START_FORMAT, FORMAT_VERSION, Identity, IncarnationError, OpenError, Store,
+};
 
 use crate::common::{append, check, content, identity, log, open, small};
 
@@ -107,10 +109,29 @@ fn a_directory_of_the_first_format_opens_in_the_first_incarnation() {
     };
     assert_eq!(store.identity(), first);
     check(&log(&store, 1), 0..5, 1000);
-    assert_eq!(on_disk(dir.path())["format"], FORMAT_VERSION);
+    assert_eq!(on_disk(dir.path())["format"], FIRST_START_FORMAT);
     store.set_incarnation(2, None).unwrap();
     assert_eq!(on_disk(dir.path())["incarnation"], 2);
-    assert_eq!(on_disk(dir.path())["format"], FORMAT_VERSION);
+    assert_eq!(on_disk(dir.path())["format"], FIRST_START_FORMAT);
+}
+
+#[test]
+fn a_format_is_raised_only_when_asked_and_stays_whatever_else_is_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let format = || on_disk(dir.path())["format"].clone();
+    open(dir.path()).set_has_history().unwrap();
+    let store = open(dir.path());
+    assert_eq!(format(), FIRST_START_FORMAT);
+    store.raise_format(FORMAT_VERSION).unwrap();
+    assert_eq!(format(), FORMAT_VERSION);
+    store.raise_format(FIRST_START_FORMAT).unwrap();
+    store.set_incarnation(2, None).unwrap();
+    assert_eq!(format(), FORMAT_VERSION);
+    drop(store);
+    let store = open(dir.path());
+    store.set_outlived_by(3).unwrap();
+    assert_eq!(store.format(), FORMAT_VERSION);
+    assert_eq!(format(), FORMAT_VERSION);
 }
 
 #[test]

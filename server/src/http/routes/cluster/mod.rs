@@ -98,6 +98,7 @@ async fn show(http: &Http, query: Option<&str>) -> Outcome {
     };
     let known = known.with_second_life(node.second_life());
     let known = known.with_clocks(node.clock_offsets_ms());
+    let known = known.with_protocol(node.protocol());
     Ok(Reply::json(200, &known.shape()))
 }
 

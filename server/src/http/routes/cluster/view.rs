@@ -10,8 +10,8 @@
 
 use std::collections::BTreeMap;
 
-use qiang_engine::UnixMs;
 use qiang_engine::routing::SHARDS;
+use qiang_engine::{UnixMs, protocol};
 use qiang_raft::{Cluster, Duty, NodeInfo, NodeReport, SecondLife};
 use qiang_storage::node_number;
 use serde::Serialize;
@@ -51,6 +51,7 @@ pub(super) struct Known {
     second_life: Option<SecondLife>,
     /// How far the nodes' clocks are ahead of the time that `told_by` decides by.
     clock_offsets_ms: BTreeMap<u64, i64>,
+    protocol: u16,
     scope: Scope,
 }
 
@@ -66,6 +67,8 @@ struct SecondLifeShape<'a> {
 pub(super) struct ClusterShape<'a> {
     cluster_id: &'a str,
     incarnation: u64,
+    /// The peer protocol that the node which answers speaks.
+    protocol: u16,
     revision: u64,
     preferred_dc: &'a str,
     /// The node that answers.
@@ -125,6 +128,11 @@ impl Known {
         }
     }
 
+    /// Beside it, which peer protocol the node speaks.
+    pub(super) fn with_protocol(self, protocol: u16) -> Self {
+        Known { protocol, ..self }
+    }
+
     /// What one node knows without asking anybody.
     pub(super) fn by_one(cluster: &Cluster, own: NodeReport) -> Self {
         let members = cluster.nodes.iter();
@@ -144,6 +152,7 @@ impl Known {
             nodes,
             second_life: None,
             clock_offsets_ms: BTreeMap::new(),
+            protocol: protocol::OLDEST,
             scope,
         }
     }
@@ -169,6 +178,7 @@ impl Known {
         ClusterShape {
             cluster_id: own.map_or("", |own| &own.cluster_id),
             incarnation: own.map_or(0, |own| own.incarnation),
+            protocol: self.protocol,
             revision: self.cluster.revision,
             preferred_dc: &self.cluster.preferred_dc,
             told_by: self.told_by,
