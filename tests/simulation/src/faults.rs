@@ -4,8 +4,10 @@
 
 mod lost_centre;
 mod lost_disk;
+mod upgrade;
 
 pub use lost_centre::{is_spread, remove};
+pub use upgrade::{all_speak_newer, begin_older};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,6 +47,8 @@ pub struct Faults {
     machines: Vec<(u64, &'static str)>,
     /// Whether others join and clocks jump, too.
     others_join: bool,
+    /// Whether they are upgraded meanwhile.
+    pub upgrades: bool,
     /// Machines whose process was killed, and when it comes back.
     down: BTreeMap<u64, Instant>,
     /// Processes that stand still, and until when.
@@ -80,6 +84,7 @@ impl Faults {
         Faults {
             machines,
             others_join: true,
+            upgrades: false,
             down: BTreeMap::new(),
             paused: BTreeMap::new(),
             stopping: BTreeMap::new(),
@@ -156,6 +161,9 @@ impl Faults {
 
     async fn next(&mut self, stage: &Arc<Stage>) {
         self.end_what_is_over(stage).await;
+        if self.upgrades {
+            self.upgrade_on(stage);
+        }
         let (id, dc) = self.any_machine();
         let (other, _) = self.any_machine();
         match Random.random_range(0..100) {
@@ -444,6 +452,7 @@ impl Faults {
         for id in self.lost.drain(..) {
             stage.machine_goes(id);
         }
+        self.upgrade_all(stage);
         for id in std::mem::take(&mut self.stopping).into_keys() {
             self.crash_for(stage, id, 0);
         }

@@ -5,15 +5,16 @@
 //! and the service behind the HTTP interface with its carts. What is simulated is the world (`net`,
 //! `machine`): frames are late, lost, doubled and reordered, links are cut one way or both,
 //! processes are killed, stand still and start again, disks lose what was not synced, clocks jump,
-//! leaders are moved, nodes join and leave (`faults`). Buyers (`buyers`, and many at once, `crowd`)
-//! grab, pay, cancel and repeat meanwhile; whether what they are refused can be true is known from
-//! what they asked for (`stock`). Shops (`shop`) add units and change the configuration, keepers
-//! stop and resume promotions (`doors`), stewards have others end sooner or later by the clock
-//! (`hours`, `clocks`), partners change one promotion at once (`partners`) and what they are told
-//! has one order (`versions`), patrons meet limits (`patrons`), somebody follows the flows of each
-//! shard (`readers`), and an operator takes backups (`backup`), the last of which is restored in
-//! the end (`restored`). What is over may be forgotten soon (`retention`). The judge (`judge`)
-//! looks after every event and, when all is quiet again, at everything.
+//! leaders are moved, nodes join and leave (`faults`), are upgraded and rolled back (`programs`).
+//! Buyers (`buyers`, and many at once, `crowd`) grab, pay, cancel and repeat meanwhile; whether
+//! what they are refused can be true is known from what they asked for (`stock`). Shops (`shop`)
+//! add units and change the configuration, keepers stop and resume promotions (`doors`), stewards
+//! have others end sooner or later by the clock (`hours`, `clocks`), partners change one promotion
+//! at once (`partners`) and what they are told has one order (`versions`), patrons meet limits
+//! (`patrons`), somebody follows the flows of each shard (`readers`), and an operator takes backups
+//! (`backup`), the last of which is restored in the end (`restored`). What is over may be forgotten
+//! soon (`retention`). The judge (`judge`) looks after every event and, when all is quiet again, at
+//! everything.
 //!
 //! Invariant: the same seed gives the same trace.
 
@@ -29,6 +30,7 @@ mod machine;
 mod net;
 mod partners;
 mod patrons;
+mod programs;
 mod readers;
 mod restored;
 mod retention;

@@ -1,14 +1,14 @@
 //! A simulated machine: a disk and a clock that outlive processes, and the process that runs on it.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use qiang_raft::backup::{RestoreOptions, fill};
-use qiang_raft::peer::PROTOCOLS;
 use qiang_raft::world::{Clock, Life, Random};
-use qiang_raft::{Begin, Node, NodeInfo, NodeOptions, Timing, World};
+use qiang_raft::{Begin, Node, NodeInfo, NodeOptions, StartError, Timing, World};
 use qiang_server::service::{Service, policy_of};
 use qiang_storage::{DiskImage, Identity, Options, SimulatedDisk, Store, node_number};
 use rand::RngExt;
@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::net::Net;
+use crate::programs::{OLDER, check_log};
 use crate::retention::Retention;
 
 /// The time at which every run begins.
@@ -62,7 +63,16 @@ pub struct Machine {
     /// The disk when the last process began, and how many changes were synced when that died.
     earlier: Option<DiskImage>,
     synced_changes: u64,
+    /// Whether the last program that was started was the older one.
+    was_older: bool,
     process: Option<Process>,
+}
+
+/// What becomes of a start.
+pub enum Start {
+    Runs,
+    /// The older program says that it is too late for it.
+    TooOld,
 }
 
 /// What runs on a machine.
@@ -101,6 +111,7 @@ impl Machine {
             is_full: false,
             earlier: None,
             synced_changes: 0,
+            was_older: false,
             process: None,
         }
     }
@@ -171,10 +182,20 @@ impl Machine {
         }
     }
 
-    /// Starts a process on what is on the disk.
-    pub async fn start(&mut self, net: &Net, bootstrap: bool) -> Result<(), String> {
+    /// Starts the program that knows these protocols on what is on the disk.
+    pub async fn start(
+        &mut self,
+        net: &Net,
+        bootstrap: bool,
+        protocols: RangeInclusive<u16>,
+    ) -> Result<Start, String> {
         self.try_on_less()?;
         let store = self.open()?;
+        let is_older = protocols == OLDER;
+        if std::mem::replace(&mut self.was_older, is_older) != is_older {
+            let unread = |what| format!("the older program would find {what} on {}", self.id);
+            check_log(&store).map_err(unread)?;
+        }
         self.earlier = Some(self.disk.image());
         let life = Life::default();
         life.spawn(run_disk(store.clone(), self.stall_us.clone()));
@@ -191,11 +212,11 @@ impl Machine {
             entries_kept: ENTRIES_KEPT,
             timing: self.timing,
             version: "simulated".to_owned(),
-            protocols: PROTOCOLS,
+            protocols,
             storage: storage(),
         };
         let world = World {
-            dial: net.dialer(self.id),
+            dial: net.dialer(self.id, is_older),
             clock: self.clock.clone(),
             tls: None,
             store: Some(store),
@@ -204,11 +225,16 @@ impl Machine {
         let starting = life.spawn(async move {
             let node = Node::start(options, policy, world).await?;
             let service = Service::new(node.clone(), REQUEST_TIMEOUT);
-            Ok::<_, qiang_raft::StartError>((node, service))
+            Ok::<_, StartError>((node, service))
         });
         let started = starting
             .await
             .map_err(|error| format!("machine {}: {error}", self.id))?;
+        if is_older && matches!(started, Err(StartError::OlderProgram { .. })) {
+            life.kill();
+            self.crash(net);
+            return Ok(Start::TooOld);
+        }
         let (node, service) = started.map_err(|error| format!("machine {}: {error}", self.id))?;
         net.listen(self.id, life.clone(), node.clone());
         self.process = Some(Process {
@@ -217,7 +243,7 @@ impl Machine {
             service,
             timing: self.timing,
         });
-        Ok(())
+        Ok(Start::Runs)
     }
 
     /// From now on each sync takes so much longer.

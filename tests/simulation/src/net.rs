@@ -19,6 +19,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, duplex, split}
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::programs::{OLDER, check_frame};
+use crate::trace::Trace;
+
 /// Bytes that a connection holds on either side.
 const BUFFER_BYTES: usize = 1 << 20;
 
@@ -75,15 +78,17 @@ struct State {
     /// Directions in which everything comes so much later.
     held_up: BTreeMap<(u64, u64), Duration>,
     listening: BTreeMap<u64, (Life, Node)>,
+    trace: Trace,
 }
 
 impl Net {
-    pub fn new() -> Self {
+    pub fn new(trace: Trace) -> Self {
         Net(Arc::new(Mutex::new(State {
             quality: Quality::GOOD,
             cuts: BTreeSet::new(),
             held_up: BTreeMap::new(),
             listening: BTreeMap::new(),
+            trace,
         })))
     }
 
@@ -134,11 +139,12 @@ impl Net {
         self.lock().listening.remove(&node_number(id));
     }
 
-    /// The way out of a node.
-    pub fn dialer(&self, from: u64) -> Arc<dyn Dial> {
+    /// The way out of a node, which may run the older program.
+    pub fn dialer(&self, from: u64, is_older: bool) -> Arc<dyn Dial> {
         Arc::new(Dialer {
             net: self.clone(),
             from: node_number(from),
+            is_older,
         })
     }
 
@@ -150,11 +156,12 @@ impl Net {
 struct Dialer {
     net: Net,
     from: u64,
+    is_older: bool,
 }
 
 impl Dial for Dialer {
     fn dial(&self, address: &str, lane: Lane) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        let (net, from) = (self.net.clone(), self.from);
+        let (net, from, is_older) = (self.net.clone(), self.from, self.is_older);
         let number = address
             .strip_prefix("node-")
             .and_then(|rest| rest.split(':').next());
@@ -175,11 +182,17 @@ impl Dial for Dialer {
             let (far_read, far_write) = split(far);
             // Outside any process's life: the network outlives them.
             let doubles = lane != Lane::Forward;
-            let questions = Way { from, to, doubles };
+            let questions = Way {
+                from,
+                to,
+                doubles,
+                is_to_older: node.options().protocols == OLDER,
+            };
             let answers = Way {
                 from: to,
                 to: from,
                 doubles: true,
+                is_to_older: is_older,
             };
             tokio::spawn(carry(net.clone(), questions, near_read, far_write));
             tokio::spawn(carry(net, answers, far_read, near_write));
@@ -197,6 +210,8 @@ struct Way {
     to: u64,
     /// Whether a frame may come twice.
     doubles: bool,
+    /// Whether the older program reads what comes.
+    is_to_older: bool,
 }
 
 /// Carries frames one way until the sending side ends.
@@ -210,6 +225,15 @@ async fn carry<T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 'static>
     tokio::spawn(deliver(net.clone(), way, frames, write));
     let mut last = Instant::now();
     while let Ok(frame) = read_frame(&mut read).await {
+        if way.is_to_older
+            && let Err(what) = check_frame(&frame)
+        {
+            let Way { from, to, .. } = way;
+            let trace = net.lock().trace.clone();
+            trace.violate(format_args!(
+                "{from} sends {what} to the older program of {to}"
+            ));
+        }
         let quality = net.quality();
         if chance(quality.lost_ppm) {
             continue;

@@ -21,13 +21,14 @@ use crate::backup;
 use crate::buyers::{self, Book, Told};
 use crate::clocks::Clocks;
 use crate::doors::{self, KEEPERS};
-use crate::faults::{Faults, is_spread, remove};
+use crate::faults::{Faults, all_speak_newer, begin_older, is_spread, remove};
 use crate::hours::{self, STEWARDS};
 use crate::judge::{Judge, judge_all};
-use crate::machine::{Machine, Process, any_speed, right_clock};
+use crate::machine::{Machine, Process, Start, any_speed, right_clock};
 use crate::net::Net;
 use crate::partners::{self, FIRMS, Histories};
 use crate::patrons::{self, PATRONS};
+use crate::programs::Programs;
 use crate::readers::{self, Read};
 use crate::restored::{self, Kept};
 use crate::retention::Retention;
@@ -93,6 +94,7 @@ pub struct Stage {
     home: PathBuf,
     began: Instant,
     machines: Mutex<BTreeMap<u64, Machine>>,
+    programs: Mutex<Programs>,
     clocks: Mutex<Clocks>,
     book: Mutex<Book>,
     stock: Mutex<Stock>,
@@ -131,7 +133,7 @@ impl Stage {
             (id, machine)
         };
         Arc::new(Stage {
-            net: Net::new(),
+            net: Net::new(trace.clone()),
             trace,
             offers: offers(),
             retention,
@@ -139,6 +141,7 @@ impl Stage {
             began,
             machines: Mutex::new(MACHINES.into_iter().map(machine).collect()),
             clocks: Mutex::new(Clocks::new(right_clock(began), MACHINES.map(|(id, _)| id))),
+            programs: Mutex::default(),
             book: Mutex::default(),
             stock: Mutex::default(),
             ledger: Mutex::default(),
@@ -209,6 +212,11 @@ impl Stage {
     /// What the clocks of all machines say.
     pub fn clocks(&self) -> MutexGuard<'_, Clocks> {
         lock(&self.clocks)
+    }
+
+    /// Which machines start which program.
+    pub fn programs(&self) -> MutexGuard<'_, Programs> {
+        lock(&self.programs)
     }
 
     /// Whether the disk of a machine is full.
@@ -399,8 +407,21 @@ impl Stage {
             lock(&self.machines).insert(id, machine);
             return;
         }
-        if let Err(why) = machine.start(&self.net, bootstrap).await {
-            self.trace.violate(why);
+        loop {
+            let protocols = self.programs().of(id);
+            match machine.start(&self.net, bootstrap, protocols).await {
+                Ok(Start::Runs) => {}
+                Ok(Start::TooOld) => {
+                    self.trace
+                        .note(format_args!("{id} needs the newer program"));
+                    let mut programs = self.programs();
+                    programs.has_refused = true;
+                    programs.older.remove(&id);
+                    continue;
+                }
+                Err(why) => self.trace.violate(why),
+            }
+            break;
         }
         lock(&self.machines).insert(id, machine);
     }
@@ -508,6 +529,7 @@ fn memory() -> PathBuf {
 }
 
 async fn play_on(stage: &Arc<Stage>, shape: Shape) -> Result<(), String> {
+    let upgrades = begin_older(stage, &MACHINES.map(|(id, _)| id));
     form(stage).await?;
     let mut machines = MACHINES.to_vec();
     if Random.random_range(0..HAS_WITNESS_ONE_IN) == 0 {
@@ -529,6 +551,7 @@ async fn play_on(stage: &Arc<Stage>, shape: Shape) -> Result<(), String> {
     users.extend((0..FIRMS).map(|firm| tokio::spawn(partners::run(stage.clone(), firm))));
     users.extend((0..SHARDS).map(|shard| tokio::spawn(readers::follow(stage.clone(), shard))));
     let mut faults = Faults::new(machines);
+    faults.upgrades = upgrades;
     let mut judge = Judge::default();
     if Random.random_range(0..GROWS_ONE_IN) == 0 {
         faults
@@ -559,6 +582,7 @@ async fn play_on(stage: &Arc<Stage>, shape: Shape) -> Result<(), String> {
     shrink(stage).await?;
     settle(stage, &mut judge).await?;
     resolve(stage).await?;
+    all_speak_newer(stage).await?;
     settle(stage, &mut judge).await?;
     judge_all(stage).await;
     if stage.trace.violation().is_none() {

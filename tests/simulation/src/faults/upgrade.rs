@@ -1,0 +1,114 @@
+//! An upgrade amid everything else: machines get the newer program one after another, and now and
+//! then the older one again, by an operator who does not look whether it is too late for that.
+//!
+//! Invariant: in the end all run the newer program, and speak its protocol.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use qiang_engine::protocol;
+use qiang_raft::world::Random;
+use qiang_storage::Bytes;
+use rand::RngExt;
+use tokio::time::{Instant, sleep};
+
+use super::Faults;
+use crate::programs::Programs;
+use crate::story::Stage;
+
+/// One run in so many begins with the older program.
+const UPGRADES_ONE_IN: u32 = 3;
+
+/// How long a cluster that is well may take to speak a protocol that all of its nodes know.
+const SPOKEN_WITHIN: Duration = Duration::from_secs(30);
+
+/// In some runs has the first of these machines, which begins the cluster, start the older program,
+/// and some of the others; whether this is such a run.
+pub fn begin_older(stage: &Stage, machines: &[u64]) -> bool {
+    if Random.random_range(0..UPGRADES_ONE_IN) != 0 {
+        return false;
+    }
+    let is_older = |id: &u64| *id == machines[0] || Random.random_range(0..2) == 0;
+    let older: BTreeSet<u64> = machines.iter().copied().filter(is_older).collect();
+    let trace = &stage.trace;
+    trace.note(format_args!("{older:?} have the older program"));
+    *stage.programs() = Programs {
+        never_upgraded: older.clone(),
+        older,
+        has_refused: false,
+    };
+    true
+}
+
+/// Waits until all speak the newer protocol.
+pub async fn all_speak_newer(stage: &Stage) -> Result<(), String> {
+    let until = Instant::now() + SPOKEN_WITHIN;
+    loop {
+        let mut members = stage.members().into_iter();
+        let older = members.find(|(_, process)| process.node.protocol() < protocol::NEWEST);
+        match older {
+            None => return Ok(()),
+            Some((id, _)) if Instant::now() >= until => {
+                return Err(format!(
+                    "node {id} does not come to speak the newer protocol"
+                ));
+            }
+            Some(_) => sleep(Duration::from_millis(100)).await,
+        }
+    }
+}
+
+impl Faults {
+    /// The operator's next step, beside a fault.
+    pub(super) fn upgrade_on(&mut self, stage: &Arc<Stage>) {
+        if let Some(process) = stage.any_process() {
+            // What came with the newer protocol, and nobody else here asks for.
+            let node = process.node.clone();
+            let asking = async move { node.ask_timelines(Bytes::new()).await };
+            process.life.spawn(asking);
+        }
+        let mut processes = stage.processes().into_iter();
+        let is_spoken = processes.any(|(_, process)| process.node.protocol() > protocol::OLDEST);
+        let is_raised = is_spoken || stage.programs().has_refused;
+        let ids = || self.machines.iter().map(|(id, _)| *id);
+        let left_out = ids().find(|id| stage.programs().never_upgraded.contains(id));
+        if let Some(id) = left_out.filter(|_| is_raised) {
+            let trace = &stage.trace;
+            trace.violate(format_args!(
+                "the way back is closed before {id} was upgraded"
+            ));
+        }
+        let older: Vec<u64> = ids()
+            .filter(|id| stage.programs().older.contains(id))
+            .collect();
+        let id = match Random.random_range(0..10) {
+            0..=4 if !older.is_empty() => {
+                let id = older[Random.random_range(0..older.len())];
+                stage.trace.note(format_args!("{id} is upgraded"));
+                stage.programs().upgrade(id);
+                id
+            }
+            5 => {
+                let (id, _) = self.any_machine();
+                let spoken = if is_spoken { ", too late" } else { "" };
+                stage
+                    .trace
+                    .note(format_args!("{id} is rolled back{spoken}"));
+                stage.programs().older.insert(id);
+                id
+            }
+            _ => return,
+        };
+        self.tell_to_stop(stage, id);
+    }
+
+    /// Whoever still has the older program is started with the newer.
+    pub(super) fn upgrade_all(&mut self, stage: &Arc<Stage>) {
+        let older = stage.programs().older.clone();
+        for id in older {
+            stage.programs().upgrade(id);
+            self.crash_for(stage, id, 0);
+        }
+    }
+}
