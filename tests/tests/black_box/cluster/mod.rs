@@ -16,6 +16,7 @@ mod operators;
 mod peer_port;
 mod peer_tls;
 mod slow_link;
+mod upgrade;
 mod witness;
 
 use qiang_tests::{Buyers, Cluster, Random, Run, binary, run, wait_until};
