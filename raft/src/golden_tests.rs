@@ -1,7 +1,7 @@
 //! The bytes of the cluster's own state, of votes and of memberships, beside `raft/tests/golden`.
 //!
 //! Invariant: a golden file is never edited. A field that is added (`codec::Since`) leaves these as
-//! they are, and gets a file in which it is set. `QIANG_GOLDEN=write` writes those that are missing.
+//! they are, and gets a file in which it is set. `QIANG_GOLDEN=write` writes missing ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write};

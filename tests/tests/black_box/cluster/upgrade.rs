@@ -91,7 +91,7 @@ fn the_directories_of_a_new_cluster_say_which_protocol_it_speaks() {
 #[ignore = "needs another program: ./dev upgrade"]
 fn a_cluster_goes_to_the_next_program_and_back_and_there_for_good() {
     const TEN_YEARS_MS: u64 = 315_360_000_000;
-    let next = std::env::var_os("QIANG_NEXT_BINARY").expect("QIANG_NEXT_BINARY");
+    let next = std::env::var_os("NEXT_QIANG").expect("NEXT_QIANG");
     let (this, next) = (binary(), PathBuf::from(next));
     let mut cluster = Cluster::of_four();
     let promotions = cluster.promotions();
