@@ -25,6 +25,7 @@ use crate::buyers::{
     Asked, answer_to_grab, ask_of_promotion, choose_with, is_of_another, short, take_back_or_pay,
 };
 use crate::crowd::come_one_by_one;
+use crate::organisers::is_of_event;
 use crate::story::Stage;
 
 /// Stewards at a time.
@@ -308,9 +309,9 @@ pub fn allows(shard: &Shard, record: &Record) -> bool {
             reason: CloseReason::Ended,
             at,
             ..
-        } => shard
-            .promotion(promotion_id)
-            .is_some_and(|promotion| promotion.closed.is_none() && is_over(promotion, *at)),
+        } => shard.promotion(promotion_id).is_some_and(|promotion| {
+            promotion.closed.is_none() && (is_over(promotion, *at) || is_of_event(promotion_id))
+        }),
         Record::PromotionForgotten { promotion, .. } => {
             shard.promotion(&promotion.id) == Some(promotion)
         }

@@ -11,10 +11,10 @@
 //! add units and change the configuration, keepers stop and resume promotions (`doors`), stewards
 //! have others end sooner or later by the clock (`hours`, `clocks`), partners change one promotion
 //! at once (`partners`) and what they are told has one order (`versions`), patrons meet limits
-//! (`patrons`), somebody follows the flows of each shard (`readers`), and an operator takes backups
-//! (`backup`), the last of which is restored in the end (`restored`). What is over may be forgotten
-//! soon (`retention`). The judge (`judge`) looks after every event and, when all is quiet again, at
-//! everything.
+//! (`patrons`), an organiser changes orders and calls sales off (`organisers`), somebody follows
+//! the flows of each shard (`readers`), and an operator takes backups (`backup`), the last of which
+//! is restored in the end (`restored`). What is over may be forgotten soon (`retention`). The judge
+//! (`judge`) looks after every event and, when all is quiet again, at everything.
 //!
 //! Invariant: the same seed gives the same trace.
 
@@ -28,6 +28,7 @@ mod hours;
 mod judge;
 mod machine;
 mod net;
+mod organisers;
 mod partners;
 mod patrons;
 mod programs;

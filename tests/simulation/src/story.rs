@@ -26,6 +26,7 @@ use crate::hours::{self, STEWARDS};
 use crate::judge::{Judge, judge_all};
 use crate::machine::{Machine, Process, Start, any_speed, right_clock};
 use crate::net::Net;
+use crate::organisers;
 use crate::partners::{self, FIRMS, Histories};
 use crate::patrons::{self, PATRONS};
 use crate::programs::Programs;
@@ -544,6 +545,7 @@ async fn play_on(stage: &Arc<Stage>, shape: Shape) -> Result<(), String> {
         .collect();
     users.push(tokio::spawn(buyers::watch(stage.clone())));
     users.push(tokio::spawn(backup::run(stage.clone())));
+    users.push(tokio::spawn(organisers::run(stage.clone())));
     users.extend((0..SHOPS).map(|shop| tokio::spawn(shop::run(stage.clone(), shop))));
     users.extend((0..PATRONS).map(|patron| tokio::spawn(patrons::run(stage.clone(), patron))));
     users.extend((0..KEEPERS).map(|keeper| tokio::spawn(doors::run(stage.clone(), keeper))));

@@ -1,0 +1,374 @@
+//! Organisers: each puts on one event after another. It brings the start forward, sells tickets
+//! with drinks as one order, changes price and order, meets a hoarder and calls the sale off.
+//! Nobody else touches an event, so its organiser knows what every answer has to be.
+//!
+//! Invariant: everything is asked until it is answered, and no change undoes an earlier one. So an
+//! attempt that arrives late changes nothing.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use qiang_engine::command::{
+    CallerLimits, Code, Grab, Granted, OrderChange, OrderFilter, PromotionChange,
+};
+use qiang_engine::order::{Item, Order, Prices, ReturnReason, UnitPrice};
+use qiang_engine::promotion::{Channel, Limits, PromotionView, Terms};
+use qiang_engine::{Command, OrderId, Pin, PromotionId, Refusal, UnixMs};
+use qiang_raft::world::Random;
+use qiang_server::service::Service;
+use rand::RngExt;
+use rand::seq::SliceRandom;
+use tokio::time::sleep;
+
+use crate::buyers::{ask, order_id, short};
+use crate::story::Stage;
+use crate::versions::price;
+
+/// What the id of every promotion of an event begins with.
+const EVENT: &str = "演出/";
+
+/// Units of each promotion.
+const UNITS: u64 = 10;
+
+/// Units of each item of the order, and tickets that one pin may have.
+const ORDERED: u32 = 2;
+
+/// Longer than any run, whatever its clocks do, in milliseconds.
+const HOUR_MS: u64 = 3_600_000;
+
+/// How long the hoarder's order is held, in milliseconds.
+const HOARDED_MS: u64 = 1_000;
+
+/// The longest pause before a question, in milliseconds.
+const ASKS_EVERY_MS: u64 = 100;
+
+/// Whether a promotion is of an event: those end when they are called off, not by the clock.
+pub fn is_of_event(promotion: &PromotionId) -> bool {
+    promotion.as_bytes().starts_with(EVENT.as_bytes())
+}
+
+/// One organiser, until the stage is quiet.
+pub async fn run(stage: Arc<Stage>) {
+    for number in 0.. {
+        let promotion = |what| PromotionId::new(&format!("{EVENT}{number} {what}")).expect("an id");
+        let event = Event {
+            stage: stage.clone(),
+            tickets: promotion("tickets"),
+            drinks: promotion("drinks"),
+            order: order_id(&format!("#{number}")),
+        };
+        if event.put_on().await.is_none() {
+            return;
+        }
+    }
+}
+
+/// Its methods return `None` once the stage is quiet, or something was wrong.
+struct Event {
+    stage: Arc<Stage>,
+    tickets: PromotionId,
+    drinks: PromotionId,
+    order: OrderId,
+}
+
+/// What is asked of the order, each once.
+#[derive(Debug, Clone, Copy)]
+enum Wish {
+    Pay,
+    MoreTime,
+    HandOn,
+    OneDrinkBack { restock: bool },
+}
+
+/// What the order is like.
+#[derive(Debug, PartialEq, Eq)]
+struct Expected {
+    pin: Option<Pin>,
+    quantities: Vec<u32>,
+    pay_by: UnixMs,
+    prices: Prices,
+}
+
+impl Expected {
+    fn of(order: &Order) -> Self {
+        Expected {
+            pin: order.buyer.as_ref().map(|buyer| buyer.pin.clone()),
+            quantities: order.all_items().iter().map(|item| item.quantity).collect(),
+            pay_by: order.pay_by,
+            prices: order.prices.clone(),
+        }
+    }
+}
+
+fn buyer() -> Pin {
+    Pin::new("李雷").expect("an id")
+}
+
+fn friend() -> Pin {
+    Pin::new("han.meimei@example.com").expect("an id")
+}
+
+fn item(promotion: &PromotionId, quantity: u32) -> Item {
+    Item {
+        promotion_id: promotion.clone(),
+        quantity,
+    }
+}
+
+impl Event {
+    async fn put_on(&self) -> Option<()> {
+        self.open().await?;
+        let mut cart = [item(&self.tickets, ORDERED), item(&self.drinks, ORDERED)];
+        let granted = self.done(self.grab(&self.order, buyer(), 1, &cart).await?)?;
+        let dearer = PromotionChange {
+            price: Some(Some(price(2))),
+            ..PromotionChange::default()
+        };
+        self.done(self.change(dearer).await?)?;
+        let broken = self.change_order(&granted).await?;
+        cart.reverse();
+        let again = self.done(self.grab(&self.order, buyer(), 2, &cart).await?)?;
+        self.check(
+            "a repeat",
+            (again.replayed, again.items),
+            (true, granted.items),
+        )?;
+        self.hoard().await?;
+        self.find().await?;
+        self.call_off(broken).await
+    }
+
+    /// Tickets are announced for later, and then sold at once.
+    async fn open(&self) -> Option<()> {
+        let tickets = Terms {
+            starts_at: Some(self.stage.clocks().latest().plus_ms(HOUR_MS)),
+            payment_timeout_ms: HOUR_MS,
+            price: Some(price(1)),
+            limits: Limits {
+                per_pin: Some(ORDERED),
+                ..Limits::default()
+            },
+            ..Terms::default()
+        };
+        self.create(&self.tickets, tickets).await?;
+        self.create(&self.drinks, Terms::default()).await?;
+        let at_once = PromotionChange {
+            starts_at: Some(None),
+            ..PromotionChange::default()
+        };
+        self.done(self.change(at_once).await?).map(drop)
+    }
+
+    /// Has every wish met, in any order; how many drinks are not to be sold again.
+    async fn change_order(&self, granted: &Granted) -> Option<u64> {
+        let mut expected = Expected {
+            pin: Some(buyer()),
+            quantities: vec![ORDERED; 2],
+            pay_by: granted.pay_by,
+            prices: [UnitPrice::of(&price(1)), None].into_iter().collect(),
+        };
+        self.check("prices", &granted.prices, &expected.prices)?;
+        let restock = Random.random_range(0..2) == 0;
+        let back = Wish::OneDrinkBack { restock };
+        let mut wishes = [Wish::Pay, Wish::MoreTime, Wish::HandOn, back];
+        wishes.shuffle(&mut Random);
+        let mut is_paid = false;
+        for wish in wishes {
+            let mut change = OrderChange {
+                order_id: self.order.clone(),
+                lead: None,
+                items: [].into_iter().collect(),
+                reason: ReturnReason::User,
+                refund: true,
+                restock: true,
+                pay_by: None,
+                pin: None,
+            };
+            match wish {
+                Wish::Pay => is_paid = true,
+                Wish::MoreTime => {
+                    let later = granted.pay_by.plus_ms(HOUR_MS);
+                    change.pay_by = Some(later);
+                    if !is_paid {
+                        expected.pay_by = later;
+                    }
+                }
+                Wish::HandOn => (change.pin, expected.pin) = (Some(friend()), Some(friend())),
+                Wish::OneDrinkBack { restock } => {
+                    expected.quantities[1] -= 1;
+                    change.items.push(item(&self.drinks, ORDERED - 1));
+                    change.restock = restock;
+                }
+            }
+            let asked = self.insist((wish, change), |service, (wish, change)| async move {
+                match wish {
+                    Wish::Pay => service.confirm_order(&change.order_id, None).await,
+                    _ => service.change_order(change).await,
+                }
+            });
+            let order = self.done(asked.await?)?;
+            self.check("the order", &Expected::of(&order), &expected)?;
+        }
+        let more = order_id(&format!("{} more", self.order));
+        let ticket = [item(&self.tickets, 1)];
+        let refused = self.grab(&more, friend(), 1, &ticket).await?;
+        self.check("the friend's limit", refused.err(), Some(Code::PinLimit))?;
+        Some(u64::from(!restock))
+    }
+
+    /// Somebody lets a hold run out, and gets no other.
+    async fn hoard(&self) -> Option<()> {
+        let seats = PromotionId::new(&format!("{} seats", self.tickets)).expect("an id");
+        let terms = Terms {
+            payment_timeout_ms: HOARDED_MS,
+            limits: Limits {
+                unpaid_per_pin: Some(1),
+                ..Limits::default()
+            },
+            ..Terms::default()
+        };
+        self.create(&seats, terms).await?;
+        let seat = [item(&seats, 1)];
+        let [first, second] = [1, 2].map(|hold| order_id(&format!("{} hold {hold}", self.order)));
+        // It may have run out before any answer came.
+        while self.grab(&first, buyer(), 1, &seat).await? != Err(Code::OrderReturned) {}
+        let refused = self.grab(&second, buyer(), 1, &seat).await?;
+        self.check("the hoarder", refused.err(), Some(Code::UnpaidLimit))
+    }
+
+    /// The order is found under its new pin.
+    async fn find(&self) -> Option<()> {
+        let filter = OrderFilter {
+            promotion_id: Some(self.drinks.clone()),
+            pin: Some(friend()),
+            state: None,
+            pay_before: None,
+        };
+        let found = self.insist(filter, |service, filter| async move {
+            match service.list_orders(filter, None, 2).await {
+                Ok((orders, None)) => Ok(orders),
+                _ => Err(Refusal::Unavailable),
+            }
+        });
+        let found = self.done(found.await?)?;
+        let found: Vec<_> = found.iter().map(|order| &order.order_id).collect();
+        self.check("the friend's orders", found, vec![&self.order])
+    }
+
+    /// The tickets go back, and the drink that was kept stays paid.
+    async fn call_off(&self, broken: u64) -> Option<()> {
+        loop {
+            let called_off = self.insist(self.tickets.clone(), |service, id| async move {
+                service.call_off(&id, true).await
+            });
+            match called_off.await? {
+                Ok(view) if view.promotion.counters.remaining < UNITS => {}
+                Err(Code::PromotionNotFound) if self.stage.retention.is_short() => break,
+                answer => break self.done(answer).map(drop)?,
+            }
+        }
+        let promotion_id = self.drinks.clone();
+        let drinks = self.about(&self.drinks, Command::GetPromotion { promotion_id });
+        let counters = self.done(drinks.await?)?.promotion.counters;
+        let drinks = (counters.remaining, counters.held, counters.confirmed);
+        self.check("drinks", drinks, (UNITS - 1 - broken, 0, 1))
+    }
+
+    async fn create(&self, promotion: &PromotionId, terms: Terms) -> Option<()> {
+        let create = Command::CreatePromotion {
+            promotion_id: promotion.clone(),
+            quantity: UNITS,
+            terms: Box::new(terms),
+        };
+        self.done(self.about(promotion, create).await?).map(drop)
+    }
+
+    /// Changes the tickets.
+    async fn change(&self, change: PromotionChange) -> Option<Result<PromotionView, Code>> {
+        let change = Command::ChangePromotion {
+            promotion_id: self.tickets.clone(),
+            change: Box::new(change),
+        };
+        self.about(&self.tickets, change).await
+    }
+
+    async fn about(
+        &self,
+        promotion: &PromotionId,
+        command: Command,
+    ) -> Option<Result<PromotionView, Code>> {
+        let asked = self.insist(
+            (promotion.clone(), command),
+            |service, (id, command)| async move { Ok(service.promotion(&id, command).await?.0) },
+        );
+        asked.await
+    }
+
+    /// Grabs from the address that ends with `host`.
+    async fn grab(
+        &self,
+        order: &OrderId,
+        pin: Pin,
+        host: u8,
+        items: &[Item],
+    ) -> Option<Result<Granted, Code>> {
+        let grab = Grab {
+            order_id: order.clone(),
+            pin,
+            ip: [198, 51, 100, host].into(),
+            channel: Channel::App,
+            items: items.iter().cloned().collect(),
+            within: CallerLimits::default(),
+        };
+        let asked = self.insist(
+            grab,
+            |service, grab| async move { service.grab(grab).await },
+        );
+        asked.await
+    }
+
+    /// Asks any node until the answer is definite.
+    async fn insist<Q: Clone + Debug, T, F>(
+        &self,
+        question: Q,
+        asking: impl Fn(Service, Q) -> F,
+    ) -> Option<Result<T, Code>>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Refusal>> + Send + 'static,
+    {
+        while !self.stage.is_quiet() {
+            sleep(Duration::from_millis(Random.random_range(1..ASKS_EVERY_MS))).await;
+            let answer = ask(&self.stage, |service| asking(service, question.clone())).await;
+            let told = short(answer.as_ref());
+            self.stage
+                .trace
+                .note(format_args!("{question:?} -> {told}"));
+            match answer {
+                Some(Ok(answer)) => return Some(Ok(answer)),
+                Some(Err(Refusal::Rejected(rejection))) => return Some(Err(rejection.code)),
+                Some(Err(_)) | None => {}
+            }
+        }
+        None
+    }
+
+    /// What cannot be refused.
+    fn done<T>(&self, answer: Result<T, Code>) -> Option<T> {
+        self.check("the refusal", answer.as_ref().err(), None)?;
+        answer.ok()
+    }
+
+    fn check<T: PartialEq + Debug>(&self, what: &str, is: T, expected: T) -> Option<()> {
+        if is == expected {
+            return Some(());
+        }
+        let order = &self.order;
+        let trace = &self.stage.trace;
+        trace.violate(format_args!(
+            "event {order}: {what}: {is:?}, not {expected:?}"
+        ));
+        None
+    }
+}
