@@ -372,6 +372,45 @@ fn a_refused_cart_leaves_nothing_behind_and_takes_nothing_from_others() {
 }
 
 #[test]
+fn batches_of_large_carts_shut_nobody_out() {
+    const CONNECTIONS: usize = 4;
+    const BATCHES: usize = 3;
+    const CARTS: usize = 1_150;
+    let node = Node::start();
+    let ids: Vec<String> = (0..16).map(|shard| id_on_shard("F", shard)).collect();
+    for id in &ids {
+        node.promotion(id).quantity(1_000_000).create();
+    }
+    let cart = |order: String| {
+        let cart = node.grab(&order, "bot");
+        ids.iter().fold(cart, |cart, id| cart.of(id, 1)).body()
+    };
+    let flood = |connection: usize| {
+        for batch in 0..BATCHES {
+            let orders = (0..CARTS).map(|number| format!("c-{connection}-{batch}-{number}"));
+            let grabs: Vec<_> = orders.map(cart).collect();
+            let answer = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
+            answer.expect(200);
+        }
+    };
+    let singles = std::thread::scope(|scope| {
+        let floods: Vec<_> = (0..CONNECTIONS)
+            .map(|connection| scope.spawn(move || flood(connection)))
+            .collect();
+        let mut singles = 0;
+        while singles == 0 || floods.iter().any(|flood| !flood.is_finished()) {
+            singles += 1;
+            let single = node.grab(&format!("o-{singles}"), "alice");
+            single.of(&ids[0], 1).granted();
+        }
+        singles
+    });
+    let carts = i64::try_from(CONNECTIONS * BATCHES * CARTS).expect("few carts");
+    remain(&node, &ids[15], 1_000_000 - carts);
+    remain(&node, &ids[0], 1_000_000 - carts - singles);
+}
+
+#[test]
 fn a_cancel_before_its_cart_wins_on_every_shard_it_names() {
     let node = Node::start();
     let [x, _, z] = three_promotions();
