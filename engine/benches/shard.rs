@@ -88,7 +88,13 @@ fn main() {
     row("expiry of 1,000,000 orders due at once", "", &|| {
         full.expire()
     });
-    row("an actor, 1,000 promotions on 16 shards", "", &actor_turns);
+    row("an actor, 1,000 promotions on 16 shards", "", &|| {
+        actor_turns(1)
+    });
+    for items in [2, 8, 16] {
+        let name = format!("  the same, carts of {items}");
+        row(&name, "", &|| actor_turns(items));
+    }
     drop(full);
     println!(
         "\n{:<44} {:>9}  target",
@@ -225,9 +231,9 @@ fn accept(shard: &mut Shard, command: &Command, moment: &Moment) -> Record {
     }
 }
 
-/// What the owner of sixteen shards does for batches of 1,000 grabs, each of another promotion:
-/// looks ahead, decides, encodes, and answers once the batch is committed.
-fn actor_turns() -> (usize, Duration) {
+/// What the owner of sixteen shards does for batches of 1,000 items, each of another promotion and
+/// so many to a grab: looks ahead, decides, encodes, and answers once the batch is committed.
+fn actor_turns(items: usize) -> (usize, Duration) {
     const SHARDS: u8 = 16;
     const PROMOTIONS: usize = 1_000;
     const APPLIED: u64 = 1;
@@ -245,9 +251,13 @@ fn actor_turns() -> (usize, Duration) {
     run_turn(&mut actor, APPLIED + 1, &sales.collect::<Vec<_>>());
     let mut took = Duration::ZERO;
     for turn in 0..ROUND / BATCH {
-        let numbers = turn * BATCH..(turn + 1) * BATCH;
+        let numbers = (turn * BATCH..).step_by(items).take(BATCH / items);
         let grabs = numbers.map(|number| {
-            let grab = grab(number, &promotion_id(&name(number)), 8);
+            let mut grab = grab(number, &promotion_id(&name(number)), 8);
+            grab.items.extend((1..items).map(|further| Item {
+                promotion_id: promotion_id(&name(number + further)),
+                quantity: 1,
+            }));
             (place(number), Command::Grab(grab))
         });
         let mut grabs: Vec<(Place, Command)> = grabs.collect();
@@ -256,7 +266,7 @@ fn actor_turns() -> (usize, Duration) {
         let index = APPLIED + 2 + turn as u64;
         took += clock(|| run_turn(&mut actor, index, &grabs));
     }
-    (ROUND, took)
+    (ROUND / BATCH * (BATCH / items), took)
 }
 
 /// One turn, which accepts everything, and its commit at this index.
