@@ -76,7 +76,7 @@ impl Handler for Answers {
             return to.hang_up();
         };
         let allowed = match kind {
-            Kind::Introduce => true,
+            Kind::Introduce | Kind::Number => true,
             Kind::Recover => from.is_member && from.lane == Lane::Recovery,
             _ => from.is_member && from.lane != Lane::Recovery,
         };
@@ -94,6 +94,7 @@ impl Handler for Answers {
             Kind::Forward => forwarded(&node, from, &payload, to),
             Kind::Report => to.answer(&reply(&Ok(node.report()))),
             Kind::Introduce => to.answer(&reply::<Introduction>(&Ok(node.introduction()))),
+            Kind::Number => to.answer_with(async move { reply(&number(&node, &payload).await) }),
             Kind::Beat => to.answer(&reply(&beat(&node, from, &payload))),
             Kind::Clock => to.answer(&reply(&Ok(node.inner.clock.wall()))),
             Kind::Append => to.answer_with(async move { reply(&append(&node, &payload).await) }),
@@ -334,6 +335,10 @@ async fn meta(node: &Node, from: u64, payload: &[u8]) -> Result<MetaAnswer, Stri
         return Ok(MetaAnswer::Elsewhere { leader: None });
     }
     Ok(node.answer_meta_of(from, request).await)
+}
+
+async fn number(node: &Node, payload: &[u8]) -> Result<u64, String> {
+    Ok(node.number_for(decode(payload)?).await)
 }
 
 async fn shard(node: &Node, payload: &[u8]) -> Bytes {

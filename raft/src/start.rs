@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
-use qiang_engine::ShardId;
 use qiang_engine::routing::SHARDS;
+use qiang_engine::{ShardId, codec};
 use qiang_storage::{Identity, Store, new_node_id, node_number};
+use serde::de::DeserializeOwned;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
@@ -40,8 +41,10 @@ use crate::mailbox::Mailbox;
 use crate::node::messages::Introduction;
 use crate::node::{Inner, Node};
 use crate::options::{Begin, NodeOptions, Policy, PolicyCell, StartError, World};
-use crate::peer::rpc::Kind;
-use crate::peer::{Credentials, Handler, Peers, Stream, protocol_of, serve, tell_dropped};
+use crate::peer::rpc::{self, Kind};
+use crate::peer::{
+    Credentials, Handler, Identified, Peers, Stream, protocol_of, serve, tell_dropped,
+};
 use crate::world::{blocking, random_u64, spawn, watch};
 
 /// Entries in one replication message at most.
@@ -138,6 +141,7 @@ impl Node {
             policy,
             timeline: std::sync::OnceLock::new(),
             changing: Mutex::default(),
+            newcomers: Mutex::default(),
             draining: AtomicBool::new(false),
             second_life: Mutex::default(),
             stop,
@@ -154,6 +158,20 @@ impl Node {
         node.add_task(spawn(run_backfill(node.clone())));
         node.add_task(spawn(run_search(node.clone())));
         Ok(node)
+    }
+
+    /// The number for a node that was given none: that of its data directory; without one, the one
+    /// that the cluster which it joins chooses; otherwise that of `options`.
+    pub async fn find_number(options: &NodeOptions, world: &World) -> Result<u64, StartError> {
+        match (Identity::read(&options.data_dir)?, &options.begin) {
+            (Some(known), _) => Ok(node_number(known.node_id)),
+            (None, Begin::Join(address)) => {
+                let question = codec::encode(&options.info.peer_address);
+                let asked = ask_as_stranger(options, world, address, Kind::Number, &question);
+                Ok(asked.await?.1)
+            }
+            (None, Begin::Bootstrap | Begin::Existing) => Ok(options.node_id),
+        }
     }
 
     /// Answers peers that connect to `listener` until the node stops.
@@ -408,23 +426,35 @@ async fn known_state(store: &Store, options: &NodeOptions) -> Result<MetaState, 
     }
 }
 
-/// Asks the node at `address` which cluster it belongs to.
-async fn join(options: &NodeOptions, world: &World, address: &str) -> Result<Identity, StartError> {
-    let node_id = new_node_id(options.node_id, random_u64());
-    let node_id = node_id.ok_or(StartError::NumberTooGreat(options.node_id))?;
-    let credentials = Credentials::new("", 0, node_id);
+/// Asks the node at `address` something before this one has a part in its cluster.
+async fn ask_as_stranger<T: DeserializeOwned>(
+    options: &NodeOptions,
+    world: &World,
+    address: &str,
+    kind: Kind,
+    question: &[u8],
+) -> Result<(Identified, T), StartError> {
+    // An id that nobody has: one that was removed would not be let in.
+    let unknown = new_node_id(0, random_u64()).expect("0 is a small number");
+    let credentials = Credentials::new("", 0, unknown);
     credentials.set_protocols(options.protocols.clone());
     let stranger = Peers::new(credentials, world.dial.clone());
-    let asked = stranger
-        .ask_stranger(address, Kind::Introduce as u8, &[], JOIN_TIMEOUT)
-        .await;
     let wrong = |source: io::Error| StartError::Join {
         address: address.to_owned(),
         source,
     };
-    let (who, introduction) = asked.map_err(wrong)?;
-    let introduction: Introduction = crate::peer::rpc::answer(Ok(introduction))
-        .map_err(|error| wrong(io::Error::other(error)))?;
+    let asked = stranger.ask_stranger(address, kind as u8, question, JOIN_TIMEOUT);
+    let (who, answer) = asked.await.map_err(wrong)?;
+    let answer = rpc::answer(Ok(answer)).map_err(|error| wrong(io::Error::other(error)))?;
+    Ok((who, answer))
+}
+
+/// Asks the node at `address` which cluster it belongs to.
+async fn join(options: &NodeOptions, world: &World, address: &str) -> Result<Identity, StartError> {
+    let node_id = new_node_id(options.node_id, random_u64());
+    let node_id = node_id.ok_or(StartError::NumberTooGreat(options.node_id))?;
+    let asked = ask_as_stranger(options, world, address, Kind::Introduce, &[]);
+    let (who, introduction): (_, Introduction) = asked.await?;
     if node_number(introduction.node_id) == options.node_id {
         return Err(StartError::SameNode {
             address: address.to_owned(),

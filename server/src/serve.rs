@@ -86,10 +86,12 @@ impl ServeError {
 }
 
 /// Runs a node until SIGTERM or SIGINT, its connections on `workers`. `begin` says what
-/// an empty data directory becomes.
+/// an empty data directory becomes. Unless the node `is_numbered` by its settings, it finds its
+/// number by itself.
 pub async fn run(
     mut config: NodeConfig,
     begin: Begin,
+    is_numbered: bool,
     workers: http::Workers,
 ) -> Result<(), ServeError> {
     let door = Arc::new(Door::load(&config.http)?);
@@ -110,12 +112,11 @@ pub async fn run(
     let redis = config.redis.listen.0.as_mut().map(bind).transpose()?;
     let peers = bind(&mut config.peer.listen)?;
     let tls = config.peer_tls().as_ref().map(Tls::load).transpose()?;
-    let node = Node::start(
-        node_options(&config, begin),
-        policy_before_any(),
-        World::secured(tls),
-    )
-    .await?;
+    let world = World::secured(tls);
+    if !is_numbered {
+        config.node.id = Node::find_number(&node_options(&config, begin.clone()), &world).await?;
+    }
+    let node = Node::start(node_options(&config, begin), policy_before_any(), world).await?;
     node.serve_peers(listen(peers, config.peer.listen)?);
     let listener = listen(callers, config.http.listen)?;
     let mut service = Service::new(

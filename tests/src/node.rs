@@ -88,6 +88,7 @@ pub fn free_neighbours(count: u16) -> u16 {
 #[derive(Debug)]
 pub struct Builder {
     id: u64,
+    is_numbered: bool,
     dc: String,
     join: Option<String>,
     data_dir: Option<PathBuf>,
@@ -102,6 +103,7 @@ impl Default for Builder {
     fn default() -> Self {
         Self {
             id: 1,
+            is_numbered: true,
             dc: "a".to_owned(),
             join: None,
             data_dir: None,
@@ -120,6 +122,13 @@ impl Builder {
     pub fn number(mut self, id: u64, dc: &str) -> Self {
         self.id = id;
         dc.clone_into(&mut self.dc);
+        self
+    }
+
+    /// Does not tell the node its number.
+    #[must_use]
+    pub fn unnumbered(mut self) -> Self {
+        self.is_numbered = false;
         self
     }
 
@@ -205,6 +214,7 @@ impl Builder {
         let asked = door.as_ref().map_or(listens, PeerProxy::address);
         Node {
             id: self.id,
+            is_numbered: self.is_numbered,
             dc: self.dc,
             join: self.join,
             client: Client::new(&asked.to_string()),
@@ -232,6 +242,7 @@ impl Builder {
 #[derive(Debug)]
 pub struct Node {
     id: u64,
+    is_numbered: bool,
     dc: String,
     join: Option<String>,
     client: Client,
@@ -430,11 +441,14 @@ impl Node {
             .arg(&self.data_dir)
             .args(["--listen", &self.listens.to_string()])
             .args(["--peer-listen", &self.peer_listens()])
-            .args(["--node-id", &self.id.to_string(), "--dc", &self.dc])
+            .args(["--dc", &self.dc])
             .args(&self.flags)
             .current_dir(self.home.path())
             .env("NO_COLOR", "1")
             .envs(self.environment.iter().map(|(name, value)| (name, value)));
+        if self.is_numbered {
+            command.args(["--node-id", &self.id.to_string()]);
+        }
         if self.proxy.is_some() {
             command.env("QIANG_PEER__ADVERTISE", self.peer_address());
         }

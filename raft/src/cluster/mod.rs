@@ -2,5 +2,6 @@
 
 pub mod document;
 pub mod member;
+pub mod newcomers;
 pub mod placement;
 pub mod state;

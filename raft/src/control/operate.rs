@@ -241,7 +241,7 @@ impl Node {
     }
 
     /// Has the leader of the meta group answer, wherever it is.
-    async fn ask_meta(&self, request: MetaRequest) -> MetaAnswer {
+    pub(super) async fn ask_meta(&self, request: MetaRequest) -> MetaAnswer {
         let until = Instant::now() + META_TIMEOUT;
         let mut hint = None;
         loop {
@@ -319,6 +319,9 @@ impl Node {
                 self.propose_meta(&MetaCommand::PutConfig { expected, next })
                     .await
             }
+            MetaRequest::Number(address) => self
+                .meta_is_elsewhere()
+                .unwrap_or_else(|| MetaAnswer::Done(self.number_here(&address))),
             MetaRequest::Change(change) => {
                 let alive = match &change {
                     ClusterChange::Add { .. }

@@ -25,12 +25,14 @@ pub enum MetaRequest {
     },
     /// Change the cluster.
     Change(ClusterChange),
+    /// Give the node at this peer address a number. From protocol 13 on.
+    Number(String),
 }
 
 /// What the leader of the meta group answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaAnswer {
-    /// Done, in this version or revision.
+    /// Done, in this version or revision; or the number that was asked for.
     Done(u64),
     /// Another version is in force.
     Conflict(u64),

@@ -16,6 +16,7 @@ use tokio::task::JoinHandle as Task;
 use tokio::time::Instant;
 
 use crate::cluster::document::Cluster;
+use crate::cluster::newcomers::Newcomers;
 use crate::cluster::state::MetaState;
 use crate::commands::board::Board;
 use crate::commands::router::Router;
@@ -51,6 +52,8 @@ pub(crate) struct Inner {
     pub policy: PolicyCell,
     /// Groups whose membership or leadership is being changed.
     pub changing: Mutex<BTreeSet<GroupId>>,
+    /// Who was given a number here, and waits to be added.
+    pub newcomers: Mutex<Newcomers>,
     pub draining: AtomicBool,
     /// Where this cluster lives once more, if it was seen to.
     pub second_life: Mutex<Option<SecondLife>>,

@@ -28,7 +28,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use frame::{FRAME_BYTES_MAX, fits};
 pub(crate) use hello::protocol_of;
-pub use hello::{Credentials, Out, PROTOCOLS};
+pub use hello::{Credentials, Identified, Out, PROTOCOLS};
 pub(crate) use link::time_on_way;
 pub use peers::{Call, CallError, Peers};
 pub(crate) use serve::tell_dropped;

@@ -40,6 +40,8 @@ pub enum Kind {
     Beat = 13,
     /// What does the wall clock show? Answered with a `UnixMs`. From protocol 13 on.
     Clock = 14,
+    /// Which number is the node at this peer address to have? Answered to strangers, too.
+    Number = 15,
 }
 
 impl Kind {
@@ -60,6 +62,7 @@ impl Kind {
             Kind::Recover,
             Kind::Beat,
             Kind::Clock,
+            Kind::Number,
         ]
         .into_iter()
         .find(|known| *known as u8 == kind)

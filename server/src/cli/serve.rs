@@ -26,7 +26,8 @@ pub(crate) struct ServeArgs {
     /// The node's settings, a TOML file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Number of this node in its cluster, from 1
+    /// Number of this node in its cluster, from 1; left out: that of its data directory, or with
+    /// --join a free one
     #[arg(long, value_name = "NUMBER")]
     node_id: Option<u64>,
     /// The data centre this node stands in
@@ -77,6 +78,7 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     if args.print_config {
         return print(&effective, out);
     }
+    let is_numbered = effective.is_given("node.id");
     let mut config = effective.config;
     start_log(&config);
     make_room_for_connections(&mut config);
@@ -88,7 +90,7 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     let alone = connections.is_empty().then_some(&log);
     let runtimes = connections.iter().chain(alone);
     let workers = Workers::new(runtimes.map(|runtime| runtime.handle().clone()));
-    log.block_on(serve::run(config, args.begin(), workers))
+    log.block_on(serve::run(config, args.begin(), is_numbered, workers))
         .map_err(|error| {
             if error.is_usage() {
                 Failure::Usage(error.to_string())

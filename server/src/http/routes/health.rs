@@ -53,7 +53,10 @@ pub(crate) fn readiness(status: &NodeReport) -> Result<(), Problem> {
     let hosted = || status.groups.iter().filter(|group| group.hosted);
     if !hosted().any(|group| group.group == META) {
         return Err(Problem::not_ready(
-            "this node waits to be added to its cluster, with `qiang raft add-node`".to_owned(),
+            format!(
+                "this node waits to be added to its cluster, with `qiang raft add-node {}`",
+                node_number(status.node_id)
+            ),
             Vec::new(),
         ));
     }

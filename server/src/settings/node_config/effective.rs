@@ -188,6 +188,11 @@ impl Effective {
         out
     }
 
+    /// Whether anybody gave this setting (`section.field`), be it the value of the default.
+    pub fn is_given(&self, key: &str) -> bool {
+        self.sources.contains_key(key)
+    }
+
     pub(super) fn source(&self, key: &str) -> Source {
         self.sources.get(key).cloned().unwrap_or(Source::Default)
     }

@@ -59,8 +59,8 @@ struct Docs {
 section! {
     /// Who this node is.
     NodeSection {
-        /// Number of this node in its cluster, from 1. It never changes
-        /// once the data directory exists.
+        /// Number of this node in its cluster, from 1. It never changes once the data directory
+        /// exists. Left out: that of the directory, or for a node that joins a free one.
         id: u64 = 1,
         /// The data centre this node stands in.
         dc: String = "a".to_owned(),

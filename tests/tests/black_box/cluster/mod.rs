@@ -12,6 +12,7 @@ mod founder;
 mod full_disk;
 mod network_cut;
 mod no_majority;
+mod numbers;
 mod operators;
 mod peer_port;
 mod peer_tls;

@@ -1,0 +1,94 @@
+//! The numbers that were given to nodes which join without one, until these are added.
+//!
+//! Invariant: two addresses are not given the same number. That is known in memory alone, so it is
+//! no promise of the cluster: adding a node refuses a number that another one has.
+
+use std::collections::VecDeque;
+
+use qiang_storage::node_number;
+
+use crate::cluster::document::{Cluster, NODES_MAX};
+
+/// Peer addresses with their numbers, the oldest first; as many at most as a cluster has nodes.
+#[derive(Debug, Default)]
+pub struct Newcomers(VecDeque<(String, u64)>);
+
+impl Newcomers {
+    /// The number for the node at `address`, which asks the node of id `asked`. Whoever had that
+    /// address has lost its disk, or asks again; anybody else gets the lowest that is free.
+    pub fn number_for(&mut self, address: &str, cluster: &Cluster, asked: u64) -> u64 {
+        let mut members = cluster.nodes.iter();
+        if let Some((id, _)) = members.find(|(_, member)| member.info.peer_address == address) {
+            return node_number(*id);
+        }
+        let is_taken = |number: u64| number == node_number(asked) || cluster.find(number).is_ok();
+        self.0.retain(|(_, number)| !is_taken(*number));
+        if let Some((_, number)) = self.0.iter().find(|(known, _)| known == address) {
+            return *number;
+        }
+        let mut number = 1;
+        while is_taken(number) || self.0.iter().any(|(_, given)| *given == number) {
+            number += 1;
+        }
+        if self.0.len() == NODES_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((address.to_owned(), number));
+        number
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use qiang_storage::new_node_id;
+
+    use super::*;
+    use crate::cluster::member::{Duty, Member, NodeInfo};
+
+    /// Nodes of these numbers, each at the address `member-` and its number.
+    fn cluster_of(numbers: &[u64]) -> Cluster {
+        let member = |number: &u64| {
+            let info = NodeInfo {
+                peer_address: format!("member-{number}"),
+                ..NodeInfo::default()
+            };
+            let (id, duty) = (new_node_id(*number, 7).unwrap(), Duty::Serves);
+            (id, Member { info, duty })
+        };
+        Cluster {
+            nodes: numbers.iter().map(member).collect(),
+            ..Cluster::default()
+        }
+    }
+
+    #[test]
+    fn each_address_gets_the_lowest_free_number_and_keeps_it() {
+        let (mut newcomers, cluster) = (Newcomers::default(), cluster_of(&[2, 4]));
+        let asking = ["a", "b", "a", "member-4", "c"];
+        let given = asking.map(|address| newcomers.number_for(address, &cluster, 2));
+        assert_eq!(given, [1, 3, 1, 4, 5]);
+    }
+
+    #[test]
+    fn a_number_that_somebody_else_was_added_with_is_not_given_again() {
+        let mut newcomers = Newcomers::default();
+        assert_eq!(newcomers.number_for("a", &cluster_of(&[1]), 1), 2);
+        assert_eq!(newcomers.number_for("a", &cluster_of(&[1, 2]), 1), 3);
+    }
+
+    #[test]
+    fn a_node_that_knows_no_cluster_does_not_give_its_own_number_away() {
+        let given = Newcomers::default().number_for("a", &Cluster::default(), 1);
+        assert_eq!(given, 2);
+    }
+
+    #[test]
+    fn the_oldest_of_too_many_is_forgotten() {
+        let (mut newcomers, cluster) = (Newcomers::default(), cluster_of(&[1]));
+        for address in 0..=NODES_MAX {
+            newcomers.number_for(&address.to_string(), &cluster, 1);
+        }
+        assert_eq!(newcomers.number_for("late", &cluster, 1), 2);
+        assert_eq!(newcomers.0.len(), NODES_MAX);
+    }
+}
