@@ -199,6 +199,12 @@ impl KeyFilter {
         Some(&key.block_in(filter).0[0])
     }
 
+    /// A word of each place that asking for a key will look at.
+    pub(crate) fn places(&self, key: Key) -> impl Iterator<Item = &AtomicU64> {
+        let present = self.filters.iter().map_while(OnceLock::get);
+        present.map(move |filter| &key.block_in(filter).0[0])
+    }
+
     /// Whether a key may have been put in.
     pub fn may_have(&self, key: Key) -> bool {
         let mut present = self.filters.iter().map_while(OnceLock::get);

@@ -8,7 +8,7 @@ use super::{Moment, Shard, prices};
 use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, lower_of};
 use crate::ids::{Pin, PromotionId};
 use crate::limits::ORDERS_MAX;
-use crate::order::{CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, Prices, copy_of};
+use crate::order::{CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, Prices};
 use crate::promotion::{CloseReason, Promotion};
 use crate::record::{self, Record};
 
@@ -54,9 +54,10 @@ pub(super) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
     }
 }
 
-/// The record that grants `grab`, all checks having passed.
+/// The record that grants these items of `grab`, all checks having passed.
 pub(super) fn grant_record(
     grab: &Grab,
+    items: Items,
     cart: Option<Box<CartPart>>,
     pay_within_ms: u64,
     moment: &Moment,
@@ -66,7 +67,7 @@ pub(super) fn grant_record(
         pin: grab.pin.clone(),
         ip: grab.ip,
         channel: grab.channel,
-        items: copy_of(&grab.items),
+        items,
         at: moment.now,
         pay_within_ms: u32::try_from(pay_within_ms).expect("the longest timeout fits 32 bits"),
         cart,
@@ -186,9 +187,14 @@ impl Shard {
         Ok(promotion.terms.payment_timeout_ms)
     }
 
-    /// There is room for one more order.
+    /// Whether there is room for one more order.
+    pub(super) fn has_room(&self) -> bool {
+        self.orders.len() < ORDERS_MAX && self.texts.has_room()
+    }
+
+    /// Refuses where there is none.
     pub(super) fn check_room(&self) -> Result<(), Rejection> {
-        if self.orders.len() < ORDERS_MAX && self.texts.has_room() {
+        if self.has_room() {
             Ok(())
         } else {
             reject(Code::ShardFull, None)
@@ -301,28 +307,30 @@ impl Shard {
     /// [`Shard::granted_answer`] says of its order.
     fn just_granted(&self, granted: &record::Granted) -> Granted {
         let granted_item = |item: &Item| {
-            let promotion = self.promotion(&item.promotion_id);
-            let remaining = promotion.map_or(0, |promotion| promotion.counters.remaining);
-            GrantedItem {
+            let number = self.promotion_number(&item.promotion_id);
+            let number = number.expect("it was granted just now");
+            let remaining = self.promotion_at(number).counters.remaining;
+            let item = GrantedItem {
                 promotion_id: item.promotion_id.clone(),
                 quantity: item.quantity,
                 remaining: u64::from(stored_remaining(remaining)),
-            }
+            };
+            (item, self.prices.get(self.prices.now(number)))
         };
-        let items = match granted.items.as_slice() {
-            [one] => GrantedItems::from_buf([granted_item(one)]),
-            items => items.iter().map(granted_item).collect(),
-        };
-        let price = |item: &Item| {
-            let number = self.promotion_number(&item.promotion_id)?;
-            self.prices.get(self.prices.now(number))
+        let (items, prices) = if let [one] = granted.items.as_slice() {
+            let (item, price) = granted_item(one);
+            let prices = price.map_or_else(Prices::new, |_| Prices::from_buf([price]));
+            (GrantedItems::from_buf([item]), prices)
+        } else {
+            let (items, prices): (_, Prices) = granted.items.iter().map(granted_item).unzip();
+            (items, prices::listed(prices.into_iter()))
         };
         Granted {
             order_id: granted.order_id.clone(),
             replayed: false,
             pay_by: granted.at.plus_ms(u64::from(granted.pay_within_ms)),
             items,
-            prices: prices::listed(granted.items.iter().map(price)),
+            prices,
         }
     }
 

@@ -5,16 +5,16 @@
 //! contract, item by item in the order given: the promotion's state, channel and rate, then the
 //! limits, then what remains.
 
-use smallvec::{SmallVec, smallvec};
-
+use super::Moment;
 use super::decide::{attempts_of, grant_record, reject};
 use super::parts::Part;
 use super::together::{AllShards, Records, Together};
-use super::{Moment, Shard};
 use crate::command::{Code, Grab, Rejection};
 use crate::ids::Place;
 use crate::limits::PAYMENT_TIMEOUT_MS_MAX;
-use crate::order::{CartPart, CartRole, DECIDED_WHOLE, GrantedItem, GrantedItems, Item, Told};
+use crate::order::{
+    CartPart, CartRole, DECIDED_WHOLE, GrantedItem, GrantedItems, Item, Items, Told, copy_of,
+};
 use crate::record::Record;
 
 impl AllShards<'_> {
@@ -57,65 +57,64 @@ impl AllShards<'_> {
             return Ok(Together::Answer(self.with_prices(answer)));
         }
         let mut pay_within_ms = PAYMENT_TIMEOUT_MS_MAX;
-        let mut places: SmallVec<[Place; 4]> = smallvec![home];
+        let mut is_on_one_shard = true;
+        let mut has_room = true;
         for (place, item) in self.placed(home, grab) {
             let shard = self.shard(place);
             let number = shard.check_open(item, grab, moment)?;
             pay_within_ms = pay_within_ms.min(shard.check_units(number, item, grab)?);
-            if !places.contains(&place) {
-                places.push(place);
-            }
+            is_on_one_shard &= place == home;
+            has_room &= shard.has_room();
         }
-        let mut shards = places.iter().map(|place| self.shard(*place));
-        shards.try_for_each(Shard::check_room)?;
-        Ok(Together::Records(if places.len() == 1 {
-            let granted = grant_record(grab, None, pay_within_ms, moment);
-            smallvec![(home, Record::Granted(granted))]
+        if !has_room {
+            return reject(Code::ShardFull, None);
+        }
+        Ok(Together::Records(if is_on_one_shard {
+            let granted = grant_record(grab, copy_of(&grab.items), None, pay_within_ms, moment);
+            Records::from_buf([(home, Record::Granted(granted))])
         } else {
-            self.grant(&places, grab, pay_within_ms, moment)
+            self.grant(home, grab, pay_within_ms, moment)
         }))
     }
 
-    /// The records that grant an order over several shards.
-    fn grant(self, places: &[Place], grab: &Grab, pay_within_ms: u64, moment: &Moment) -> Records {
-        let granted_item = |item: &Item| {
-            let shard = self.shard(self.place_of(&item.promotion_id));
-            let remaining = shard.promotion(&item.promotion_id);
-            let remaining = remaining.map_or(0, |promotion| promotion.counters.remaining);
-            GrantedItem {
+    /// The records that grant an order over several shards, in the order of their first items.
+    fn grant(self, home: Place, grab: &Grab, pay_within_ms: u64, moment: &Moment) -> Records {
+        let mut whole = GrantedItems::with_capacity(grab.items.len());
+        let mut parts: Vec<(Place, Items)> = Vec::with_capacity(grab.items.len());
+        for (place, item) in self.placed(home, grab) {
+            let promotion = self.shard(place).promotion(&item.promotion_id);
+            let remaining = promotion.map_or(0, |promotion| promotion.counters.remaining);
+            whole.push(GrantedItem {
                 promotion_id: item.promotion_id.clone(),
                 quantity: item.quantity,
                 remaining: remaining.saturating_sub(u64::from(item.quantity)),
+            });
+            match parts.iter_mut().find(|(known, _)| *known == place) {
+                Some((_, items)) => items.push(item.clone()),
+                None => parts.push((place, Items::from_buf([item.clone()]))),
             }
-        };
-        let whole: GrantedItems = grab.items.iter().map(granted_item).collect();
-        let part = |place: &Place| {
-            let role = if *place == places[0] {
-                CartRole::Home {
-                    items: whole.clone(),
+        }
+        let mut whole = Some(whole);
+        let part = |(place, items): (Place, Items)| {
+            // Home comes first.
+            let role = match whole.take() {
+                Some(items) => CartRole::Home {
+                    items,
                     told: Told::Nothing,
-                }
-            } else {
-                CartRole::Guest {
+                },
+                None => CartRole::Guest {
                     home: grab.items[0].promotion_id.clone(),
-                }
+                },
             };
-            let cart = CartPart {
+            let cart = Box::new(CartPart {
                 try_id: DECIDED_WHOLE,
                 tentative_until: moment.now,
                 role,
-            };
-            let is_here = |item: &&Item| self.place_of(&item.promotion_id) == *place;
-            let grab = Grab {
-                items: grab.items.iter().filter(is_here).cloned().collect(),
-                order_id: grab.order_id.clone(),
-                pin: grab.pin.clone(),
-                ..*grab
-            };
-            let granted = grant_record(&grab, Some(Box::new(cart)), pay_within_ms, moment);
-            (*place, Record::GrantedTogether(granted))
+            });
+            let granted = grant_record(grab, items, Some(cart), pay_within_ms, moment);
+            (place, Record::GrantedTogether(granted))
         };
-        places.iter().map(part).collect()
+        Records::from_vec(parts.into_iter().map(part).collect())
     }
 
     /// The order id is new, or names this same grab.

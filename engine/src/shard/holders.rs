@@ -77,6 +77,12 @@ impl Shard {
         }
     }
 
+    /// Puts an item of the order that is about to take `slot` at the front of both its chains.
+    pub(super) fn chain_new(&mut self, slot: u32, line: &mut Line) {
+        line.earlier_of_pin = self.pins.set_latest(line.pin, slot);
+        line.earlier_of_ip = self.ips.set_latest(line.ip, slot);
+    }
+
     /// Puts an order's item at the front of the chain of its pin or ip.
     pub(super) fn chain(&mut self, slot: u32, promotion: u32, of: Of) {
         let line = self.line_at(slot, promotion);

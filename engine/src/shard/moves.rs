@@ -118,10 +118,16 @@ impl Shard {
             }
         }
         let id = self.texts.insert(new.order_id.as_bytes());
+        let slot = self.orders.next_slot();
+        if new.buyer.is_some() {
+            for line in lines.iter_mut() {
+                self.chain_new(slot, line);
+            }
+        }
         let (first, more) = lines.split_first().expect("an order has an item");
         let mut order = OrderSlot::new(id, new.granted_at, new.pay_within_ms, channel, *first);
         order.mark(new.cart.is_some(), !more.is_empty());
-        let slot = self.orders.insert(order);
+        self.orders.insert(order);
         if !more.is_empty() {
             self.more_lines.insert(slot, more.into());
         }
@@ -129,14 +135,10 @@ impl Shard {
             self.carts.insert(slot, cart.clone());
         }
         self.order_index.fill(new.vacancy, slot);
-        if new.buyer.is_some() {
-            for line in lines {
-                self.chain(slot, line.promotion, Of::Pin);
-                self.chain(slot, line.promotion, Of::Ip);
-            }
-        }
         if new.state.live() {
-            self.count_usage(slot, true);
+            for line in lines {
+                self.count_units(*line, line.quantity, true);
+            }
         }
         self.set_order_state(slot, new.state);
         slot
@@ -214,7 +216,9 @@ impl Shard {
         if state.closed_at().is_none() {
             self.deadlines.unlink(&mut self.orders, slot);
         }
-        self.count_unpaid(slot, state, false);
+        if has_expired(state) {
+            self.count_unpaid(slot, false);
+        }
     }
 
     /// Sets the state of an order that is in no deadline list and has no term in the digest.
@@ -228,16 +232,14 @@ impl Shard {
             let due = self.orders.get(slot).pay_by();
             self.deadlines.link(&mut self.orders, slot, due);
         }
-        self.count_unpaid(slot, state, true);
+        if has_expired(state) {
+            self.count_unpaid(slot, true);
+        }
         self.note_unsettled(slot);
     }
 
-    /// Counts an order for its pin, or no longer, if it was not paid in time.
-    fn count_unpaid(&mut self, slot: u32, state: OrderState, add: bool) {
-        let reason = ReturnReason::Expired;
-        if !matches!(state, OrderState::Returned { reason: why, .. } if why == reason) {
-            return;
-        }
+    /// Counts an order that was not paid in time for its pin, or no longer.
+    fn count_unpaid(&mut self, slot: u32, add: bool) {
         let lines: smallvec::SmallVec<[Line; 1]> = self.lines(slot).collect();
         for line in lines.iter().filter(|line| line.quantity > 0) {
             self.pins.count_unpaid(line.pin, add);
@@ -295,6 +297,10 @@ impl Shard {
             true
         })
     }
+}
+
+fn has_expired(state: OrderState) -> bool {
+    matches!(state, OrderState::Returned { reason, .. } if reason == ReturnReason::Expired)
 }
 
 /// Takes out what a map has of an order; one that is mostly empty gives memory back.

@@ -84,7 +84,8 @@ impl AllShards<'_> {
             let slot = self.shard(place).order_slot(order_id)?;
             Some(Part { place, slot })
         };
-        let parts = self.places().filter(move |_| is_known).filter_map(part);
+        let places = self.places().take(if is_known { usize::MAX } else { 0 });
+        let parts = places.filter_map(part);
         parts.filter(move |part| self.home_of(*part).is_none())
     }
 

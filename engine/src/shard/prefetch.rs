@@ -11,8 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::index::Search;
 use super::{Attempts, Shard, ip_bytes};
-use crate::command::Command;
+use crate::command::{Command, Grab};
 use crate::ids::{OrderId, Pin, PromotionId};
+use crate::order::Item;
 use crate::promotion::Promotion;
 use crate::record::Record;
 
@@ -21,6 +22,9 @@ pub const PREFETCH_MAX: usize = 16;
 
 /// Keys of a grab of one item: an order id, a pin and an ip.
 const GRAB_KEYS: usize = 3;
+
+/// Filters in the row that knows some million order ids.
+const FILTERS_USUAL: usize = 8;
 
 /// Places in memory that will be looked at soon.
 #[derive(Debug)]
@@ -36,23 +40,33 @@ impl Default for Ahead<'_> {
         Ahead {
             searches: Vec::with_capacity(GRAB_KEYS * PREFETCH_MAX),
             promotions: Vec::with_capacity(PREFETCH_MAX),
-            filters: Vec::with_capacity(GRAB_KEYS * PREFETCH_MAX),
+            filters: Vec::with_capacity((GRAB_KEYS + FILTERS_USUAL) * PREFETCH_MAX),
         }
     }
 }
 
 impl<'a> Ahead<'a> {
-    /// Adds what deciding `command` on `shard` will look at.
-    pub fn command(&mut self, shard: &'a Shard, command: &Command) {
-        let grab = match command {
-            Command::Grab(grab) => grab,
-            Command::Confirm { order_id, .. }
-            | Command::Cancel { order_id, .. }
-            | Command::GetOrder { order_id, .. } => return self.order(shard, order_id),
-            _ => return,
-        };
-        let promotions = grab.items.iter().map(|item| &item.promotion_id);
-        self.grab(shard, &grab.order_id, &grab.pin, grab.ip, promotions);
+    /// Adds what deciding a command about an order will look at on `shard`.
+    pub(super) fn command(&mut self, shard: &'a Shard, command: &Command) {
+        if let Command::Confirm { order_id, .. }
+        | Command::Cancel { order_id, .. }
+        | Command::GetOrder { order_id, .. } = command
+        {
+            self.order(shard, order_id);
+        }
+    }
+
+    /// Adds what telling whether any shard has met an order id will look at.
+    pub(super) fn order_met(&mut self, shard: &'a Shard, order_id: &OrderId) {
+        if let Some([orders, _]) = &shard.seen {
+            self.filters.extend(orders.places(orders.order(order_id)));
+        }
+    }
+
+    /// Adds what one item of a grab will look at on its shard.
+    pub(super) fn item(&mut self, shard: &'a Shard, grab: &Grab, item: &Item) {
+        let promotion = std::iter::once(&item.promotion_id);
+        self.grab(shard, &grab.order_id, &grab.pin, grab.ip, promotion);
     }
 
     /// Adds what applying `record` to `shard` will look at.
@@ -79,7 +93,12 @@ impl<'a> Ahead<'a> {
         let filters = filters.map(|place| place.load(Ordering::Relaxed));
         look(searches().map(Search::look_at_part).chain(filters));
         look(self.promotions.iter().map(|(promotion, attempts)| {
-            promotion.counters.remaining ^ promotion.terms.payment_timeout_ms ^ attempts.look()
+            // Both are larger than a cache line.
+            let terms = &promotion.terms;
+            let of_terms = terms.payment_timeout_ms
+                ^ u64::from(terms.starts_at.is_some())
+                ^ u64::from(terms.limits.per_pin.is_some());
+            promotion.counters.remaining ^ promotion.version ^ of_terms ^ attempts.look()
         }));
         look(searches().map(Search::look_at_entries));
     }

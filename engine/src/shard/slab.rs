@@ -27,6 +27,11 @@ impl<T: Copy + Default> Slab<T> {
         }
     }
 
+    /// The slot that the next value is put into.
+    pub(super) fn next_slot(&self) -> u32 {
+        self.free.last().copied().unwrap_or(self.used)
+    }
+
     /// Puts `value` into a free slot and returns its number.
     pub(super) fn insert(&mut self, value: T) -> u32 {
         let slot = if let Some(slot) = self.free.pop() {
@@ -89,7 +94,8 @@ mod tests {
         let lengths: Vec<usize> = slab.chunks.iter().map(|chunk| chunk.items.len()).collect();
         assert_eq!(lengths, [CHUNK_SLOTS, 0, 0]);
         assert_eq!((slab.get(0), slab.get(slab.end() - 1)), (&7, &0));
-        let again = slab.insert(8);
+        let (next, again) = (slab.next_slot(), slab.insert(8));
+        assert_eq!(next, again);
         assert_eq!((again, slab.get(again)), (slab.end() - 1, &8));
     }
 }

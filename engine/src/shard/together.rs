@@ -86,13 +86,10 @@ impl<'a> AllShards<'a> {
     /// Adds what deciding a command will look at.
     pub fn look_ahead(self, place: Place, command: &Command, ahead: &mut Ahead<'a>) {
         match command {
-            Command::Grab(grab) if grab.items.len() > 1 => {
-                let mut places: SmallVec<[Place; 4]> = smallvec![];
-                for (place, _) in self.placed(place, grab) {
-                    if !places.contains(&place) {
-                        places.push(place);
-                        ahead.command(self.shard(place), command);
-                    }
+            Command::Grab(grab) => {
+                ahead.order_met(self.shard(place), &grab.order_id);
+                for (place, item) in self.placed(place, grab) {
+                    ahead.item(self.shard(place), grab, item);
                 }
             }
             Command::Confirm { lead: None, .. }
