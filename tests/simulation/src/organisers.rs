@@ -360,6 +360,7 @@ impl Event {
         answer.ok()
     }
 
+    #[expect(clippy::needless_pass_by_value, reason = "values are made for it")]
     fn check<T: PartialEq + Debug>(&self, what: &str, is: T, expected: T) -> Option<()> {
         if is == expected {
             return Some(());
