@@ -371,16 +371,22 @@ impl FlowReader {
 #[derive(Debug, Default)]
 pub struct OldFlows {
     next: u64,
+    /// Of the entries since the last old one that were passed over because their time had not come:
+    /// the first index, and the earliest time.
+    ahead: Option<(u64, UnixMs)>,
 }
 
 impl OldFlows {
     /// The end of what a log begins with that was decided before `time`, if more of it is found:
     /// below `to`, and as far as one look goes; the next goes on from there. Clocks may have been
     /// wrong for a while. So nothing is old that anything young comes before, and what is later
-    /// than `now`, or earlier than any data, says nothing. Nor does what cannot be read: it would
-    /// be kept for ever, and all that follows it.
+    /// than `now` says nothing until then, and what is earlier than any data, nothing. Nor does
+    /// what cannot be read: it would be kept for ever, and all that follows it.
     pub fn look(&mut self, log: &GroupLog, time: UnixMs, now: UnixMs, to: u64) -> Option<u64> {
         let mut end = None;
+        if let Some((first, _)) = self.ahead.take_if(|(_, earliest)| *earliest <= now) {
+            self.next = first;
+        }
         // Most often the first entry is young.
         let mut bytes_max = LOOK_BYTES_MIN;
         for run in log.runs().into_iter().take_while(|run| run.start < to) {
@@ -402,8 +408,14 @@ impl OldFlows {
                 for value in values {
                     match decided_at(self.next, &value) {
                         Ok(Some(at)) if at < EARLIEST => {}
-                        Ok(Some(at)) if at < time => end = Some(self.next + 1),
+                        Ok(Some(at)) if at < time => {
+                            (end, self.ahead) = (Some(self.next + 1), None)
+                        }
                         Ok(Some(at)) if at <= now => return end,
+                        Ok(Some(at)) => {
+                            let (_, earliest) = self.ahead.get_or_insert((self.next, at));
+                            *earliest = at.min(*earliest);
+                        }
                         _ => {}
                     }
                     self.next += 1;

@@ -276,6 +276,16 @@ fn what_says_nothing_is_passed_over_for_good() {
 }
 
 #[test]
+fn what_a_clock_that_is_a_little_ahead_has_dated_grows_old_too() {
+    let shelf = Shelf::new();
+    shelf.append_at(1, later(201), 1, 0);
+    let (mut old, log) = (OldFlows::default(), &shelf.reader.log);
+    assert_eq!(old.look(log, later(100), later(200), 2), None);
+    assert_eq!(old.look(log, later(150), later(250), 2), None);
+    assert_eq!(old.look(log, later(202), later(302), 2), Some(2));
+}
+
+#[test]
 fn a_look_that_ends_before_a_gap_goes_on_where_it_ended() {
     let shelf = Shelf::new();
     shelf.append_at(1, later(50), 1, 0);
