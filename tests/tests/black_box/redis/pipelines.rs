@@ -27,7 +27,8 @@ fn outcomes(redis: &mut Redis, commands: &[String]) -> Vec<String> {
 }
 
 #[test]
-fn a_follower_has_grabs_of_all_shards_decided_in_their_order_also_by_a_new_leader() {
+fn a_follower_has_grabs_of_all_shards_decided_in_their_order_and_all_answered_also_by_a_new_leader()
+{
     let address = format!("127.0.0.1:{}", free_port());
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.add(2, "a");
