@@ -295,7 +295,12 @@ impl<'a> Connection<'a> {
 
     /// Sends the answers that there are by `now`, as far as the client takes them; what is to
     /// become of the connection then.
-    pub(super) fn answer(&mut self, now: Instant, present: &Present, address: &Address) -> Fate {
+    pub(super) fn answer(
+        &mut self,
+        now: Instant,
+        present: &mut Present,
+        address: &Address,
+    ) -> Fate {
         let could_ask = self.may_ask();
         while self.course != Course::Broken {
             self.gather(now, present);
@@ -330,7 +335,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Writes the answers whose turn it is to where they wait for the client.
-    fn gather(&mut self, now: Instant, present: &Present) {
+    fn gather(&mut self, now: Instant, present: &mut Present) {
         if self.sent == self.answers.len() {
             self.sent = 0;
             self.answers.clear();

@@ -23,6 +23,8 @@ pub(super) struct Present {
     second: i64,
     /// Who leads, where it is another node.
     leader: Option<HeaderValue>,
+    /// Where a body is written until its length is known.
+    body: Vec<u8>,
 }
 
 impl Present {
@@ -69,14 +71,14 @@ pub(super) struct Answer {
 
 impl Answer {
     /// Appends it, and counts it.
-    pub(super) fn write(self, http: &Http, present: &Present, out: &mut Vec<u8>) {
-        let reply = reply_to_grab(http, self.outcome, || self.to_admin);
-        let mut reply = reply.unwrap_or_else(Problem::into_reply);
+    pub(super) fn write(self, http: &Http, present: &mut Present, out: &mut Vec<u8>) {
+        present.body.clear();
+        let mut reply = reply_to_grab(http, self.outcome, || self.to_admin, &mut present.body);
         reply.leader.clone_from(&present.leader);
         reply.close |= self.closes;
         let route = Route::Grabs.name();
         http.metrics
             .on_request(route, reply.status, reply.code, self.took);
-        reply.write(&present.date, out);
+        reply.write(&present.date, &present.body, out);
     }
 }

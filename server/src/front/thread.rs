@@ -173,7 +173,7 @@ impl<'a> Thread<'a> {
                 inbox: self.inbox,
                 connection: token,
             };
-            match connection.answer(now, &self.present, &address) {
+            match connection.answer(now, &mut self.present, &address) {
                 Fate::Stays => {}
                 Fate::GoesOn => self.on_ready(token),
                 Fate::Closes => drop(self.end(token)),

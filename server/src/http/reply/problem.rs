@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
 use qiang_engine::order::Order;
 use qiang_engine::{OrderId, PromotionId};
 use serde::Serialize;
@@ -361,12 +362,21 @@ impl Problem {
     pub(crate) fn into_reply(self) -> Reply {
         let mut body = Vec::with_capacity(256);
         self.write(&mut body);
+        let body = body.into();
+        Reply {
+            body,
+            ..self.head()
+        }
+    }
+
+    /// The answer without its body.
+    pub(crate) fn head(&self) -> Reply {
         Reply {
             code: self.0.code,
             retry_after_s: self.0.retry_after_s,
             allow: self.0.allow,
             close: self.0.close,
-            ..Reply::new(self.0.status, Media::Problem, body)
+            ..Reply::new(self.0.status, Media::Problem, Bytes::new())
         }
     }
 }

@@ -116,8 +116,15 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         Code::SoldOut { remaining } => {
             // A stampede is answered with these: formatting would cost as
             // much as the rest of the document.
-            let remaining = remaining.to_string();
-            let detail = about(&["fewer units remain than asked for: ", &remaining].concat());
+            let mut digits = itoa::Buffer::new();
+            let (what, remaining) = (
+                "fewer units remain than asked for: ",
+                digits.format(remaining),
+            );
+            let detail = match promotion {
+                "" => [what, remaining].concat(),
+                _ => ["promotion ", promotion, ": ", what, remaining].concat(),
+            };
             Problem::new(409, "sold_out", "Sold out", detail)
         }
         Code::OrderNotFound => Problem::new(

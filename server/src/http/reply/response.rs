@@ -129,9 +129,9 @@ impl Reply {
         })
     }
 
-    /// Appends the answer as it goes over a connection, just as hyper would; `date` is the value of
-    /// that header. Not for a streamed one.
-    pub(crate) fn write(&self, date: &str, out: &mut Vec<u8>) {
+    /// Appends the answer as it goes over a connection, just as hyper would, with `body` in the
+    /// place of its own; `date` is the value of that header.
+    pub(crate) fn write(&self, date: &str, body: &[u8], out: &mut Vec<u8>) {
         let status = self.http_status();
         let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| out.extend_from_slice(part));
         let reason = status.canonical_reason().unwrap_or_default();
@@ -145,9 +145,9 @@ impl Reply {
             put(&[b"\r\n", name.as_str().as_bytes(), b": ", value.as_bytes()]);
         });
         let mut digits = itoa::Buffer::new();
-        let length = digits.format(self.body.len());
+        let length = digits.format(body.len());
         put(&[b"\r\ncontent-length: ", length.as_bytes()]);
-        put(&[b"\r\ndate: ", date.as_bytes(), b"\r\n\r\n", &self.body]);
+        put(&[b"\r\ndate: ", date.as_bytes(), b"\r\n\r\n", body]);
     }
 
     fn http_status(&self) -> StatusCode {

@@ -3,12 +3,13 @@
 //! Invariant: every grab that is let in passes the gate first and is counted
 //! once in metrics by its outcome.
 
+use bytes::Bytes;
 use qiang_engine::Refusal;
 use qiang_engine::command::{Grab, Granted};
 
 use super::Http;
 use crate::http::access::caller::Caller;
-use crate::http::reply::order_view::{granted_body, write_granted};
+use crate::http::reply::order_view::write_granted;
 use crate::http::reply::problem::Problem;
 use crate::http::reply::response::{Media, Outcome, Reply};
 use crate::http::request::Asked;
@@ -16,7 +17,7 @@ use crate::http::request::grab_body::{parse_batch, parse_grab};
 use crate::http::request::query::Query;
 use crate::service::Permit;
 
-/// Bytes of one result in the answer to a batch, roughly: what the buffer starts with.
+/// Bytes of the answer to one grab, roughly: what the buffer starts with.
 const RESULT_BYTES: usize = 256;
 
 /// One grab.
@@ -30,23 +31,37 @@ pub(crate) async fn grab(http: &Http, asked: Asked<'_>) -> Outcome {
         Err(problem) => Err(problem),
     };
     let to_admin = || http.door.is_admin(&Caller::of(asked.headers));
-    reply_to_grab(http, outcome, to_admin)
+    let mut body = Vec::with_capacity(RESULT_BYTES);
+    let reply = reply_to_grab(http, outcome, to_admin, &mut body);
+    let body = body.into();
+    Ok(Reply { body, ..reply })
 }
 
-/// The answer to a grab, which is counted with it.
+/// The answer to a grab, which is counted with it. Its body is appended to `body`, so that whoever
+/// answers many needs one buffer for all.
 pub(crate) fn reply_to_grab(
     http: &Http,
     outcome: Result<Granted, Problem>,
     to_admin: impl FnOnce() -> bool,
-) -> Outcome {
-    http.metrics.on_grab(match &outcome {
-        Ok(granted) => word(granted),
-        Err(problem) => problem.code(),
-    });
-    let granted = outcome.map_err(|problem| as_told(problem, to_admin()))?;
-    let mut reply = Reply::new(200, Media::Json, granted_body(&granted));
-    reply.code = word(&granted);
-    Ok(reply)
+    body: &mut Vec<u8>,
+) -> Reply {
+    let reply = match outcome {
+        Ok(granted) => {
+            body.push(b'{');
+            write_granted(&granted, body);
+            Reply {
+                code: word(&granted),
+                ..Reply::new(200, Media::Json, Bytes::new())
+            }
+        }
+        Err(problem) => {
+            let problem = as_told(problem, to_admin());
+            problem.write(body);
+            problem.head()
+        }
+    };
+    http.metrics.on_grab(reply.code);
+    reply
 }
 
 /// Whose orders come from an ip only admins are told.
