@@ -152,13 +152,10 @@ impl Index {
             "an index does not change between a search and what fills its vacancy"
         );
         if part.used * 8 >= part.homes * 7 {
-            part.grow();
+            part.resize(part.homes + part.homes / 2);
             place = part.place(tag_of_hash(hash));
         }
-        while !part.insert(place, entry) {
-            part.grow();
-            place = part.place(tag_of_hash(hash));
-        }
+        part.insert(place, entry);
     }
 
     /// Removes a slot.
@@ -182,16 +179,22 @@ impl Part {
     /// The place of the entry with this tag for whose slot `is` holds, or else where an entry
     /// with this tag would be put in.
     fn find(&self, tag: u32, mut is: impl FnMut(u32) -> bool) -> Result<usize, usize> {
-        let home = self.home(tag);
-        for (place, entry) in (home..).zip(&self.entries[home..]) {
-            if tag_of(*entry) > tag || *entry == GAP {
-                return Err(place);
-            }
-            if tag_of(*entry) == tag && is(slot_of(*entry)) {
+        // Entries with a lesser tag are less than this, and no gap is.
+        let least = u64::from(tag) << 32;
+        let mut place = self.home(tag);
+        while self.entries.get(place).is_some_and(|entry| *entry < least) {
+            place += 1;
+        }
+        while let Some(&entry) = self.entries.get(place)
+            && tag_of(entry) == tag
+            && entry != GAP
+        {
+            if is(slot_of(entry)) {
                 return Ok(place);
             }
+            place += 1;
         }
-        Err(self.entries.len())
+        Err(place)
     }
 
     /// Where a further entry with this tag would be put in: behind all with a lesser or the same.
@@ -207,16 +210,17 @@ impl Part {
         follows && !self.entries.get(place).is_some_and(is_before)
     }
 
-    /// Puts an entry in at its place and pushes those there right, up to the
-    /// next gap. False if there is none.
-    fn insert(&mut self, place: usize, entry: u64) -> bool {
-        let Some(length) = self.entries[place..].iter().position(|other| *other == GAP) else {
-            return false;
-        };
-        self.entries.copy_within(place..place + length, place + 1);
-        self.entries[place] = entry;
+    /// Puts an entry in at its place and pushes those there right, up to the next gap. Where there
+    /// is none, the part gets more places behind its last.
+    fn insert(&mut self, place: usize, mut entry: u64) {
         self.used += 1;
-        true
+        for other in &mut self.entries[place..] {
+            entry = std::mem::replace(other, entry);
+            if entry == GAP {
+                return;
+            }
+        }
+        self.entries = [&*self.entries, &[entry], &[GAP; SPILL]].concat().into();
     }
 
     /// Takes an entry out and pulls those behind it, up to the next gap
@@ -232,11 +236,6 @@ impl Part {
         if self.homes > HOMES_MIN && self.used * 8 < self.homes {
             self.resize(self.homes / 4);
         }
-    }
-
-    /// Makes the part half as large again.
-    fn grow(&mut self) {
-        self.resize(self.homes + self.homes / 2);
     }
 
     /// Gives it so many homes, every entry as near to its new one as order allows.
@@ -291,6 +290,23 @@ mod tests {
         }
         assert!(slots.len() < 10, "{} are left", slots.len());
         assert!(index.parts.iter().all(|part| part.homes <= 80));
+    }
+
+    #[test]
+    fn entries_pushed_beyond_the_last_place_are_found() {
+        let mut index = Index::new(1);
+        // All have the last home, and each pushes all before it right.
+        let hash = |slot: u32| u64::from(u32::MAX - slot) << 32;
+        for slot in 0..200 {
+            index.insert(hash(slot), slot);
+            for slot in 0..=slot {
+                assert_eq!(index.find(hash(slot), |other| other == slot), Some(slot));
+            }
+        }
+        for slot in 0..200 {
+            index.remove(hash(slot), slot);
+            assert_eq!(index.find(hash(slot), |_| true), None);
+        }
     }
 
     #[test]
