@@ -77,9 +77,9 @@ pub fn murmur_hash_64a(bytes: &[u8], seed: u64) -> u64 {
     }
     let rest = chunks.remainder();
     if !rest.is_empty() {
-        let mut tail = [0u8; 8];
-        tail[..rest.len()].copy_from_slice(rest);
-        hash = (hash ^ u64::from_le_bytes(tail)).wrapping_mul(M);
+        let bytes = rest.iter().map(|byte| u64::from(*byte));
+        let tail = bytes.rfold(0, |tail, byte| tail << 8 | byte);
+        hash = (hash ^ tail).wrapping_mul(M);
     }
     hash ^= hash >> R;
     hash = hash.wrapping_mul(M);

@@ -219,8 +219,9 @@ fn filter_of(keys: u64) -> usize {
 
 impl Block {
     fn has(&self, key: Key) -> bool {
-        let is_set = |bit: usize| self.0[bit / 64].load(Ordering::Acquire) >> (bit % 64) & 1 == 1;
-        key.bits().into_iter().all(is_set)
+        // All four are looked at: no processor foresees which is the first that is not set.
+        let down = |bit: usize| self.0[bit / 64].load(Ordering::Acquire) >> (bit % 64);
+        key.bits().into_iter().fold(1, |all, bit| all & down(bit)) == 1
     }
 }
 

@@ -189,7 +189,11 @@ impl<R> Actor<R> {
 
     /// Moves what the actor wants done to `into`.
     pub fn take_effects(&mut self, into: &mut Vec<Effect<R>>) {
-        into.append(&mut self.effects);
+        if into.is_empty() {
+            std::mem::swap(into, &mut self.effects);
+        } else {
+            into.append(&mut self.effects);
+        }
     }
 
     /// Gives the shard up: whoever waits for a commit learns that its outcome is unknown.

@@ -218,12 +218,12 @@ impl<R> Actor<R> {
 
     /// Accepts one change, which may have records of several shards, unless a node could not read
     /// it. What time brings about then stays due until all can.
-    pub(super) fn accept_all(&mut self, records: Records) -> Result<(), Fatal> {
+    pub(super) fn accept_all(&mut self, mut records: Records) -> Result<(), Fatal> {
         if !self.may_write(&records) {
             return Ok(());
         }
         self.turn.accepted += usize::from(!records.is_empty());
-        for (place, record) in records {
+        for (place, record) in records.drain(..) {
             apply(self.shard_mut(place)?, &record)?;
             self.turn.items += record.item_count();
             self.turn.decided.push((place, record));

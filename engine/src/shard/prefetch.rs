@@ -56,7 +56,7 @@ impl<'a> Ahead<'a> {
         }
     }
 
-    /// Adds what telling whether any shard has met an order id will look at.
+    /// Adds what telling whether any shard has met an order id, and noting it, will look at.
     pub(super) fn order_met(&mut self, shard: &'a Shard, order_id: &OrderId) {
         if let Some([orders, _]) = &shard.seen {
             self.filters.extend(orders.places(orders.order(order_id)));
@@ -76,6 +76,9 @@ impl<'a> Ahead<'a> {
                 let promotions = granted.items.iter().map(|item| &item.promotion_id);
                 let (order_id, pin) = (&granted.order_id, &granted.pin);
                 self.grab(shard, order_id, pin, granted.ip, promotions);
+                if let Some([orders, _]) = &shard.seen {
+                    self.filters.extend(orders.place(orders.order(order_id)));
+                }
             }
             Record::Confirmed { order_id, .. } | Record::Returned { order_id, .. } => {
                 self.order(shard, order_id);
@@ -127,14 +130,9 @@ impl<'a> Ahead<'a> {
             self.promotions
                 .push((&shard.promotions[at], shard.attempts_of(number)));
         }
-        if let Some([orders, buyers]) = &shard.seen {
-            let keys = [
-                (orders, orders.order(order_id)),
-                (buyers, buyers.pin(pin)),
-                (buyers, buyers.ip(ip)),
-            ];
-            let places = keys.into_iter().filter_map(|(seen, key)| seen.place(key));
-            self.filters.extend(places);
+        if let Some([_, buyers]) = &shard.seen {
+            self.filters.extend(buyers.place(buyers.pin(pin)));
+            self.filters.extend(buyers.place(buyers.ip(ip)));
         }
     }
 }
