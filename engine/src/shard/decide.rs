@@ -55,6 +55,7 @@ pub(super) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
 }
 
 /// The record that grants these items of `grab`, all checks having passed.
+#[inline]
 pub(super) fn grant_record(
     grab: &Grab,
     items: Items,

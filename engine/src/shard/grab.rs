@@ -69,12 +69,13 @@ impl AllShards<'_> {
         if !has_room {
             return reject(Code::ShardFull, None);
         }
-        Ok(Together::Records(if is_on_one_shard {
-            let granted = grant_record(grab, copy_of(&grab.items), None, pay_within_ms, moment);
-            Records::from_buf([(home, Record::Granted(granted))])
-        } else {
-            self.grant(home, grab, pay_within_ms, moment)
-        }))
+        if !is_on_one_shard {
+            let records = self.grant(home, grab, pay_within_ms, moment);
+            return Ok(Together::Records(records));
+        }
+        let granted = grant_record(grab, copy_of(&grab.items), None, pay_within_ms, moment);
+        let record = (home, Record::Granted(granted));
+        Ok(Together::Records(Records::from_buf([record])))
     }
 
     /// The records that grant an order over several shards, in the order of their first items.
