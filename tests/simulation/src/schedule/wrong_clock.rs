@@ -41,7 +41,9 @@ pub async fn play(seed: u64) -> Result<(), String> {
         let mut others = stage.machines();
         others.retain(|id| *id != leader.id);
         for &id in &others {
-            others.iter().for_each(|&other| stage.net.cut(id, other));
+            for &other in &others {
+                stage.net.cut(id, other);
+            }
             stage.start(id, false).await;
         }
         let until = Instant::now() + 3 * SOLD_WITHIN;
