@@ -7,13 +7,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::protocol;
+use qiang_engine::promotion::Terms;
+use qiang_engine::{Command, PromotionId, protocol};
 use qiang_raft::world::Random;
 use qiang_storage::Bytes;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
 use super::Faults;
+use crate::buyers::ask_of_promotion;
 use crate::programs::Programs;
 use crate::story::Stage;
 
@@ -59,6 +61,22 @@ pub async fn all_speak_newer(stage: &Stage) -> Result<(), String> {
     }
 }
 
+/// Leaves a promotion that is closed and has no orders, as others here seldom are. The record that
+/// forgets it came with the newer protocol.
+async fn create_and_delete(stage: Arc<Stage>, number: usize) {
+    let id = PromotionId::new(&format!("U{number}")).expect("an id");
+    let create = Command::CreatePromotion {
+        promotion_id: id.clone(),
+        quantity: 1,
+        terms: Box::new(Terms::default()),
+    };
+    let promotion_id = id.clone();
+    for command in [create, Command::DeletePromotion { promotion_id }] {
+        // Whatever comes of it, there are others.
+        drop(ask_of_promotion(&stage, &id, command).await);
+    }
+}
+
 impl Faults {
     /// The operator's next step, beside a fault.
     pub(super) fn upgrade_on(&mut self, stage: &Arc<Stage>) {
@@ -68,6 +86,8 @@ impl Faults {
             let asking = async move { node.ask_timelines(Bytes::new()).await };
             process.life.spawn(asking);
         }
+        let leaving = create_and_delete(stage.clone(), self.operators.len());
+        self.operators.push(tokio::spawn(leaving));
         let mut processes = stage.processes().into_iter();
         let is_spoken = processes.any(|(_, process)| process.node.protocol() > protocol::OLDEST);
         let is_raised = is_spoken || stage.programs().has_refused;
