@@ -68,6 +68,8 @@ pub(crate) struct Directory {
     /// What is on disk. Held while a new incarnation is written, so that
     /// two at once cannot take it back.
     identity: Mutex<Identity>,
+    /// The same for readers, who must not wait for a disk that hangs.
+    shown: Mutex<Identity>,
     /// The version that it was found in; `None` while it is being created.
     format: Option<u64>,
     /// The version that it was durably raised to since, if any. Changed under `identity`'s lock.
@@ -111,6 +113,7 @@ impl Directory {
         };
         let directory = Self {
             root: root.to_path_buf(),
+            shown: Mutex::new(found.clone()),
             identity: Mutex::new(found),
             format,
             raised_to: AtomicU64::new(0),
@@ -150,6 +153,7 @@ impl Directory {
         let (identity, format) = identity::read(root)?;
         Ok(Self {
             root: root.to_path_buf(),
+            shown: Mutex::new(identity.clone()),
             identity: Mutex::new(identity),
             format: Some(format),
             raised_to: AtomicU64::new(0),
@@ -162,7 +166,7 @@ impl Directory {
     }
 
     pub(crate) fn identity(&self) -> Identity {
-        self.identity
+        self.shown
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
@@ -266,7 +270,9 @@ impl Directory {
             fs::rename(&unfinished, self.root.join(IDENTITY))?;
             // From here on this is what an open finds, unless the power fails before the last step.
             *identity = next;
-            sync_directory(&self.root)
+            let synced = sync_directory(&self.root);
+            *self.shown.lock().unwrap_or_else(PoisonError::into_inner) = identity.clone();
+            synced
         };
         replaced().map_err(|error| IncarnationError::Io {
             path: self.root.join(IDENTITY),
