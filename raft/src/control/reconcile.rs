@@ -304,7 +304,9 @@ impl Node {
     pub(super) async fn agree_on_protocol(&self, cluster: &Cluster) {
         let peers = &self.groups().peers;
         let protocol = peers.credentials().newest_protocol();
-        if protocol <= peers.credentials().spoken_protocol() {
+        // Not what this node speaks: it may have heard that from a peer, and lack the entry.
+        let recorded = self.meta_state().borrow().protocol;
+        if protocol <= recorded.max(qiang_engine::protocol::OLDEST) {
             return;
         }
         let ahead = peers.ahead();

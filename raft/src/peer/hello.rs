@@ -228,10 +228,20 @@ impl Credentials {
     /// The same node, speaking the newest protocol that it knows.
     #[must_use]
     pub fn ahead(&self) -> Self {
-        let (who, newest) = (self.who(), self.newest_protocol());
-        let ahead = Self::new(&who.cluster_id, who.incarnation, who.node_id);
-        ahead.set_protocols(newest..=newest);
-        ahead
+        self.speaking_only(self.newest_protocol())
+    }
+
+    /// The same node, speaking the oldest protocol that it knows.
+    #[must_use]
+    pub fn behind(&self) -> Self {
+        self.speaking_only(self.read(|state| *state.protocols.start()))
+    }
+
+    fn speaking_only(&self, protocol: u16) -> Self {
+        let who = self.who();
+        let same = Self::new(&who.cluster_id, who.incarnation, who.node_id);
+        same.set_protocols(protocol..=protocol);
+        same
     }
 
     /// Begins the cluster's next life here.

@@ -110,6 +110,12 @@ impl Peers {
         Self::new(self.credentials().ahead(), self.0.dial.clone())
     }
 
+    /// Links of the same node that speak the oldest protocol it knows.
+    #[must_use]
+    pub fn behind(&self) -> Self {
+        Self::new(self.credentials().behind(), self.0.dial.clone())
+    }
+
     /// Says where a node is found; the next connection goes there.
     pub fn set_address(&self, node: u64, address: &str) {
         let mut addresses = self
@@ -162,10 +168,14 @@ impl Peers {
         payload: &[u8],
         patience: Duration,
     ) -> io::Result<(Identified, Bytes)> {
+        let lane = if kind == super::rpc::Kind::Recover as u8 {
+            Lane::Recovery
+        } else {
+            Lane::Control
+        };
         let asked = async {
-            let mut stream = self.0.dial.dial(address, Lane::Control).await?;
-            let (who, _) =
-                introduce(stream.as_mut(), &self.0.credentials, None, Lane::Control).await?;
+            let mut stream = self.0.dial.dial(address, lane).await?;
+            let (who, _) = introduce(stream.as_mut(), &self.0.credentials, None, lane).await?;
             let mut frame = FrameWriter::default();
             frame.push(1, kind, payload);
             stream.write_all(&frame.finish()).await?;

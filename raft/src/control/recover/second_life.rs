@@ -12,6 +12,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use qiang_engine::codec;
+use qiang_engine::codec;
 use qiang_storage::node_number;
 use tokio::time::sleep;
 
@@ -19,6 +20,7 @@ use super::ALIVE_TIMEOUT;
 use crate::cluster::document::Cluster;
 use crate::node::Node;
 use crate::node::messages::{RecoverRequest, SecondLife, SurvivorState};
+use crate::peer::rpc::{self, Kind};
 use crate::world::blocking;
 
 /// The file under the data directory that says whom recovery gave up, and where they listened.
@@ -111,10 +113,7 @@ pub async fn run_search(node: Node) {
         let is_gone = |(id, _): &(u64, String)| !cluster.nodes.contains_key(id);
         let mut met = None;
         for (node_id, address) in given_up.into_iter().filter(is_gone) {
-            node.groups().peers.set_address(node_id, &address);
-            let state = RecoverRequest::State;
-            let asked = node.ask_survivor::<SurvivorState>(node_id, &state, ALIVE_TIMEOUT);
-            if let Ok(state) = asked.await
+            if let Some(state) = state_of(&node, node_id, &address).await
                 && state.out.is_none()
                 && have_parted((own, &cluster), (node_id, &state.cluster))
             {
@@ -129,6 +128,18 @@ pub async fn run_search(node: Node) {
         }
         node.show_second_life(met);
     }
+}
+
+/// What a node that was given up says of itself. Either side may have gone on to a newer protocol
+/// since, so it is asked in the oldest, and as a stranger is: that raises nobody's protocol.
+async fn state_of(node: &Node, id: u64, address: &str) -> Option<SurvivorState> {
+    let (peers, question) = (
+        node.groups().peers.behind(),
+        codec::encode(&RecoverRequest::State),
+    );
+    let asked = peers.ask_stranger(address, Kind::Recover as u8, &question, ALIVE_TIMEOUT);
+    let (_, answer) = asked.await.ok().filter(|(who, _)| who.node_id == id)?;
+    rpc::answer(Ok(answer)).ok()
 }
 
 /// Whether each of two nodes, by its document, has given up the other. Who was only away, or was
