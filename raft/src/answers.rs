@@ -338,7 +338,7 @@ async fn meta(node: &Node, from: u64, payload: &[u8]) -> Result<MetaAnswer, Stri
 }
 
 async fn number(node: &Node, payload: &[u8]) -> Result<u64, String> {
-    Ok(node.number_for(decode(payload)?).await)
+    node.number_for(decode(payload)?).await
 }
 
 async fn shard(node: &Node, payload: &[u8]) -> Bytes {

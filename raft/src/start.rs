@@ -168,7 +168,17 @@ impl Node {
             (None, Begin::Join(address)) => {
                 let question = codec::encode(&options.info.peer_address);
                 let asked = ask_as_stranger(options, world, address, Kind::Number, &question);
-                Ok(asked.await?.1)
+                match asked.await {
+                    // An older program hangs up on a question that it does not know.
+                    Err(StartError::Join { address, source })
+                        if source.kind() == io::ErrorKind::UnexpectedEof =>
+                    {
+                        let source =
+                            io::Error::other("it may be too old to give numbers: give --node-id");
+                        Err(StartError::Join { address, source })
+                    }
+                    answered => Ok(answered?.1),
+                }
             }
             (None, Begin::Bootstrap | Begin::Existing) => Ok(options.node_id),
         }

@@ -4,6 +4,7 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::timeout;
 
 use crate::node::Node;
@@ -12,20 +13,32 @@ use crate::node::messages::{MetaAnswer, MetaRequest};
 /// How long the leader is waited for: several elections, and less than the newcomer waits.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How long a node that has just been started may take to know that it is a member.
+const MEMBER_WITHIN: Duration = Duration::from_millis(1500);
+
 /// The protocol from which on the leader knows the question.
 const SINCE_PROTOCOL: u16 = 13;
 
 impl Node {
     /// The number for the node at this peer address. Without a leader it is chosen by what is known
     /// here: a node may join a cluster that has no quorum.
-    pub(crate) async fn number_for(&self, address: String) -> u64 {
+    pub(crate) async fn number_for(&self, address: String) -> Result<u64, String> {
+        // Any other node would give away the number of a member that it does not know.
+        let mut state = self.meta_state();
+        let is_member = state.wait_until(|state| state.cluster.nodes.contains_key(&self.node_id()));
+        let is_member = timeout(MEMBER_WITHIN, is_member).await.is_ok();
+        if !is_member || self.groups().peers.credentials().out().is_some() {
+            return Err(
+                "it is no member of its cluster: join by one, or give --node-id".to_owned(),
+            );
+        }
         if self.protocol() >= SINCE_PROTOCOL {
             let asked = self.ask_meta(MetaRequest::Number(address.clone()));
             if let Ok(MetaAnswer::Done(number)) = timeout(LEADER_TIMEOUT, asked).await {
-                return number;
+                return Ok(number);
             }
         }
-        self.number_here(&address)
+        Ok(self.number_here(&address))
     }
 
     /// The same by what this node knows.

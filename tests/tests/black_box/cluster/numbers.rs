@@ -80,3 +80,13 @@ fn a_node_that_has_lost_its_disk_is_given_the_number_of_its_address() {
     node.launch(false);
     assert_eq!(number_of(node), 2, "and not 3, the lowest that is free");
 }
+
+#[test]
+fn a_node_that_was_never_added_gives_no_number_away() {
+    let member = Node::start();
+    let stranger = join(&member);
+    assert_eq!(number_of(&stranger), 2);
+    let newcomer = Node::builder().unnumbered().join(&stranger.peer_address());
+    let refused = newcomer.prepare().serve_and_fail(false);
+    assert!(refused.stderr.contains("it is no member"), "{refused}");
+}
