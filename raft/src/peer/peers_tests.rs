@@ -339,6 +339,22 @@ async fn a_connection_that_nobody_uses_any_more_is_let_go() {
 }
 
 #[tokio::test]
+async fn halves_that_speak_different_protocols_can_still_ask_each_other_how_they_are() {
+    for newer in 0..2 {
+        let both = [Credentials::new("c", 2, 1), Credentials::new("c", 3, 2)];
+        let spoken = both[newer].speak(protocol::NEWEST).await;
+        spoken.expect("there is no disk");
+        both[1 - newer].set_protocols(protocol::OLDEST..=protocol::OLDEST);
+        let [own, other] = both;
+        let (peers, dialer) = links_of(own, other);
+        let (behind, kind) = (peers.behind(), crate::peer::rpc::Kind::Recover as u8);
+        let asked = behind.ask_stranger("node-2:7500", kind, b"", SOON);
+        let answered = async { answer_all(dialer.node.take(1).await, b"") };
+        tokio::join!(asked, answered).0.expect("it is heard");
+    }
+}
+
+#[tokio::test]
 async fn a_newer_protocol_is_written_down_on_both_sides_before_anything_passes() {
     for first in 0..2 {
         let stores = [empty_store(), empty_store()];

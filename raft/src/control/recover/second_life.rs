@@ -12,7 +12,6 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use qiang_engine::codec;
-use qiang_engine::codec;
 use qiang_storage::node_number;
 use tokio::time::sleep;
 
