@@ -7,8 +7,8 @@ use super::node::{qiang, qiang_load};
 
 /// One short round of a row, in which everybody has figures; and what was said beside them.
 fn compare(row: &str) -> (Value, String) {
-    let home = tempfile::tempdir().unwrap();
-    let directory = home.path().to_str().unwrap();
+    let home = tempfile::tempdir().expect("a directory");
+    let directory = home.path().to_str().expect("a plain path");
     let qiang = qiang();
     let arguments = [
         "compare",
@@ -20,15 +20,15 @@ fn compare(row: &str) -> (Value, String) {
         "-o",
         "json",
         "--qiang",
-        qiang.to_str().unwrap(),
+        qiang.to_str().expect("a plain path"),
         "--data-dir",
         directory,
     ];
     let output = qiang_load(&arguments);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{errors}");
-    let compared: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let cases = compared[0]["cases"].as_array().unwrap();
+    let compared: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let cases = compared[0]["cases"].as_array().expect("cases");
     for case in cases {
         let positive = |path: &str| case.pointer(path).and_then(Value::as_f64) > Some(0.0);
         assert!(
@@ -37,13 +37,18 @@ fn compare(row: &str) -> (Value, String) {
         );
     }
     // Nothing is left of the servers' data, nor any server: their directories were theirs to hold.
-    assert_eq!(std::fs::read_dir(home.path()).unwrap().count(), 0);
+    assert_eq!(
+        std::fs::read_dir(home.path()).expect("it is there").count(),
+        0
+    );
     (compared[0].clone(), errors.into_owned())
 }
 
 fn labels(row: &Value) -> Vec<&str> {
-    let cases = row["cases"].as_array().unwrap().iter();
-    cases.map(|case| case["label"].as_str().unwrap()).collect()
+    let cases = row["cases"].as_array().expect("cases").iter();
+    cases
+        .map(|case| case["label"].as_str().expect("a label"))
+        .collect()
 }
 
 #[test]

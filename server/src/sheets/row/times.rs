@@ -88,12 +88,12 @@ impl Reader<'_> {
             Field::EndDay
         };
         let note_of_day = self.given(day).map_or("", |(_, note)| note);
-        let read = self.read(*field, |_, note| match time::moment(text, of_row)? {
-            Some(at) => Ok(Some(at)),
-            None => {
-                let named = zone_of_heading(note)?.or(zone_of_heading(note_of_day)?);
-                time::moment(text, named.as_ref().or(of_caller))
+        let read = self.read(*field, |_, note| {
+            if let Some(at) = time::moment(text, of_row)? {
+                return Ok(Some(at));
             }
+            let named = zone_of_heading(note)?.or(zone_of_heading(note_of_day)?);
+            time::moment(text, named.as_ref().or(of_caller))
         });
         match (read, self.headings.column(*field)) {
             (Some(None), Some(column)) => Err(Error::ZoneNeeded {
