@@ -5,7 +5,7 @@
 //! but for the ids of the fifty busiest promotions.
 
 mod count;
-mod known;
+mod labelled;
 mod node;
 mod promotions;
 
@@ -23,7 +23,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
 
 use self::count::Count;
-use self::known::Known;
+use self::labelled::Labelled;
 use self::node::NodeCollector;
 use crate::service::{GrabGate, Service, Striped};
 
@@ -36,9 +36,9 @@ const DURATION_BOUNDS_US: [u64; 16] = [
 /// The counters of the public interface and the way to read all others.
 pub(crate) struct Metrics {
     registry: Registry,
-    requests: Known<RequestLabels, Count>,
-    durations: Known<RouteLabel, Durations>,
-    grabs: Known<ResultLabel, Count>,
+    requests: Labelled<RequestLabels, Count>,
+    durations: Labelled<RouteLabel, Durations>,
+    grabs: Labelled<ResultLabel, Count>,
     refused_connections: Counter,
 }
 
@@ -64,9 +64,9 @@ impl Metrics {
     /// permit for each further connection.
     pub(crate) fn new(service: Service, gate: GrabGate, connections: Arc<Semaphore>) -> Self {
         let mut registry = Registry::with_prefix("qiang");
-        let requests = Known::<RequestLabels, Count>::default();
-        let durations = Known::<RouteLabel, Durations>::default();
-        let grabs = Known::<ResultLabel, Count>::default();
+        let requests = Labelled::<RequestLabels, Count>::default();
+        let durations = Labelled::<RouteLabel, Durations>::default();
+        let grabs = Labelled::<ResultLabel, Count>::default();
         let refused_connections = Counter::default();
         // Shown from the start: a rate over them has a beginning, and no first burst is missed.
         for result in [

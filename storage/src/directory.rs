@@ -53,7 +53,7 @@ impl Identity {
         match fs::metadata(root) {
             Ok(found) if !found.is_dir() => Err(not_a_directory(root)),
             Ok(_) => match recognise(root)? {
-                Known::Complete => identity::read(root).map(|(identity, _)| Some(identity)),
+                Found::Complete => identity::read(root).map(|(identity, _)| Some(identity)),
                 _ => Ok(None),
             },
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -101,10 +101,10 @@ impl Directory {
             Err(error) => return Err(io("looking at", root, &error)),
         }
         let known = recognise(root)?;
-        let lock = lock(root, known == Known::Empty)?;
+        let lock = lock(root, known == Found::Empty)?;
         // Another process may have created the directory between the first look and the lock.
         let known = recognise(root)?;
-        let (found, format) = if known == Known::Complete {
+        let (found, format) = if known == Found::Complete {
             let (found, format) = identity::read(root)?;
             identity::check(root, &found, identity)?;
             (found, Some(format))
@@ -141,7 +141,7 @@ impl Directory {
             }
             Err(error) => return Err(OpenError::from_io("looking at", root, &error)),
         }
-        if recognise(root)? != Known::Complete {
+        if recognise(root)? != Found::Complete {
             return Err(OpenError::Missing {
                 dir: root.to_path_buf(),
             });
@@ -401,7 +401,7 @@ pub(crate) fn sync_directory(dir: &Path) -> io::Result<()> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Known {
+enum Found {
     Empty,
     HalfCreated,
     Complete,
@@ -409,7 +409,7 @@ enum Known {
 
 /// What a directory holds, judged by names alone; a stranger's directory is refused
 /// before anything is written into it.
-fn recognise(root: &Path) -> Result<Known, OpenError> {
+fn recognise(root: &Path) -> Result<Found, OpenError> {
     let mut stranger = None;
     let mut half_created = false;
     let entries =
@@ -417,15 +417,15 @@ fn recognise(root: &Path) -> Result<Known, OpenError> {
     for entry in entries {
         let entry = entry.map_err(|error| OpenError::from_io("listing", root, &error))?;
         match entry.file_name().to_str() {
-            Some(IDENTITY) => return Ok(Known::Complete),
+            Some(IDENTITY) => return Ok(Found::Complete),
             Some(IDENTITY_NEW) => half_created = true,
             Some(LOCK | "lost+found") => {}
             _ => stranger = Some(entry.file_name()),
         }
     }
     match stranger {
-        _ if half_created => Ok(Known::HalfCreated),
-        None => Ok(Known::Empty),
+        _ if half_created => Ok(Found::HalfCreated),
+        None => Ok(Found::Empty),
         Some(name) => Err(OpenError::NotADataDirectory {
             dir: root.to_path_buf(),
             detail: format!("it has no {IDENTITY} but holds {}", name.display()),

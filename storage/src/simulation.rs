@@ -43,11 +43,11 @@ type OnWork = Arc<dyn Fn() + Send + Sync>;
 /// What takes the place of the writer's thread.
 pub(crate) struct Simulation {
     core: Arc<Core>,
-    state: Mutex<State>,
+    state: Mutex<WriterState>,
     on_work: Mutex<Option<OnWork>>,
 }
 
-struct State {
+struct WriterState {
     queue: Receiver<Operation>,
     batcher: Batcher,
     /// Batches whose callbacks were not called yet, oldest first.
@@ -101,7 +101,7 @@ impl Store {
         let (sender, queue) = channel::unbounded();
         let simulation = Arc::new(Simulation {
             core: core.clone(),
-            state: Mutex::new(State {
+            state: Mutex::new(WriterState {
                 queue,
                 batcher: Batcher::new(core.clone(), options.sync, options.batch_bytes_max),
                 pending: VecDeque::new(),
@@ -185,7 +185,7 @@ impl Simulation {
             return None;
         }
         let mut state = self.state();
-        let State { queue, batcher, .. } = &mut *state;
+        let WriterState { queue, batcher, .. } = &mut *state;
         let mut operations = Vec::new();
         let first = queue.try_recv().ok();
         let mut gathered = batcher.gather(&mut operations, first, || queue.try_recv().ok());
@@ -263,7 +263,7 @@ impl Simulation {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, WriterState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

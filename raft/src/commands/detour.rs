@@ -26,10 +26,10 @@ const ANSWERS_WITHIN: Duration = Duration::from_millis(300);
 
 /// Who else reaches the leader. Clones share it.
 #[derive(Clone, Default)]
-pub struct Detour(Arc<Known>);
+pub struct Detour(Arc<Search>);
 
 #[derive(Default)]
-struct Known {
+struct Search {
     /// A node that does; 0 for none.
     through: AtomicU64,
     looked_at: Mutex<Option<Instant>>,

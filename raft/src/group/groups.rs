@@ -22,7 +22,7 @@ use crate::group::meta_machine::MetaMachine;
 use crate::group::network::Network;
 use crate::group::raft::GroupRaft;
 use crate::group::shard_group::ShardGroup;
-use crate::group::state_machine::{State, StateMachine, ToActor};
+use crate::group::state_machine::{Machine, StateMachine, ToActor};
 use crate::log::group_id::{GROUPS, META_GROUP, SALES, name};
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, StoredMembership};
@@ -332,11 +332,11 @@ impl Groups {
                 inherited_term: vote.map_or(0, |vote| vote.leader_id.term),
                 log_bytes: shards.log_bytes.clone(),
             };
-            (State::Sales(to_actor), shards.contacts.clone())
+            (Machine::Sales(to_actor), shards.contacts.clone())
         } else {
             // Its leader answers nothing by a lease alone, so nobody counts who answers it.
             let meta = MetaMachine::new(self.meta_state.clone());
-            (State::Meta(meta), Arc::default())
+            (Machine::Meta(meta), Arc::default())
         };
         let machine = StateMachine {
             state,

@@ -25,7 +25,7 @@ use crate::world::blocking;
 
 /// The state machine of a group as openraft sees it.
 pub struct StateMachine {
-    pub state: State,
+    pub state: Machine,
     pub log: GroupLog,
     pub snapshots: SnapshotDir,
     pub applied: Option<LogId>,
@@ -35,7 +35,7 @@ pub struct StateMachine {
 }
 
 /// Where the state is that a group's entries change.
-pub enum State {
+pub enum Machine {
     /// With the actor of all shards.
     Sales(ToActor),
     /// Here.
@@ -94,11 +94,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 self.membership = StoredMembership::new(Some(log_id), membership.clone());
             }
             let outcome = match &mut self.state {
-                State::Sales(actor) => {
+                Machine::Sales(actor) => {
                     actor.tell(log_id, entry.payload).await;
                     EntryOutcome::Done(log_id.index)
                 }
-                State::Meta(meta) => meta.carry_out(log_id.index, entry.payload)?,
+                Machine::Meta(meta) => meta.carry_out(log_id.index, entry.payload)?,
             };
             self.applied = Some(log_id);
             if let Some(responder) = responder {
@@ -133,7 +133,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), io::Error> {
         let (log, snapshots, index) = (self.log.clone(), self.snapshots.clone(), file.index);
         match &mut self.state {
-            State::Sales(actor) => {
+            Machine::Sales(actor) => {
                 let load = |mut reader| snapshot::load(&mut reader);
                 let take_in = move || snapshot::take_in(&log, &snapshots, &file, load);
                 let replica = Box::new(blocking(take_in).await??);
@@ -141,7 +141,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     .mailbox
                     .push_log(LogEvent::Snapshot { index, replica });
             }
-            State::Meta(meta) => {
+            Machine::Meta(meta) => {
                 let take_in = move || snapshot::take_in(&log, &snapshots, &file, MetaState::read);
                 meta.replace(blocking(take_in).await??);
             }

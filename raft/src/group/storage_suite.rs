@@ -17,7 +17,7 @@ use qiang_storage::{GroupId, GroupLog};
 use tempfile::TempDir;
 
 use crate::group::groups::Presence;
-use crate::group::state_machine::{State, StateMachine, ToActor};
+use crate::group::state_machine::{Machine, StateMachine, ToActor};
 use crate::log::log_store::LogStore;
 use crate::log::types::{Entry, LogId, StoredMembership, TypeConfig, encode_entry};
 use crate::mailbox::Mailbox;
@@ -98,7 +98,7 @@ impl StoreBuilder<TypeConfig, LogStore, Logged, TempDir> for Builder {
             log_bytes: std::sync::Arc::default(),
         };
         let machine = StateMachine {
-            state: State::Sales(to_actor),
+            state: Machine::Sales(to_actor),
             log: log.clone(),
             snapshots: store.snapshots(replayed),
             applied: None,

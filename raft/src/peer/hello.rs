@@ -88,14 +88,14 @@ pub enum Out {
 pub struct Credentials(Arc<Shared>);
 
 struct Shared {
-    state: RwLock<State>,
+    state: RwLock<Standing>,
     /// Has it written down which incarnation outlives this node.
     remember: Box<dyn Fn(u64) + Send + Sync>,
     /// Where it is written down which protocol the node speaks.
     store: Option<Store>,
 }
 
-struct State {
+struct Standing {
     who: Identified,
     /// The protocols that the node knows.
     protocols: RangeInclusive<u16>,
@@ -148,7 +148,7 @@ impl Credentials {
             incarnation,
             node_id,
         };
-        let state = RwLock::new(State {
+        let state = RwLock::new(Standing {
             who,
             protocols: PROTOCOLS,
             speaks: store.as_ref().map_or(protocol::OLDEST, protocol_of),
@@ -164,12 +164,12 @@ impl Credentials {
         }))
     }
 
-    fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
+    fn read<T>(&self, look: impl FnOnce(&Standing) -> T) -> T {
         let state = self.0.state.read();
         look(&state.unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn write<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    fn write<T>(&self, change: impl FnOnce(&mut Standing) -> T) -> T {
         let state = self.0.state.write();
         change(&mut state.unwrap_or_else(PoisonError::into_inner))
     }
@@ -211,7 +211,7 @@ impl Credentials {
             };
             blocking(raise).await?.map_err(io::Error::other)?;
         }
-        let raise = |state: &mut State| {
+        let raise = |state: &mut Standing| {
             let before = state.speaks;
             state.speaks = before.max(protocol);
             before < protocol

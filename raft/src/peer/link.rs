@@ -47,13 +47,13 @@ pub type Caller = oneshot::Sender<Result<Bytes, CallError>>;
 /// One lane to one node, as those who ask and its dialler share it.
 #[derive(Default)]
 pub struct Link {
-    state: Mutex<State>,
+    state: Mutex<LinkState>,
     /// There is something to send, or the link was closed.
     stirred: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct LinkState {
     outbox: Outbox,
     callers: FxHashMap<u64, Caller>,
     /// Large questions and their bytes, the first of which may still be awaited.
@@ -70,7 +70,7 @@ struct State {
 }
 
 impl Link {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LinkState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -203,7 +203,7 @@ impl Link {
     }
 }
 
-impl State {
+impl LinkState {
     /// Forgets the large questions before the first that is still awaited.
     fn forget_large(&mut self) {
         while let Some((id, _)) = self.large.front()
@@ -227,7 +227,7 @@ impl State {
 }
 
 /// Tells an end to the callers whose questions are `which`.
-fn end(mut state: MutexGuard<'_, State>, which: impl Fn(u64) -> bool, error: &CallError) {
+fn end(mut state: MutexGuard<'_, LinkState>, which: impl Fn(u64) -> bool, error: &CallError) {
     let mut ended: Vec<_> = state.callers.extract_if(|id, _| which(*id)).collect();
     state.forget_large();
     drop(state);

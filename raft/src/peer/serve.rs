@@ -65,7 +65,7 @@ pub trait Handler: Send + Sync + 'static {
 /// Takes the answer to one question. Dropped without one, whoever asked
 /// waits for as long as they like.
 pub struct Responder {
-    line: Arc<Line>,
+    line: Arc<Answering>,
     id: u64,
 }
 
@@ -107,7 +107,7 @@ impl Drop for Responder {
 
 /// What a connection shares with those who answer.
 #[derive(Default)]
-struct Line {
+struct Answering {
     answers: Mutex<Outbox>,
     answered: Notify,
     /// Questions read whose responders are still there.
@@ -118,7 +118,7 @@ struct Line {
     hung_up: Notify,
 }
 
-impl Line {
+impl Answering {
     fn lock(&self) -> MutexGuard<'_, Outbox> {
         self.answers.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -195,7 +195,7 @@ async fn serve_connection(
     };
     let incarnation = credentials.who().incarnation;
     let (reader, writer) = split(stream);
-    let line = Arc::new(Line::default());
+    let line = Arc::new(Answering::default());
     let is_current = || !hello.is_of_a_link() || credentials.spoken_protocol() <= hello.protocol;
     let still_ours = || {
         let lives = || credentials.who().incarnation == incarnation;
@@ -213,7 +213,7 @@ async fn read_questions(
     reader: ReadHalf<Box<dyn Stream>>,
     incoming: Incoming,
     handler: Arc<dyn Handler>,
-    line: &Arc<Line>,
+    line: &Arc<Answering>,
     still_ours: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(64 << 10, reader);
@@ -262,7 +262,7 @@ async fn read_questions(
 async fn write_answers(
     mut writer: WriteHalf<Box<dyn Stream>>,
     lane: Lane,
-    line: &Line,
+    line: &Answering,
     is_current: impl Fn() -> bool,
 ) -> io::Result<()> {
     // A snapshot is taken in, or all groups are stopped.

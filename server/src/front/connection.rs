@@ -113,10 +113,10 @@ pub(super) struct Connection<'a> {
 struct Waiting<'a> {
     began: Instant,
     shape: Shape,
-    state: State<'a>,
+    state: GrabState<'a>,
 }
 
-enum State<'a> {
+enum GrabState<'a> {
     UnderWay {
         _permit: Permit<'a>,
         _under_way: UnderWay,
@@ -127,13 +127,13 @@ enum State<'a> {
 
 impl Waiting<'_> {
     fn is_over(&self) -> bool {
-        matches!(self.state, State::Over(_))
+        matches!(self.state, GrabState::Over(_))
     }
 
     /// It came to this, unless it was over before.
     fn end(&mut self, outcome: Result<Granted, Problem>) {
         if !self.is_over() {
-            self.state = State::Over(outcome);
+            self.state = GrabState::Over(outcome);
         }
     }
 }
@@ -280,11 +280,11 @@ impl<'a> Connection<'a> {
             number: self.first + self.waiting.len() as u64,
         };
         let state = match grab.and_then(|grab| round.add(grab, asker)) {
-            Ok(permit) => State::UnderWay {
+            Ok(permit) => GrabState::UnderWay {
                 _permit: permit,
                 _under_way: under_way,
             },
-            Err(problem) => State::Over(Err(problem)),
+            Err(problem) => GrabState::Over(Err(problem)),
         };
         self.waiting.push_back(Waiting {
             began: round.began,
@@ -343,7 +343,7 @@ impl<'a> Connection<'a> {
         }
         while self.answers.len() < ANSWERS_BYTES_MAX
             && let Some(waiting) = self.waiting.pop_front_if(|first| first.is_over())
-            && let State::Over(outcome) = waiting.state
+            && let GrabState::Over(outcome) = waiting.state
         {
             self.first += 1;
             let took = now.saturating_duration_since(waiting.began);

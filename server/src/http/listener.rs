@@ -28,7 +28,7 @@ use super::access::caller::Caller;
 use super::access::door::Door;
 use super::access::host;
 use super::connection::client::Client;
-use super::connection::idle::{Answering, Connections, Ended, Line};
+use super::connection::idle::{Answering, Connections, Ended, OpenConnection};
 use super::connection::socket::Socket;
 use super::connection::tls;
 use super::connection::workers::Workers;
@@ -293,7 +293,11 @@ async fn run_requests(stream: impl AsyncRead + AsyncWrite + Unpin, http: &Http, 
     drop(permit);
 }
 
-async fn respond(http: &Http, request: Request<Incoming>, line: &Line) -> Response<ReplyBody> {
+async fn respond(
+    http: &Http,
+    request: Request<Incoming>,
+    line: &OpenConnection,
+) -> Response<ReplyBody> {
     let started = Instant::now();
     let (head, body) = request.into_parts();
     let path = head.uri.path();

@@ -36,7 +36,7 @@ enum Name {
 }
 
 /// What `COMMAND` tells of one.
-struct Known {
+struct CommandInfo {
     name: Name,
     word: &'static str,
     /// Words with the name itself; negative where there may be more.
@@ -46,8 +46,14 @@ struct Known {
     key: i8,
 }
 
-const fn known(name: Name, word: &'static str, arity: i8, flag: &'static str, key: i8) -> Known {
-    Known {
+const fn known(
+    name: Name,
+    word: &'static str,
+    arity: i8,
+    flag: &'static str,
+    key: i8,
+) -> CommandInfo {
+    CommandInfo {
         name,
         word,
         arity,
@@ -57,7 +63,7 @@ const fn known(name: Name, word: &'static str, arity: i8, flag: &'static str, ke
 }
 
 /// All of them, the most frequent first.
-static ALL: [Known; 20] = [
+static ALL: [CommandInfo; 20] = [
     known(Name::EvalSha, "evalsha", -3, "write", 0),
     known(Name::Grab, "grab", -7, "write", 0),
     known(Name::GrabOrder, "grab.order", -2, "readonly", 0),
@@ -149,7 +155,7 @@ pub(crate) async fn run(
     After::GoOn
 }
 
-impl Known {
+impl CommandInfo {
     fn takes(&self, words: usize) -> bool {
         let arity = usize::from(self.arity.unsigned_abs());
         words == arity || self.arity < 0 && words > arity
@@ -167,8 +173,8 @@ impl Known {
     }
 }
 
-fn find(word: &[u8]) -> Option<&'static Known> {
-    let is = |known: &&Known| known.word.as_bytes().eq_ignore_ascii_case(word);
+fn find(word: &[u8]) -> Option<&'static CommandInfo> {
+    let is = |known: &&CommandInfo| known.word.as_bytes().eq_ignore_ascii_case(word);
     ALL.iter().find(is)
 }
 
@@ -205,7 +211,10 @@ fn tell(words: &[&[u8]], replies: &mut Replies) {
     }
 }
 
-fn tell_of(commands: impl ExactSizeIterator<Item = Option<&'static Known>>, replies: &mut Replies) {
+fn tell_of(
+    commands: impl ExactSizeIterator<Item = Option<&'static CommandInfo>>,
+    replies: &mut Replies,
+) {
     replies.array(commands.len());
     for known in commands {
         match known {

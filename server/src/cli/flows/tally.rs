@@ -145,7 +145,7 @@ pub(crate) enum Contradiction {
 
 /// The members of a flow, as the routes tell it, that move units.
 #[derive(Deserialize)]
-struct Line<'a> {
+struct ToldFlow<'a> {
     #[serde(borrow, rename = "type")]
     kind: Cow<'a, str>,
     promotion_id: Option<String>,
@@ -165,7 +165,7 @@ struct LineItem {
 impl Change {
     /// What a flow as the routes tell it does.
     pub(crate) fn from_line(line: &str) -> Result<Self, Contradiction> {
-        let flow: Line<'_> = serde_json::from_str(line)
+        let flow: ToldFlow<'_> = serde_json::from_str(line)
             .map_err(|error| Contradiction::Unreadable(error.to_string()))?;
         let kind = flow.kind;
         let missing = |member| Contradiction::Incomplete {
@@ -276,18 +276,18 @@ fn items_of(items: &[qiang_engine::order::Item]) -> Vec<(String, i64)> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum OrderStage {
     Held,
     Confirmed,
     Returned,
 }
 
-impl State {
+impl OrderStage {
     fn as_str(self) -> &'static str {
         match self {
-            State::Held => "held",
-            State::Confirmed => "confirmed",
-            State::Returned => "returned",
+            OrderStage::Held => "held",
+            OrderStage::Confirmed => "confirmed",
+            OrderStage::Returned => "returned",
         }
     }
 }
@@ -296,7 +296,7 @@ impl State {
 struct Order {
     /// Numbers of promotions, with units; most orders have one.
     items: Box<[(u32, i64)]>,
-    state: State,
+    state: OrderStage,
 }
 
 /// The flows of one shard, folded so far.
@@ -432,7 +432,7 @@ impl Tally {
             order,
             Order {
                 items,
-                state: State::Held,
+                state: OrderStage::Held,
             },
         );
         Ok(())
@@ -442,14 +442,14 @@ impl Tally {
         let Some(found) = self.orders.get_mut(&order) else {
             return self.absent(order);
         };
-        if found.state != State::Held {
+        if found.state != OrderStage::Held {
             return Err(Contradiction::OutOfTurn {
                 order,
                 verb: "confirmed",
                 state: found.state.as_str(),
             });
         }
-        found.state = State::Confirmed;
+        found.state = OrderStage::Confirmed;
         for (number, units) in &found.items {
             self.counters[*number as usize].confirmed += units;
         }
@@ -464,13 +464,13 @@ impl Tally {
                 order,
                 Order {
                     items: Box::default(),
-                    state: State::Returned,
+                    state: OrderStage::Returned,
                 },
             );
             return Ok(());
         };
-        let before = std::mem::replace(&mut found.state, State::Returned);
-        if before == State::Returned {
+        let before = std::mem::replace(&mut found.state, OrderStage::Returned);
+        if before == OrderStage::Returned {
             return Err(Contradiction::OutOfTurn {
                 order,
                 verb: "returned",
@@ -481,7 +481,7 @@ impl Tally {
             let counters = &mut self.counters[*number as usize];
             counters.remaining += units;
             counters.returned += units;
-            if before == State::Confirmed {
+            if before == OrderStage::Confirmed {
                 counters.confirmed -= units;
             }
         }
@@ -492,7 +492,7 @@ impl Tally {
         let Some(found) = self.orders.get_mut(&order) else {
             return self.absent(order);
         };
-        if found.state == State::Returned {
+        if found.state == OrderStage::Returned {
             return Err(Contradiction::OutOfTurn {
                 order,
                 verb: "changed",
@@ -507,7 +507,7 @@ impl Tally {
             let counters = &mut self.counters[*number as usize];
             counters.remaining += units;
             counters.returned += units;
-            if found.state == State::Confirmed {
+            if found.state == OrderStage::Confirmed {
                 counters.confirmed -= units;
             }
         }
@@ -518,7 +518,7 @@ impl Tally {
         let Some(found) = self.orders.remove(&order) else {
             return self.absent(order);
         };
-        if found.state != State::Held {
+        if found.state != OrderStage::Held {
             return Err(Contradiction::OutOfTurn {
                 order,
                 verb: "undone",

@@ -5,13 +5,13 @@ use crate::cli::promo::PromoCommand;
 use clap::{CommandFactory, Parser};
 
 #[derive(Debug, Parser)]
-struct Line {
+struct CommandLine {
     #[command(subcommand)]
     command: PromoCommand,
 }
 
 fn created(arguments: &[&str]) -> Value {
-    let line = Line::try_parse_from([&["promo", "create"], arguments].concat()).unwrap();
+    let line = CommandLine::try_parse_from([&["promo", "create"], arguments].concat()).unwrap();
     let PromoCommand::Create(args) = line.command else {
         panic!("{line:?}")
     };
@@ -60,7 +60,7 @@ fn only_what_was_given_is_sent() {
 
 #[test]
 fn a_file_says_all_that_the_other_arguments_could() {
-    let mut line = Line::command();
+    let mut line = CommandLine::command();
     line.build();
     let create = line.find_subcommand("create").unwrap();
     let mut others: Vec<_> = create.get_arguments().map(clap::Arg::get_id).collect();
@@ -80,20 +80,20 @@ fn half_a_rate_or_half_a_price_is_wrong_use() {
         &["--currency", "CNY"],
     ] {
         let line = [&["promo", "create", "A", "--quantity", "3"], half].concat();
-        assert!(Line::try_parse_from(&line).is_err(), "{line:?}");
+        assert!(CommandLine::try_parse_from(&line).is_err(), "{line:?}");
     }
 }
 
 #[test]
 fn a_change_names_only_what_was_given() {
     let line = "promo update A --per-order none --per-ip 9 --expected-version 4";
-    let line = Line::try_parse_from(line.split(' ')).unwrap();
+    let line = CommandLine::try_parse_from(line.split(' ')).unwrap();
     let PromoCommand::Update(args) = line.command else {
         panic!("{line:?}")
     };
     let expected = json!({"limits": {"per_order": null, "per_ip": 9}, "expected_version": 4});
     assert_eq!(args.body(&Value::Null).unwrap(), expected);
-    let line = Line::try_parse_from(["promo", "update", "A", "--no-end"]).unwrap();
+    let line = CommandLine::try_parse_from(["promo", "update", "A", "--no-end"]).unwrap();
     let PromoCommand::Update(args) = line.command else {
         panic!("{line:?}")
     };

@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 use super::FlowArgs;
 use super::progress::Progress;
 use super::source::{Page, Source};
-use super::state::{State, StateFile};
+use super::state::{SinkState, StateFile};
 use crate::cli::{Client, Failure};
 
 /// The program that speaks Kafka's protocol.
@@ -103,7 +103,7 @@ fn lines(pages: &[Page], types: &[String]) -> String {
     wanted.flat_map(|flow| [flow.line.as_str(), "\n"]).collect()
 }
 
-fn on_delivered(state: &mut State, page: &Page, progress: &Progress) {
+fn on_delivered(state: &mut SinkState, page: &Page, progress: &Progress) {
     if let (Some(first), Some(last)) = (page.flows.first(), page.flows.last()) {
         state.cursors.insert(page.shard, last.cursor);
         progress.on_delivered(first.index, last, page.flows.len() as u64);
@@ -143,7 +143,7 @@ impl Drop for Program {
 
 impl Pipes {
     /// Sends lines, and waits until the program says how far it is.
-    async fn ask(mut self, lines: String) -> Result<(Self, State), Failure> {
+    async fn ask(mut self, lines: String) -> Result<(Self, SinkState), Failure> {
         let asked = move || {
             let mut answer = String::new();
             // The empty line that ends them asks for the answer.

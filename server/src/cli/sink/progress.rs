@@ -29,7 +29,7 @@ struct OfShard {
 }
 
 #[derive(Debug)]
-struct State {
+struct Headway {
     shards: Vec<OfShard>,
     /// How long the log is, as far as known.
     log_ends_at: u64,
@@ -40,7 +40,7 @@ struct State {
 /// How far a sink is, for all who want to know.
 #[derive(Debug)]
 pub(super) struct Progress {
-    state: Mutex<State>,
+    state: Mutex<Headway>,
     bar: Option<ProgressBar>,
 }
 
@@ -57,7 +57,7 @@ impl Progress {
     pub(super) fn new() -> Self {
         let bar = std::io::stderr().is_terminal().then(bar);
         Progress {
-            state: Mutex::new(State {
+            state: Mutex::new(Headway {
                 shards: vec![OfShard::default(); usize::from(SHARDS)],
                 log_ends_at: 0,
                 line_at: Instant::now(),
@@ -67,7 +67,7 @@ impl Progress {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, Headway> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -15,7 +15,7 @@ use crate::cli::{Client, Failure, Unfinished};
 
 /// How far it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct State {
+pub(super) struct SinkState {
     pub(super) history: String,
     /// Of each shard, the last flow that was delivered.
     pub(super) cursors: BTreeMap<u16, u64>,
@@ -34,7 +34,7 @@ pub(super) struct State {
 #[derive(Debug)]
 pub(super) struct StateFile {
     path: PathBuf,
-    written: Option<State>,
+    written: Option<SinkState>,
     /// Held for as long as this lives.
     _lock: File,
 }
@@ -45,7 +45,7 @@ impl StateFile {
         path: &Path,
         client: &Client,
         flows: &FlowArgs,
-    ) -> Result<(Self, State), Failure> {
+    ) -> Result<(Self, SinkState), Failure> {
         let mut file = StateFile {
             path: path.to_owned(),
             written: None,
@@ -56,11 +56,11 @@ impl StateFile {
             Failure::Usage(format!("{path} does not say how far a sink is: {why}"))
         };
         let (promotion, shard) = flows.promotion().unzip();
-        let mut state: State = match fs::read_to_string(path) {
+        let mut state: SinkState = match fs::read_to_string(path) {
             Ok(text) => serde_json::from_str(&text).map_err(|error| told(&error))?,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let (history, cursors) = begin(client, flows.from.0).await?;
-                let state = State {
+                let state = SinkState {
                     history,
                     cursors,
                     offsets: BTreeMap::new(),
@@ -89,7 +89,7 @@ impl StateFile {
     }
 
     /// Writes it down, if there is anything new.
-    pub(super) fn write(&mut self, state: &State) -> Result<(), Failure> {
+    pub(super) fn write(&mut self, state: &SinkState) -> Result<(), Failure> {
         if self.written.as_ref() == Some(state) {
             return Ok(());
         }
@@ -103,7 +103,7 @@ impl StateFile {
     }
 }
 
-impl State {
+impl SinkState {
     /// Which flows are to be read on.
     pub(super) fn wanted(&self, flows: &FlowArgs) -> Wanted {
         Wanted {

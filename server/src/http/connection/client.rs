@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::idle::Line;
+use super::idle::OpenConnection;
 
 /// What goes with a connection's stream.
 pub(crate) struct Client {
-    pub(crate) line: Arc<Line>,
+    pub(crate) line: Arc<OpenConnection>,
     /// Its place among all connections.
     pub(crate) permit: OwnedSemaphorePermit,
     /// Whether it has sent a request.
@@ -20,7 +20,7 @@ pub(crate) struct Client {
 
 impl Client {
     /// One that has sent nothing yet.
-    pub(crate) fn new(line: Arc<Line>, permit: OwnedSemaphorePermit) -> Self {
+    pub(crate) fn new(line: Arc<OpenConnection>, permit: OwnedSemaphorePermit) -> Self {
         Client {
             line,
             permit,

@@ -29,12 +29,12 @@ const NOT_SEEN: u64 = u64::MAX;
 pub(crate) struct Connections {
     header_timeout: Duration,
     began: Instant,
-    lines: Mutex<Vec<Weak<Line>>>,
+    lines: Mutex<Vec<Weak<OpenConnection>>>,
 }
 
 /// One open connection, as seen from outside.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct OpenConnection {
     /// Requests whose head was read and whose answer is not written yet.
     under_way: AtomicU32,
     /// The first look that found none, in milliseconds since the
@@ -76,8 +76,8 @@ impl Connections {
     }
 
     /// A new connection.
-    pub(crate) fn open(&self) -> Arc<Line> {
-        let line = Arc::new(Line {
+    pub(crate) fn open(&self) -> Arc<OpenConnection> {
+        let line = Arc::new(OpenConnection {
             idle_since_ms: AtomicU64::new(NOT_SEEN),
             under_way: AtomicU32::new(0),
             is_late: AtomicBool::new(false),
@@ -116,12 +116,12 @@ impl Connections {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Weak<Line>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Weak<OpenConnection>>> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Line {
+impl OpenConnection {
     /// A request's head was read; it is under way until what is returned is dropped.
     pub(crate) fn begin(self: &Arc<Self>) -> UnderWay {
         self.under_way.fetch_add(1, Ordering::Relaxed);
@@ -195,7 +195,7 @@ impl Line {
 }
 
 /// A request that is under way.
-pub(crate) struct UnderWay(Arc<Line>);
+pub(crate) struct UnderWay(Arc<OpenConnection>);
 
 impl Drop for UnderWay {
     fn drop(&mut self) {
@@ -240,7 +240,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_millis(40);
 
     /// Looks until `line` was called, or for three times as long as it may take.
-    fn look_on(connections: &Connections, line: &Line) -> Duration {
+    fn look_on(connections: &Connections, line: &OpenConnection) -> Duration {
         let began = Instant::now();
         while !line.is_late.load(Ordering::Relaxed) && began.elapsed() < 6 * TIMEOUT {
             connections.look();

@@ -17,7 +17,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::idle::Line;
+use super::idle::OpenConnection;
 
 /// Bytes that wait for the stream at most. More at once goes to it directly.
 const GATHERED_BYTES_MAX: usize = 64 << 10;
@@ -38,7 +38,7 @@ struct Gathering<S> {
     stream: S,
     /// What was read of the stream before, and is still to be read here.
     read: Bytes,
-    line: Arc<Line>,
+    line: Arc<OpenConnection>,
     gathered: Vec<u8>,
     /// How many of the gathered bytes the stream has taken.
     sent: usize,
@@ -50,7 +50,7 @@ struct Gathering<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// `read` is what was read of the stream before.
-    pub(crate) fn new(stream: S, read: Bytes, line: Arc<Line>) -> Self {
+    pub(crate) fn new(stream: S, read: Bytes, line: Arc<OpenConnection>) -> Self {
         Socket(Mutex::new(Gathering {
             stream,
             read,

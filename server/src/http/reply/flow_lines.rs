@@ -47,7 +47,7 @@ impl Serialize for Hex {
 }
 
 #[derive(Debug, Serialize)]
-struct Line<'a> {
+struct FlowLine<'a> {
     cursor: Cursor,
     shard: u16,
     index: u64,
@@ -191,7 +191,7 @@ struct UndoneShape<'a> {
 
 /// Appends one flow and its line end.
 pub(crate) fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
-    let line = Line {
+    let line = FlowLine {
         cursor: Cursor(flow.cursor),
         shard: flow.shard.0,
         index: flow.index,

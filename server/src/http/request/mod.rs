@@ -10,7 +10,7 @@ pub(crate) mod route;
 use hyper::Method;
 use hyper::header::HeaderMap;
 
-use super::connection::idle::Line;
+use super::connection::idle::OpenConnection;
 
 /// A request that has been read.
 #[derive(Debug, Clone, Copy)]
@@ -21,5 +21,5 @@ pub(crate) struct Asked<'a> {
     pub(crate) headers: &'a HeaderMap,
     pub(crate) body: &'a [u8],
     /// The connection that it came on.
-    pub(crate) line: &'a Line,
+    pub(crate) line: &'a OpenConnection,
 }

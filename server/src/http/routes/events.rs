@@ -23,7 +23,7 @@ use crate::http::request::Asked;
 use crate::http::request::query::Query;
 
 pub(crate) use self::news::News;
-use self::news::{Known, MESSAGES_MAX};
+use self::news::{LastStates, MESSAGES_MAX};
 
 /// How often states are looked at, which is how late a message may be.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -118,7 +118,7 @@ pub(crate) async fn run_looks(http: Arc<Http>) {
 }
 
 async fn look_on(http: &Http) {
-    let mut known = Known::default();
+    let mut known = LastStates::default();
     loop {
         let began = Instant::now();
         if http.news.receiver_count() > 0

@@ -32,7 +32,7 @@ use crate::cli::sink::{Begin, begin};
 use crate::cli::{Client, Failure, in_url, tell};
 
 /// The history that the tables follow, and the cursor of each shard.
-type Known = (String, BTreeMap<u16, u64>);
+type Followed = (String, BTreeMap<u16, u64>);
 
 /// Flows in one transaction, about: beyond this no further page is taken into it. More would save
 /// no more syncs that count, and a transaction that breaks off is done again.
@@ -238,7 +238,7 @@ impl Writer {
     }
 
     /// The history that the tables follow, and the cursor of each shard, if there are any yet.
-    pub(super) fn known_cursors(database: &mut dyn Database) -> Result<Option<Known>, Error> {
+    pub(super) fn known_cursors(database: &mut dyn Database) -> Result<Option<Followed>, Error> {
         let mut cursors = BTreeMap::new();
         let mut known = None;
         for row in database.read("SELECT shard, flow_cursor, history FROM cursors")? {

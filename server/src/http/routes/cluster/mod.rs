@@ -21,7 +21,7 @@ use qiang_storage::node_number;
 use serde::Serialize;
 
 use self::bodies::{AddBody, DcBody, DrainBody, LeaderBody, RecoverBody, check_address, check_dc};
-use self::view::{Heard, Known};
+use self::view::{Heard, Survey};
 use super::Http;
 use crate::http::reply::problem::Problem;
 use crate::http::reply::response::{Outcome, Reply};
@@ -85,7 +85,7 @@ async fn show(http: &Http, query: Option<&str>) -> Outcome {
     query.finish()?;
     let node = http.service.node();
     let known = if local {
-        Known::by_one(&node.cluster(), node.report())
+        Survey::by_one(&node.cluster(), node.report())
     } else {
         // Read first: a document of after the survey could name nodes that were not asked.
         let cluster = node.cluster();
@@ -94,7 +94,7 @@ async fn show(http: &Http, query: Option<&str>) -> Outcome {
             let heard = report.map_or(Heard::Silence, |report| Heard::Report(Box::new(report)));
             (id, (info, heard))
         });
-        Known::by_all(&cluster, node.node_id(), heard.collect())
+        Survey::by_all(&cluster, node.node_id(), heard.collect())
     };
     let known = known.with_second_life(node.second_life());
     let known = known.with_clocks(node.clock_offsets_ms());

@@ -43,7 +43,7 @@ impl Heard {
 
 /// What is known of the cluster.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct Survey {
     cluster: Cluster,
     /// The node that tells it.
     told_by: u64,
@@ -106,7 +106,7 @@ struct NodeShape<'a> {
     clock_offset_ms: Option<i64>,
 }
 
-impl Known {
+impl Survey {
     /// What all nodes say, asked by the node `told_by`.
     pub(super) fn by_all(cluster: &Cluster, told_by: u64, nodes: Nodes) -> Self {
         Self::of(cluster, told_by, nodes, Scope::All)
@@ -114,7 +114,7 @@ impl Known {
 
     /// Beside it, where the cluster lives once more.
     pub(super) fn with_second_life(self, second_life: Option<SecondLife>) -> Self {
-        Known {
+        Survey {
             second_life,
             ..self
         }
@@ -122,7 +122,7 @@ impl Known {
 
     /// Beside it, how far clocks are off.
     pub(super) fn with_clocks(self, clock_offsets_ms: BTreeMap<u64, i64>) -> Self {
-        Known {
+        Survey {
             clock_offsets_ms,
             ..self
         }
@@ -130,7 +130,7 @@ impl Known {
 
     /// Beside it, which peer protocol the node speaks.
     pub(super) fn with_protocol(self, protocol: u16) -> Self {
-        Known { protocol, ..self }
+        Survey { protocol, ..self }
     }
 
     /// What one node knows without asking anybody.
@@ -146,7 +146,7 @@ impl Known {
 
     fn of(cluster: &Cluster, told_by: u64, nodes: Nodes, scope: Scope) -> Self {
         let (cluster, nodes) = in_numbers(cluster, told_by, nodes);
-        Known {
+        Survey {
             cluster,
             told_by: node_number(told_by),
             nodes,

@@ -7,7 +7,7 @@ use qiang_raft::{Cluster, ClusterChange, Duty, GroupStatus, NodeInfo, NodeReport
 use qiang_storage::new_node_id;
 use serde_json::{Value, json};
 
-use super::view::{Heard, Known};
+use super::view::{Heard, Survey};
 
 fn info(id: u64, dc: &str) -> NodeInfo {
     NodeInfo {
@@ -93,7 +93,7 @@ fn shown(cluster: &Cluster, reports: impl IntoIterator<Item = NodeReport>) -> Va
         let heard = heard.map_or(Heard::Silence, |report| Heard::Report(Box::new(report)));
         (id, (info(id, if id < 3 { "a" } else { "b" }), heard))
     });
-    let known = Known::by_all(cluster, told_by, nodes.collect());
+    let known = Survey::by_all(cluster, told_by, nodes.collect());
     serde_json::to_value(known.shape()).unwrap()
 }
 
@@ -234,7 +234,7 @@ fn who_has_the_number_of_another_is_shown_in_its_place() {
         }
         (id, (report.info.clone(), Heard::Report(Box::new(report))))
     });
-    let known = Known::by_all(&cluster, 1, nodes.collect());
+    let known = Survey::by_all(&cluster, 1, nodes.collect());
     let shown = serde_json::to_value(known.shape()).unwrap();
     let ids: Vec<_> = shown["nodes"].as_array().unwrap().iter().collect();
     let ids: Vec<_> = ids.iter().map(|node| &node["id"]).collect();
@@ -255,7 +255,7 @@ fn who_has_the_number_of_another_is_shown_in_its_place() {
 
 #[test]
 fn what_one_node_knows_alone_says_so() {
-    let known = Known::by_one(&document(), report(3));
+    let known = Survey::by_one(&document(), report(3));
     let shown = serde_json::to_value(known.shape()).unwrap();
     assert_eq!(states(&shown), ["unknown", "unknown", "ready", "unknown"]);
     assert_eq!(shown["told_by"], 3);
@@ -281,7 +281,7 @@ fn what_one_node_knows_alone_says_so() {
             ..group.clone()
         };
     }
-    let known = Known::by_one(&Cluster::default(), waiting);
+    let known = Survey::by_one(&Cluster::default(), waiting);
     let shown = serde_json::to_value(known.shape()).unwrap();
     assert_eq!(states(&shown), ["joining"]);
     assert_eq!(shown["shards"][0]["has_quorum"], json!(null));

@@ -35,9 +35,9 @@ pub(super) struct Change {
 
 /// The states that the last look found.
 #[derive(Debug, Default)]
-pub(super) struct Known(HashMap<PromotionId, PromotionState>);
+pub(super) struct LastStates(HashMap<PromotionId, PromotionState>);
 
-impl Known {
+impl LastStates {
     /// Takes in the next look: what has changed, and which promotions are past. `state_of` tells
     /// what became of these.
     pub(super) fn look(

@@ -9,7 +9,7 @@ fn id(text: &str) -> PromotionId {
 
 /// News of these looks at promotions, one after the other.
 fn news_of(looks: &[&[(&str, PromotionState)]]) -> News {
-    let (mut known, mut news) = (Known::default(), News::new("1-5".to_owned()));
+    let (mut known, mut news) = (LastStates::default(), News::new("1-5".to_owned()));
     for look in looks {
         let states = look.iter().map(|(name, state)| (id(name), *state));
         let (changes, past) = known.look(states.collect(), |_| Some(Ended));
@@ -42,7 +42,7 @@ fn told(news: &News, number: u64) -> Vec<String> {
 
 #[test]
 fn every_change_of_state_has_its_name() {
-    let mut known = Known::default();
+    let mut known = LastStates::default();
     let mut seen = |state| {
         let (changes, _) = known.look(vec![(id("A"), state)], |_| None);
         changes.first().map(|change| change.event)

@@ -12,21 +12,21 @@ use prometheus_client::metrics::family::Family;
 const LISTED_MAX: usize = 48;
 
 /// Metrics of type `M` by labels `L`.
-pub(super) struct Known<L, M> {
+pub(super) struct Labelled<L, M> {
     family: Family<L, M>,
     listed: [OnceLock<(L, M)>; LISTED_MAX],
 }
 
-impl<L: Clone + Hash + Eq, M: Default> Default for Known<L, M> {
+impl<L: Clone + Hash + Eq, M: Default> Default for Labelled<L, M> {
     fn default() -> Self {
-        Known {
+        Labelled {
             family: Family::default(),
             listed: [const { OnceLock::new() }; LISTED_MAX],
         }
     }
 }
 
-impl<L: Clone + Hash + Eq, M: Clone + Default> Known<L, M> {
+impl<L: Clone + Hash + Eq, M: Clone + Default> Labelled<L, M> {
     /// The family, to be registered.
     pub(super) fn family(&self) -> Family<L, M> {
         self.family.clone()
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn each_label_has_one_metric_whether_listed_or_not() {
-        let known = Known::<Labels, Counter>::default();
+        let known = Labelled::<Labels, Counter>::default();
         let labels = |number: usize| [("number", number.to_string())];
         for round in 1..=3_u64 {
             for number in 0..2 * LISTED_MAX {
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn threads_that_meet_at_a_new_label_count_on_one_metric() {
-        let known = Known::<Labels, Counter>::default();
+        let known = Labelled::<Labels, Counter>::default();
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
