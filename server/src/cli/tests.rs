@@ -100,7 +100,7 @@ fn commands_in(text: &str) -> Vec<String> {
 }
 
 fn flags_in(text: &str) -> impl Iterator<Item = &str> {
-    let words = text.split(|letter: char| !(letter.is_ascii_lowercase() || letter == '-'));
+    let words = text.split(|letter: char| !matches!(letter, 'a'..='z' | '0'..='9' | '-'));
     words.filter(|word| word.starts_with("--") && word.len() > 3)
 }
 
