@@ -3,7 +3,7 @@
 use super::{Actor, Effect, Fatal, Pending};
 use crate::batch::{Batch, Tag};
 use crate::command::{Answer, Command, Refusal};
-use crate::ids::Place;
+use crate::ids::{Place, UnixMs};
 use crate::limits::{
     BATCH_ITEMS_MAX, BATCH_RECORDS_MAX, BATCH_TERMS_BYTES, CHECKPOINT_RECORDS, CLOCK_STANDS_MS,
     ENTRIES_IN_FLIGHT_MAX, EXPIRE_BITE, EXPIRE_BITE_IDLE, RECORDS_ON_THEIR_WAY_FEW,
@@ -129,8 +129,9 @@ impl<R> Actor<R> {
         Ok(())
     }
 
-    /// What time alone brings about, a bounded bite of it: deadlines that have passed.
-    pub fn run_deadlines(&mut self) -> Result<(), Fatal> {
+    /// What time alone brings about, a bounded bite of it: deadlines that have passed, even if the
+    /// turn's time is `doubt_ms` too late.
+    pub fn run_deadlines(&mut self, doubt_ms: u64) -> Result<(), Fatal> {
         if self.stint.is_none() || !self.settle()? {
             return Ok(());
         }
@@ -140,21 +141,22 @@ impl<R> Actor<R> {
             ..FEW_RECORDS => EXPIRE_BITE_IDLE,
             _ => commands.clamp(EXPIRE_BITE, EXPIRE_BITE_IDLE),
         };
+        let surely = UnixMs(self.turn.moment.now.0.saturating_sub(doubt_ms));
         // Each shard is the first in its turn, so that one with many deadlines does
         // not hold up the others for long.
         let (shards, first) = (self.shard_work.len(), self.first_due);
         for place in (first..shards).chain(0..first) {
-            self.end_due(place_at(place), &mut bite)?;
+            self.end_due(place_at(place), surely, &mut bite)?;
         }
         self.first_due = (first + 1) % shards;
         Ok(())
     }
 
-    /// Ends orders that are due at a place, whichever shards they are on.
-    fn end_due(&mut self, place: Place, bite: &mut usize) -> Result<(), Fatal> {
+    /// Ends orders that are due at a place by this time, whichever shards they are on.
+    fn end_due(&mut self, place: Place, by: UnixMs, bite: &mut usize) -> Result<(), Fatal> {
         let now = self.turn.moment.now;
         while *bite > 0 {
-            let Some(slot) = self.shard_mut(place)?.first_due(now) else {
+            let Some(slot) = self.shard_mut(place)?.first_due(by) else {
                 break;
             };
             let all = AllShards::new(&self.replica.shards);

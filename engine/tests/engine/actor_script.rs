@@ -165,7 +165,7 @@ impl Script for ActorScript {
             "set-back" => self.moment.now.0 -= words.word(0).parse::<u64>().unwrap(),
             "deadlines" => {
                 self.actor.begin_turn(self.moment);
-                self.actor.run_deadlines().unwrap();
+                self.actor.run_deadlines(0).unwrap();
                 self.actor.end_turn(self.lease);
             }
             "chores" => {

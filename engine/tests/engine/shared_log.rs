@@ -104,7 +104,7 @@ impl Shared {
             let place = Place(u8::try_from(place).unwrap());
             self.actor.handle_command(place, &command, ()).unwrap();
         }
-        self.actor.run_deadlines().unwrap();
+        self.actor.run_deadlines(0).unwrap();
         self.actor.run_chores(Retention::of(1_000)).unwrap();
         self.actor.end_turn(true);
         self.take_effects();

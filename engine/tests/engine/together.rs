@@ -160,7 +160,7 @@ impl Shop {
             self.actor.prefetch([(place, command)].into_iter());
             self.actor.handle_command(place, command, ()).unwrap();
         } else {
-            self.actor.run_deadlines().unwrap();
+            self.actor.run_deadlines(0).unwrap();
             self.actor.run_chores(Retention::of(RETENTION_MS)).unwrap();
         }
         self.actor.end_turn(true);
@@ -197,7 +197,7 @@ impl Shop {
             let command = Command::Grab(grab);
             self.actor.handle_command(home, &command, ()).unwrap();
         }
-        self.actor.run_deadlines().unwrap();
+        self.actor.run_deadlines(0).unwrap();
         self.actor.end_turn(true);
         let mut effects = Vec::new();
         self.actor.take_effects(&mut effects);

@@ -344,7 +344,7 @@ impl ActorTask {
             commands += search.len();
             search.decide(|place, command, reply| actor.handle_command(place, command, reply))?;
         }
-        actor.run_deadlines()?;
+        actor.run_deadlines(self.around.clock.doubt_ms())?;
         if self.chores_at <= Instant::now() {
             self.chores_at = Instant::now() + CHORES_INTERVAL;
             actor.undo_early_ends(self.around.steady_time.now())?;

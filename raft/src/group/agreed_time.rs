@@ -45,7 +45,8 @@ struct Shared {
 struct Clocks {
     /// The origin of the wall clock, but for a jump that is not believed yet.
     own: i64,
-    jumped_at: Option<Instant>,
+    /// Where the wall clock has jumped to, and when.
+    jump: Option<Reading>,
     others: BTreeMap<u64, Reading>,
     /// Nodes whose clocks the log has called wrong.
     wrong: BTreeSet<u64>,
@@ -68,7 +69,7 @@ impl AgreedTime {
             agreed: AtomicI64::new(own),
             clocks: Mutex::new(Clocks {
                 own,
-                jumped_at: None,
+                jump: None,
                 others: BTreeMap::new(),
                 wrong: BTreeSet::new(),
             }),
@@ -131,6 +132,18 @@ impl AgreedTime {
         self.lock().others.retain(|node, _| is_member(*node));
     }
 
+    /// How much earlier it is by half of the clocks, in milliseconds, where these disagree with the
+    /// other half.
+    pub fn doubt_ms(&self) -> u64 {
+        let clocks = self.lock();
+        let ([earlier, _], middle) = (clocks.middle_two(), clocks.middle());
+        if agree(middle, earlier) {
+            0
+        } else {
+            middle.abs_diff(earlier)
+        }
+    }
+
     /// Whether it is known what the clock of a node shows.
     pub fn has_heard(&self, node: u64) -> bool {
         node == self.0.node_id || self.lock().others.contains_key(&node)
@@ -177,25 +190,34 @@ impl Reading {
 impl Clocks {
     /// Takes the wall clock's origin for this node's own, unless it has only just jumped there.
     fn follow(&mut self, wall: i64) {
+        let same = self.jump.take().filter(|jump| agree(wall, jump.origin));
+        let at = same.map_or_else(Instant::now, |jump| jump.at);
         let is_believed = agree(wall, self.own)
             || agree(wall, self.middle())
-            || self.jumped_at.get_or_insert_with(Instant::now).elapsed() >= JUMP_BELIEVED_AFTER;
+            || at.elapsed() >= JUMP_BELIEVED_AFTER;
         if !is_believed {
+            self.jump = Some(Reading { origin: wall, at });
             return;
         }
         if !agree(wall, self.own) {
             tracing::warn!(by_ms = wall - self.own, "this node's clock was set");
         }
-        (self.own, self.jumped_at) = (wall, None);
+        self.own = wall;
     }
 
     /// This node's origin, moved as far as more than half of all clocks say that it is wrong.
     fn middle(&self) -> i64 {
+        let [earlier, later] = self.middle_two();
+        self.own.clamp(earlier, later)
+    }
+
+    /// The origins in the middle of all: of an odd number the same one twice.
+    fn middle_two(&self) -> [i64; 2] {
         let others = self.others.values().map(|reading| reading.origin);
         let mut origins: Vec<i64> = others.chain([self.own]).collect();
         origins.sort_unstable();
         let count = origins.len();
-        self.own.clamp(origins[(count - 1) / 2], origins[count / 2])
+        [origins[(count - 1) / 2], origins[count / 2]]
     }
 
     /// Logs a clock that has become wrong, and one that is well within the tolerance again.

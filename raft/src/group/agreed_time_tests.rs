@@ -81,6 +81,31 @@ async fn a_jump_is_not_followed_for_a_moment_and_is_once_it_has_lasted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_second_jump_has_to_last_by_itself() {
+    let told = Told::starts(0);
+    for jump in [2_000, 4 * DAY_MS, -DAY_MS] {
+        told.wall.set_ahead_ms(jump);
+        told.waits(9).await;
+        assert_eq!(told.ahead_ms(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn where_half_of_the_clocks_say_that_it_is_earlier_that_is_in_doubt() {
+    let cases: [(&[i64], u64); 4] = [
+        (&[-9_000], 9_000),
+        (&[9_000], 0),
+        (&[-400], 0),
+        (&[-9_000, 0], 0),
+    ];
+    for (others, doubt_ms) in cases {
+        let told = Told::starts(0);
+        told.hears(others);
+        assert_eq!(told.time.doubt_ms(), doubt_ms, "{others:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_jump_that_most_clocks_make_is_followed_at_once_and_for_good() {
     let told = Told::starts(0);
     told.wall.set_ahead_ms(3_000);

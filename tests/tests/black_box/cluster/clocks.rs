@@ -117,3 +117,32 @@ fn a_leader_whose_clock_is_ahead_opens_no_sale_early_and_everybody_tells() {
     });
     assert!(offset.is_some_and(|s| (s - 600.0).abs() < 1.0), "{metrics}");
 }
+
+#[test]
+fn of_two_nodes_a_leader_that_starts_with_its_clock_ahead_expires_nothing() {
+    let Some(clock) = WrongClock::ahead(0) else {
+        return;
+    };
+    let mut cluster = Cluster::of_one(clock.of(Node::builder()));
+    cluster.add(2, "b");
+    cluster.settle();
+    cluster
+        .node(1)
+        .promotion("A")
+        .ends_in_ms(DAY_S * 1000)
+        .create();
+    cluster.node(1).grab("o-1", "alice").of("A", 1).granted();
+    cluster.node_mut(1).kill();
+    clock.set_ahead(4 * DAY_S);
+    cluster.node_mut(1).restart();
+    cluster.settle();
+    assert_eq!(cluster.leader_of(0), 1);
+    // A turn closes what has ended after it has looked at deadlines.
+    wait_until(PATIENCE, "it has decided by its clock", || {
+        let shown = cluster.node(1).offered("A").view();
+        (shown["version"] == 2)
+            .then_some(())
+            .ok_or(shown.to_string())
+    });
+    assert_eq!(cluster.node(1).order("o-1").state(), "held");
+}
