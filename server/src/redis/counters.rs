@@ -93,6 +93,14 @@ async fn read(
 }
 
 async fn find(key: &[u8], http: &Http) -> Result<Option<PromotionView>, Problem> {
+    // An empty hash would say that nobody holds anything.
+    if [b"}_P", b"}_I", b"}_R"]
+        .iter()
+        .any(|end| key.ends_with(*end))
+    {
+        let what = "pins, ips and orders are kept in no hash: ask GRAB.ORDER, or GET /v1/orders";
+        return Err(Problem::invalid("key", what));
+    }
     let Some((promotion_id, kind)) = named(key) else {
         return Ok(None);
     };

@@ -69,6 +69,8 @@ fn counters_are_the_classic_hash() {
     assert_eq!(redis.ask("HGETALL C_A_0"), "[o, 5, b, 3, c, 1]");
     assert_eq!(redis.ask("HMGET C_{A}_S b x o"), "[3, nil, 5]");
     assert_eq!(redis.ask("HGET C_A_0 b"), "3");
+    let of_pin = redis.ask("HGET C_{A}_P alice");
+    assert!(of_pin.starts_with("-INVALID_REQUEST"), "{of_pin}");
     for unknown in ["C_A_7", "C_B_0", "A"] {
         assert_eq!(redis.ask(&format!("HGETALL {unknown}")), "[]");
         assert_eq!(redis.ask(&format!("HGET {unknown} b")), "nil");
