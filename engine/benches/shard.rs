@@ -18,7 +18,7 @@ use qiang_engine::order::Item;
 use qiang_engine::promotion::{Channel, Limits, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::seen::Met;
-use qiang_engine::shard::{AllShards, Moment, PREFETCH_MAX, Together};
+use qiang_engine::shard::{AllShards, DecisionContext, PREFETCH_MAX, Together};
 use qiang_engine::{Command, OrderId, Pin, Place, PromotionId, Record, Replica, Shard, UnixMs};
 
 /// The allocator of the released binary.
@@ -210,7 +210,7 @@ fn limits() -> Limits {
 }
 
 /// Decides a command as the actor does, without applying it.
-fn decide(shard: &Shard, command: &Command, moment: &Moment) -> Result<Together, ()> {
+fn decide(shard: &Shard, command: &Command, moment: &DecisionContext) -> Result<Together, ()> {
     let all = AllShards::new(std::slice::from_ref(shard));
     let decided = all.decide(Place(0), command, moment);
     if let Command::Grab(grab) = command {
@@ -220,7 +220,7 @@ fn decide(shard: &Shard, command: &Command, moment: &Moment) -> Result<Together,
 }
 
 /// Decides and applies a command that is accepted.
-fn accept(shard: &mut Shard, command: &Command, moment: &Moment) -> Record {
+fn accept(shard: &mut Shard, command: &Command, moment: &DecisionContext) -> Record {
     match decide(shard, command, moment) {
         Ok(Together::Records(mut records)) => {
             let (_, record) = records.pop().expect("one shard");
@@ -271,7 +271,7 @@ fn actor_turns(items: usize) -> (usize, Duration) {
 
 /// One turn, which accepts everything, and its commit at this index.
 fn run_turn(actor: &mut Actor<()>, index: u64, commands: &[(Place, Command)]) {
-    actor.begin_turn(Moment::at(NOW));
+    actor.begin_turn(DecisionContext::at(NOW));
     for together in commands.chunks(PREFETCH_MAX) {
         actor.prefetch(together.iter().map(|(place, command)| (*place, command)));
         for (place, command) in together {
@@ -297,7 +297,7 @@ fn run_turn(actor: &mut Actor<()>, index: u64, commands: &[(Place, Command)]) {
 
 impl Full {
     fn new() -> Self {
-        let moment = Moment::at(NOW);
+        let moment = DecisionContext::at(NOW);
         let mut shard = Shard::new(1);
         let sales = [
             create("A", 1 << 30, limits()),
@@ -342,7 +342,7 @@ impl Full {
     /// Decides and applies these commands on `shard`, the records in
     /// batches as an actor keeps them.
     fn clock_accepted(shard: &mut Shard, commands: &[Command]) -> (usize, Duration) {
-        let moment = Moment::at(NOW);
+        let moment = DecisionContext::at(NOW);
         let mut records = Vec::with_capacity(BATCH);
         let took = clock(|| {
             for commands in commands.chunks(BATCH) {
@@ -367,7 +367,7 @@ impl Full {
 
     /// The full shard after another round of grabs, and their records.
     fn fuller(&self) -> (Shard, Vec<Record>) {
-        let (mut shard, moment) = (self.shard.clone(), Moment::at(NOW));
+        let (mut shard, moment) = (self.shard.clone(), DecisionContext::at(NOW));
         let commands = grabs(ORDERS, ROUND, &promotion_id("A"));
         let records = commands
             .iter()
@@ -381,13 +381,13 @@ impl Full {
         accept(
             &mut shard,
             &create("A", 1 << 30, limits()),
-            &Moment::at(NOW),
+            &DecisionContext::at(NOW),
         );
         Self::clock_accepted(&mut shard, &self.grabs)
     }
 
     fn refused(&self, commands: &[Command]) -> (usize, Duration) {
-        let (shard, moment) = (self.shard.clone(), Moment::at(NOW));
+        let (shard, moment) = (self.shard.clone(), DecisionContext::at(NOW));
         let took = clock(|| {
             for command in commands {
                 assert!(black_box(decide(&shard, command, &moment)).is_err());
@@ -413,7 +413,7 @@ impl Full {
     }
 
     fn replayed(&self) -> (usize, Duration) {
-        let (shard, moment) = (self.shard.clone(), Moment::at(NOW));
+        let (shard, moment) = (self.shard.clone(), DecisionContext::at(NOW));
         let commands: Vec<&Command> = scattered().map(|number| &self.grabs[number]).collect();
         let took = clock(|| {
             for command in &commands {
@@ -550,7 +550,7 @@ fn memory(orders_per_ip: &str, huge_pages: &str) -> String {
 }
 
 fn report_memory(orders_per_ip: usize) {
-    let (mut shard, moment) = (Shard::new(1), Moment::at(NOW));
+    let (mut shard, moment) = (Shard::new(1), DecisionContext::at(NOW));
     let open = promotion_id("A");
     accept(&mut shard, &create("A", 1 << 30, limits()), &moment);
     let Some(before) = resident_bytes() else {

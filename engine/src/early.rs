@@ -7,7 +7,7 @@
 use crate::command::{Code, Grab, Rejection, lower_of};
 use crate::ids::Place;
 use crate::seen::Met;
-use crate::shard::{Moment, PublishedPromotion, ip_bytes};
+use crate::shard::{DecisionContext, PublishedPromotion, ip_bytes};
 
 /// A grab that was refused early.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub fn refuse(
     shown: &PublishedPromotion,
     grab: &Grab,
     (met, place): (&Met, Place),
-    moment: &Moment,
+    moment: &DecisionContext,
 ) -> Option<Refused> {
     let met = met.filters();
     // The shard knows better: it may be a repeated grab, which is answered as before.

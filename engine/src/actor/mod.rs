@@ -26,7 +26,7 @@ use crate::ids::{Place, UnixMs};
 use crate::record::Record;
 use crate::replica::Replica;
 use crate::seen::Met;
-use crate::shard::{ApplyError, Change, Moment, Shard, Touched};
+use crate::shard::{ApplyError, Change, DecisionContext, Shard, Touched};
 
 /// What the actor wants done, in order. `R` is the host's handle for one caller's reply.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ struct Pending<R> {
 /// The turn being decided.
 #[derive(Debug)]
 struct Turn<R> {
-    moment: Moment,
+    moment: DecisionContext,
     /// Answers that no record of this turn precedes.
     unvouched: Vec<(R, Result<Answer, Refusal>)>,
     decided: Vec<(Place, Record)>,
@@ -140,7 +140,7 @@ impl<R> Actor<R> {
             records_since_checkpoint: 0,
             forget_cursor: 0,
         };
-        let moment = Moment::at(UnixMs(0));
+        let moment = DecisionContext::at(UnixMs(0));
         let mut actor = Actor {
             shard_work: replica.shards.iter().map(work).collect(),
             replica,

@@ -9,7 +9,7 @@ use crate::limits::{
     ENTRIES_IN_FLIGHT_MAX, EXPIRE_BITE, EXPIRE_BITE_IDLE, RECORDS_ON_THEIR_WAY_FEW,
 };
 use crate::record::Record;
-use crate::shard::{Ahead, AllShards, Moment, Records, Shard, Together};
+use crate::shard::{Ahead, AllShards, DecisionContext, Records, Shard, Together};
 
 /// Records of commands beside which a turn has as much time for deadlines as without any.
 const FEW_RECORDS: usize = 64;
@@ -33,7 +33,7 @@ impl<R> Actor<R> {
 
     /// Begins a turn. For a clock that was set back a little time stands still; one that was far
     /// ahead and was set right is followed, as that of another node that leads would be.
-    pub fn begin_turn(&mut self, moment: Moment) {
+    pub fn begin_turn(&mut self, moment: DecisionContext) {
         let last = self.turn.moment.now;
         let is_set_right = moment.now.plus_ms(CLOCK_STANDS_MS) < last;
         let now = if is_set_right {
@@ -41,7 +41,7 @@ impl<R> Actor<R> {
         } else {
             moment.now.max(last)
         };
-        self.turn.moment = Moment { now, ..moment };
+        self.turn.moment = DecisionContext { now, ..moment };
         self.turn.terms_bytes = 0;
         self.turn.items = 0;
         self.turn.accepted = 0;
@@ -279,7 +279,7 @@ impl<R> Actor<R> {
     }
 
     /// The moment of the present turn.
-    pub fn moment(&self) -> &Moment {
+    pub fn moment(&self) -> &DecisionContext {
         &self.turn.moment
     }
 }

@@ -9,7 +9,7 @@ use crate::protocol;
 
 /// What holds at the moment of a decision besides the shard's own state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Moment {
+pub struct DecisionContext {
     /// The time, read once for a whole turn.
     pub now: UnixMs,
     /// Rate of promotions that set none, from the cluster's configuration.
@@ -20,10 +20,10 @@ pub struct Moment {
     pub protocol: u16,
 }
 
-impl Moment {
+impl DecisionContext {
     /// This time, with no default rate, undegraded, and in the newest protocol.
     pub fn at(now: UnixMs) -> Self {
-        Moment {
+        DecisionContext {
             now,
             default_rate: None,
             rate_percent: 100,
@@ -43,7 +43,7 @@ pub struct Attempts {
 
 impl Attempts {
     /// The attempts that count at this moment.
-    pub fn at(&self, terms: &Terms, moment: &Moment) -> u64 {
+    pub fn at(&self, terms: &Terms, moment: &DecisionContext) -> u64 {
         if self.has_passed(terms, moment) {
             0
         } else {
@@ -53,7 +53,7 @@ impl Attempts {
 
     /// Whether the window is over at this moment: the next attempt that the
     /// shard's owner counts begins another.
-    pub fn has_passed(&self, terms: &Terms, moment: &Moment) -> bool {
+    pub fn has_passed(&self, terms: &Terms, moment: &DecisionContext) -> bool {
         let window_ms = terms.window_ms(moment.default_rate);
         let started_at = self.started_at();
         moment.now < started_at || moment.now.ms_since(started_at) >= window_ms
@@ -61,7 +61,12 @@ impl Attempts {
 
     /// Milliseconds until the next window if this one is used up, be it
     /// for a caller that allows only so many attempts itself.
-    pub fn used_up(&self, terms: &Terms, callers: Option<u32>, moment: &Moment) -> Option<u64> {
+    pub fn used_up(
+        &self,
+        terms: &Terms,
+        callers: Option<u32>,
+        moment: &DecisionContext,
+    ) -> Option<u64> {
         let rate = terms.rate.or(moment.default_rate);
         // However few are left of one, it is not none.
         let allowed = |rate: Rate| {
@@ -83,7 +88,7 @@ impl Attempts {
     }
 
     /// Counts one attempt, for the shard's owner.
-    pub(super) fn count(&self, terms: &Terms, moment: &Moment) {
+    pub(super) fn count(&self, terms: &Terms, moment: &DecisionContext) {
         if self.has_passed(terms, moment) {
             self.count.store(0, Ordering::Release);
             self.window_started_at

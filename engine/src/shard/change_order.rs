@@ -15,7 +15,7 @@ use super::moves::Units;
 use super::orders::Line;
 use super::parts::Part;
 use super::together::{AllShards, Records, Together};
-use super::{ApplyError, Moment, Shard};
+use super::{ApplyError, DecisionContext, Shard};
 use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::{Pin, Place, UnixMs};
 use crate::limits::PAYMENT_TIMEOUT_MS_MAX;
@@ -26,7 +26,7 @@ impl AllShards<'_> {
     pub(super) fn decide_change_order(
         self,
         change: &OrderChange,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<Together, Rejection> {
         let home = self.find(&change.order_id, change.lead.as_ref())?;
         let shard = self.shard(home.place);

@@ -7,7 +7,7 @@ use smallvec::smallvec;
 use super::decide::reject;
 use super::parts::Part;
 use super::together::{AllShards, Records, Together};
-use super::{Moment, Shard};
+use super::{DecisionContext, Shard};
 use crate::command::{Code, Rejection};
 use crate::ids::{OrderId, Place, PromotionId, UnixMs};
 use crate::order::{Item, Items, OrderState, ReturnReason, Told};
@@ -74,7 +74,7 @@ impl AllShards<'_> {
         self,
         order_id: &OrderId,
         lead: Option<&PromotionId>,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<Together, Rejection> {
         let part = self.find(order_id, lead)?;
         match self.shard(part.place).orders.get(part.slot).state() {
@@ -94,7 +94,7 @@ impl AllShards<'_> {
         reason: ReturnReason,
         refund: bool,
         promotion_ids: &[PromotionId],
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<Together, Rejection> {
         let shard = self.shard(part.place);
         let order = shard.orders.get(part.slot);
@@ -124,7 +124,7 @@ impl AllShards<'_> {
         order_id: &OrderId,
         reason: ReturnReason,
         promotion_ids: &[PromotionId],
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<Together, Rejection> {
         let Some(first) = promotion_ids.first() else {
             return reject(Code::OrderNotFound, None);

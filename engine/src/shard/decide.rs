@@ -4,7 +4,7 @@
 use super::holders::Of;
 use super::orders::{Line, stored_remaining};
 use super::shown::closed_to;
-use super::{Moment, Shard, prices};
+use super::{DecisionContext, Shard, prices};
 use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, lower_of};
 use crate::ids::{Pin, PromotionId};
 use crate::limits::ORDERS_MAX;
@@ -61,7 +61,7 @@ pub(super) fn grant_record(
     items: Items,
     cart: Option<Box<CartPart>>,
     pay_within_ms: u64,
-    moment: &Moment,
+    moment: &DecisionContext,
 ) -> record::Granted {
     record::Granted {
         order_id: grab.order_id.clone(),
@@ -80,7 +80,7 @@ impl Shard {
     pub(super) fn decide_about_promotions(
         &self,
         command: &Command,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         match command {
             Command::CreatePromotion {
@@ -133,7 +133,7 @@ impl Shard {
     }
 
     /// What to answer once `record`, which was decided for a command and applied, is committed.
-    pub fn answer(&self, record: &Record, moment: &Moment) -> Answer {
+    pub fn answer(&self, record: &Record, moment: &DecisionContext) -> Answer {
         match record {
             Record::PromotionCreated { promotion } => {
                 self.answer_about(&promotion.id, true, moment)
@@ -164,7 +164,7 @@ impl Shard {
     }
 
     /// Counts an attempt at a promotion, if there is such a one.
-    pub(super) fn count_attempt(&self, promotion_id: &PromotionId, moment: &Moment) {
+    pub(super) fn count_attempt(&self, promotion_id: &PromotionId, moment: &DecisionContext) {
         if let Some(number) = self.promotion_number(promotion_id) {
             let terms = &self.promotions[number as usize].terms;
             self.attempts_of(number).count(terms, moment);
@@ -207,7 +207,7 @@ impl Shard {
         &self,
         item: &Item,
         grab: &Grab,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<u32, Rejection> {
         let number = self.known_promotion(&item.promotion_id)?;
         let promotion = &self.promotions[number as usize];
@@ -356,14 +356,24 @@ impl Shard {
         }
     }
 
-    fn answer_about(&self, promotion_id: &PromotionId, created: bool, moment: &Moment) -> Answer {
+    fn answer_about(
+        &self,
+        promotion_id: &PromotionId,
+        created: bool,
+        moment: &DecisionContext,
+    ) -> Answer {
         self.promotion_number(promotion_id)
             .map_or(Answer::Done, |number| {
                 self.promotion_answer(number, created, moment)
             })
     }
 
-    pub(super) fn promotion_answer(&self, number: u32, created: bool, moment: &Moment) -> Answer {
+    pub(super) fn promotion_answer(
+        &self,
+        number: u32,
+        created: bool,
+        moment: &DecisionContext,
+    ) -> Answer {
         Answer::Promotion {
             view: Box::new(self.view_at(number, moment)),
             created,

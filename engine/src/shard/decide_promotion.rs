@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::decide::{Decision, reject};
 use super::orders::Line;
 use super::promotions::Stage;
-use super::{Moment, Shard};
+use super::{DecisionContext, Shard};
 use crate::command::{Answer, Code, PromotionChange, Rejection};
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::{HOLDERS_MAX, HOLDERS_SCAN_BITE, IPS_RECOUNTED_MAX, QUANTITY_MAX};
@@ -19,7 +19,7 @@ impl Shard {
         promotion_id: &PromotionId,
         quantity: u64,
         terms: &Terms,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let Some(number) = self.promotion_number(promotion_id) else {
             let terms = Arc::new(terms.clone());
@@ -53,7 +53,7 @@ impl Shard {
         &self,
         promotion_id: &PromotionId,
         change: &PromotionChange,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let number = self.known_promotion(promotion_id)?;
         let promotion = self.promotion_at(number);
@@ -113,7 +113,7 @@ impl Shard {
         &self,
         promotion_id: &PromotionId,
         stopped: bool,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let number = self.open_promotion(promotion_id, moment)?;
         let promotion = self.promotion_at(number);
@@ -161,7 +161,7 @@ impl Shard {
         &self,
         promotion_id: &PromotionId,
         reason: CloseReason,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let number = self.known_promotion(promotion_id)?;
         let before = self.promotion_at(number).closed;
@@ -184,7 +184,7 @@ impl Shard {
         state: Option<PromotionState>,
         after: Option<&PromotionId>,
         limit: usize,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Answer {
         let in_state = |number: &u32| {
             state.is_none_or(|state| self.promotion_at(*number).state(moment.now) == state)
@@ -232,7 +232,7 @@ impl Shard {
     fn open_promotion(
         &self,
         promotion_id: &PromotionId,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<u32, Rejection> {
         let number = self.known_promotion(promotion_id)?;
         match self.promotion_at(number).state(moment.now) {

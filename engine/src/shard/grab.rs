@@ -5,7 +5,7 @@
 //! contract, item by item in the order given: the promotion's state, channel and rate, then the
 //! limits, then what remains.
 
-use super::Moment;
+use super::DecisionContext;
 use super::decide::{attempts_of, grant_record, reject};
 use super::parts::Part;
 use super::together::{AllShards, Records, Together};
@@ -24,7 +24,7 @@ impl AllShards<'_> {
         home: Place,
         grab: &Grab,
         decided: &Result<Together, Rejection>,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) {
         let granted = decided.as_ref();
         let granted = granted.map(|decided| matches!(decided, Together::Records(_)));
@@ -50,7 +50,7 @@ impl AllShards<'_> {
         self,
         home: Place,
         grab: &Grab,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<Together, Rejection> {
         if let Some(Part { place, slot }) = self.check_order_id(grab)? {
             let answer = self.shard(place).granted_answer(slot, true);
@@ -79,7 +79,13 @@ impl AllShards<'_> {
     }
 
     /// The records that grant an order over several shards, in the order of their first items.
-    fn grant(self, home: Place, grab: &Grab, pay_within_ms: u64, moment: &Moment) -> Records {
+    fn grant(
+        self,
+        home: Place,
+        grab: &Grab,
+        pay_within_ms: u64,
+        moment: &DecisionContext,
+    ) -> Records {
         let mut whole = GrantedItems::with_capacity(grab.items.len());
         let mut parts: Vec<(Place, Items)> = Vec::with_capacity(grab.items.len());
         for (place, item) in self.placed(home, grab) {

@@ -50,7 +50,7 @@ use std::sync::Arc;
 use fxhash::FxHashMap;
 
 pub use apply_error::ApplyError;
-pub use attempts::{Attempts, Moment};
+pub use attempts::{Attempts, DecisionContext};
 pub use forget::Retention;
 pub use prefetch::{Ahead, PREFETCH_MAX};
 pub use shown::{Change, PublishedPromotion, Showing, Touched};
@@ -217,7 +217,11 @@ impl Shard {
     }
 
     /// A promotion as readers see it.
-    pub fn view(&self, promotion_id: &PromotionId, moment: &Moment) -> Option<PromotionView> {
+    pub fn view(
+        &self,
+        promotion_id: &PromotionId,
+        moment: &DecisionContext,
+    ) -> Option<PromotionView> {
         self.promotion_number(promotion_id)
             .map(|number| self.view_at(number, moment))
     }
@@ -230,7 +234,7 @@ impl Shard {
         }
     }
 
-    fn view_at(&self, number: u32, moment: &Moment) -> PromotionView {
+    fn view_at(&self, number: u32, moment: &DecisionContext) -> PromotionView {
         let promotion = self.promotions[number as usize].clone();
         let attempts = self.attempts_of(number).at(&promotion.terms, moment);
         PromotionView {

@@ -1,7 +1,7 @@
 //! What only the shard itself can see: that nothing stays in memory of orders that are gone.
 
 use super::decide::attempts_of;
-use super::{AllShards, Moment, Retention, Shard, Together};
+use super::{AllShards, DecisionContext, Retention, Shard, Together};
 use crate::command::{CallerLimits, Code, Command, Grab, Rejection, sum_items};
 use crate::ids::{OrderId, Pin, Place, PromotionId, UnixMs};
 use crate::order::ReturnReason;
@@ -11,7 +11,7 @@ use crate::record::Record;
 fn accept(shard: &mut Shard, command: &Command) -> Record {
     let all = AllShards::new(std::slice::from_ref(shard));
     match all
-        .decide(Place(0), command, &Moment::at(UnixMs(1_000)))
+        .decide(Place(0), command, &DecisionContext::at(UnixMs(1_000)))
         .unwrap()
     {
         Together::Records(mut records) => {

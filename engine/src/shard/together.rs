@@ -14,7 +14,7 @@ use smallvec::{SmallVec, smallvec};
 use super::decide::Decision;
 use super::parts::Part;
 use super::prefetch::Ahead;
-use super::{Moment, Shard, prices};
+use super::{DecisionContext, Shard, prices};
 use crate::command::{Answer, Basis, Code, Command, Rejection};
 use crate::ids::{OrderId, Place, PromotionId};
 use crate::order::{GrantedItem, GrantedItems};
@@ -49,7 +49,7 @@ impl<'a> AllShards<'a> {
         self,
         place: Place,
         command: &Command,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<Together, Rejection> {
         match command {
             Command::Grab(grab) => self.decide_grab(place, grab, moment),
@@ -142,7 +142,7 @@ impl<'a> AllShards<'a> {
     }
 
     /// What to answer once these records, home's first, are applied and committed.
-    pub fn answer_to(self, records: &[(Place, Record)], moment: &Moment) -> Answer {
+    pub fn answer_to(self, records: &[(Place, Record)], moment: &DecisionContext) -> Answer {
         let (home, record) = &records[0];
         let answer = self.shard(*home).answer(record, moment);
         if matches!(record, Record::Granted(_)) {

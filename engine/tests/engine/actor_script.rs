@@ -10,7 +10,7 @@ use qiang_engine::actor::{Actor, Effect};
 use qiang_engine::batch::{Batch, Part, Tag};
 use qiang_engine::replica::Folded;
 use qiang_engine::seen::Met;
-use qiang_engine::shard::{AllShards, Moment, Retention, Showing, Together};
+use qiang_engine::shard::{AllShards, DecisionContext, Retention, Showing, Together};
 use qiang_engine::{Place, Record, Replica};
 
 use crate::script::{self, BEGINNING, Words};
@@ -18,7 +18,7 @@ use crate::transcripts::Script;
 
 pub struct ActorScript {
     actor: Actor<String>,
-    moment: Moment,
+    moment: DecisionContext,
     lease: bool,
     /// What the actor proposed and the script has not yet done anything about.
     proposed: BTreeMap<(u64, u64), Vec<u8>>,
@@ -30,7 +30,7 @@ impl ActorScript {
     pub fn new() -> Self {
         ActorScript {
             actor: Actor::new(Replica::new(1, 1), 0, Met::new(1, 1)),
-            moment: Moment::at(BEGINNING),
+            moment: DecisionContext::at(BEGINNING),
             lease: true,
             proposed: BTreeMap::new(),
             follower: Replica::new(1, 2),

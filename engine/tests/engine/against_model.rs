@@ -10,7 +10,7 @@ use proptest::test_runner::TestRunner;
 use qiang_engine::command::Basis;
 use qiang_engine::limits::DEADLINE_BUCKET_MS_LOG2;
 use qiang_engine::order::{Order, OrderState};
-use qiang_engine::shard::Moment;
+use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, Command, OrderId, PromotionId, Record, Rejection, Shard, UnixMs};
 
 use crate::model::Model;
@@ -26,7 +26,7 @@ impl Listener for Checked {
     fn on_command(
         &mut self,
         command: &Command,
-        moment: &Moment,
+        moment: &DecisionContext,
         answer: &Result<Answer, Rejection>,
     ) {
         let mut answer = answer.clone();
@@ -78,14 +78,14 @@ impl Listener for Checked {
         assert_eq!(ids, self.0.forget_promotions(now, RETENTION_MS));
     }
 
-    fn on_step(&mut self, shard: &Shard, moment: &Moment) {
+    fn on_step(&mut self, shard: &Shard, moment: &DecisionContext) {
         same_promotions(shard, &self.0, moment);
         same_orders(shard, &self.0);
         same_usage(shard, &self.0);
     }
 }
 
-fn same_promotions(shard: &Shard, model: &Model, moment: &Moment) {
+fn same_promotions(shard: &Shard, model: &Model, moment: &DecisionContext) {
     assert_eq!(shard.promotion_count(), model.promotion_ids().count());
     for promotion_id in model.promotion_ids() {
         let view = shard.view(promotion_id, moment).unwrap();
@@ -182,7 +182,12 @@ impl Reached {
 }
 
 impl Listener for Reached {
-    fn on_command(&mut self, command: &Command, _: &Moment, answer: &Result<Answer, Rejection>) {
+    fn on_command(
+        &mut self,
+        command: &Command,
+        _: &DecisionContext,
+        answer: &Result<Answer, Rejection>,
+    ) {
         match answer {
             Err(rejection) => self.note(&rejection.code),
             Ok(Answer::Granted(granted)) if granted.replayed => self.count("Replayed"),

@@ -8,7 +8,7 @@ use proptest::test_runner::TestRunner;
 
 use qiang_engine::early::{self, Refused};
 use qiang_engine::seen::Met;
-use qiang_engine::shard::Moment;
+use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, Command, Place, PromotionId, Rejection, Shard};
 
 use crate::story::{self, Listener};
@@ -24,7 +24,7 @@ struct Early {
 }
 
 impl Listener for Early {
-    fn before_command(&mut self, command: &Command, moment: &Moment, shard: &Shard) {
+    fn before_command(&mut self, command: &Command, moment: &DecisionContext, shard: &Shard) {
         self.refused = None;
         let Command::Grab(grab) = command else { return };
         let Some(item) = grab.items.first() else {
@@ -45,7 +45,7 @@ impl Listener for Early {
         self.attempts = Some((item.promotion_id.clone(), attempts));
     }
 
-    fn on_command(&mut self, _: &Command, _: &Moment, answer: &Result<Answer, Rejection>) {
+    fn on_command(&mut self, _: &Command, _: &DecisionContext, answer: &Result<Answer, Rejection>) {
         let Some(refused) = &self.refused else { return };
         assert_eq!(Err(&refused.rejection), answer.as_ref());
         let code = format!("{:?}", refused.rejection.code);
@@ -53,7 +53,7 @@ impl Listener for Early {
         *self.reached.entry(name).or_default() += 1;
     }
 
-    fn on_step(&mut self, shard: &Shard, moment: &Moment) {
+    fn on_step(&mut self, shard: &Shard, moment: &DecisionContext) {
         if let (Some(refused), Some((promotion_id, before))) =
             (self.refused.take(), self.attempts.take())
         {

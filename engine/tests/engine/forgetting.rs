@@ -11,7 +11,7 @@ use qiang_engine::batch::Batch;
 use qiang_engine::limits::FORGET_BITE;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::seen::Met;
-use qiang_engine::shard::{Moment, PublishedPromotion, Retention, Showing};
+use qiang_engine::shard::{DecisionContext, PublishedPromotion, Retention, Showing};
 use qiang_engine::{Command, Place, PromotionId, Replica, Shard, UnixMs};
 
 use crate::support::{create, grab, order_id, pin, promotion_id};
@@ -22,7 +22,7 @@ struct Host {
     met: Met,
     shown: BTreeMap<PromotionId, Arc<PublishedPromotion>>,
     proposed: VecDeque<Vec<u8>>,
-    moment: Moment,
+    moment: DecisionContext,
 }
 
 impl Host {
@@ -33,7 +33,7 @@ impl Host {
             met,
             shown: BTreeMap::new(),
             proposed: VecDeque::new(),
-            moment: Moment::at(UnixMs(1_000)),
+            moment: DecisionContext::at(UnixMs(1_000)),
         }
     }
 

@@ -16,7 +16,7 @@ use qiang_engine::order::{
 use qiang_engine::promotion::{
     CloseReason, Counters, Promotion, PromotionState, PromotionView, Terms,
 };
-use qiang_engine::shard::Moment;
+use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Rejection, UnixMs};
 
 /// A promotion and the little that its orders do not tell.
@@ -86,7 +86,7 @@ fn wanted<'a>(items: impl Iterator<Item = (&'a PromotionId, u32)>) -> Vec<(&'a P
 }
 
 impl Model {
-    pub fn execute(&mut self, command: &Command, moment: &Moment) -> Outcome {
+    pub fn execute(&mut self, command: &Command, moment: &DecisionContext) -> Outcome {
         let now = moment.now;
         match command {
             Command::Grab(grab) => self.grab(grab, moment),
@@ -214,7 +214,7 @@ impl Model {
         promotion_id: &PromotionId,
         quantity: u64,
         terms: &Terms,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Outcome {
         if let Some(sale) = self.sales.get(promotion_id) {
             if matches!(sale.closed, Some((CloseReason::Deleted, _))) {
@@ -247,7 +247,7 @@ impl Model {
         &mut self,
         promotion_id: &PromotionId,
         change: &PromotionChange,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Outcome {
         let state = match self.sale(promotion_id) {
             Ok(_) => self.state(promotion_id, moment.now),
@@ -366,7 +366,7 @@ impl Model {
         }
     }
 
-    pub fn view(&self, promotion_id: &PromotionId, moment: &Moment) -> PromotionView {
+    pub fn view(&self, promotion_id: &PromotionId, moment: &DecisionContext) -> PromotionView {
         let sale = &self.sales[promotion_id];
         let paid = |order: &Order| matches!(order.state, OrderState::Confirmed { .. });
         PromotionView {
@@ -392,7 +392,12 @@ impl Model {
         }
     }
 
-    fn view_answer(&self, promotion_id: &PromotionId, created: bool, moment: &Moment) -> Answer {
+    fn view_answer(
+        &self,
+        promotion_id: &PromotionId,
+        created: bool,
+        moment: &DecisionContext,
+    ) -> Answer {
         let view = Box::new(self.view(promotion_id, moment));
         Answer::Promotion { view, created }
     }
@@ -403,7 +408,11 @@ impl Model {
 
     // The rate window: it opens with the first attempt after the one before has passed.
 
-    fn window(&self, promotion_id: &PromotionId, moment: &Moment) -> Option<(UnixMs, u64)> {
+    fn window(
+        &self,
+        promotion_id: &PromotionId,
+        moment: &DecisionContext,
+    ) -> Option<(UnixMs, u64)> {
         let sale = &self.sales[promotion_id];
         let length = sale
             .terms
@@ -414,7 +423,7 @@ impl Model {
             .filter(|(start, _)| *start <= moment.now && moment.now.0 < start.0 + length)
     }
 
-    fn attempts(&self, promotion_id: &PromotionId, moment: &Moment) -> u64 {
+    fn attempts(&self, promotion_id: &PromotionId, moment: &DecisionContext) -> u64 {
         self.window(promotion_id, moment)
             .map_or(0, |(_, attempts)| attempts)
     }
@@ -424,7 +433,7 @@ impl Model {
         &mut self,
         promotion_id: &PromotionId,
         callers: Option<u32>,
-        moment: &Moment,
+        moment: &DecisionContext,
     ) -> Result<(), Rejection> {
         let window = self.window(promotion_id, moment);
         let (start, attempts) = window.unwrap_or((moment.now, 0));
@@ -444,7 +453,7 @@ impl Model {
 
     // Grabs.
 
-    fn grab(&mut self, grab: &Grab, moment: &Moment) -> Outcome {
+    fn grab(&mut self, grab: &Grab, moment: &DecisionContext) -> Outcome {
         if let Some(order) = self.orders.get(&grab.order_id) {
             return known(order, grab);
         }

@@ -16,7 +16,7 @@ use qiang_engine::promotion::Channel;
 use qiang_engine::record::{Granted, ReturnedFrom};
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::seen::Met;
-use qiang_engine::shard::{AllShards, Moment, Together};
+use qiang_engine::shard::{AllShards, DecisionContext, Together};
 use qiang_engine::{Command, OrderId, Place, Record, Replica, Shard, Tag, TryId, UnixMs};
 
 use crate::support::{create, ip, order_id, pin, promotion_id};
@@ -165,7 +165,7 @@ fn shards(left: &[Left]) -> Vec<Shard> {
     for (number, name) in PROMOTIONS.iter().enumerate() {
         let created = create(name, OFFERED);
         let all = AllShards::new(&shards);
-        let decided = all.decide(place_of(number), &created, &Moment::at(AT));
+        let decided = all.decide(place_of(number), &created, &DecisionContext::at(AT));
         let Ok(Together::Records(records)) = decided else {
             panic!("it is new: {decided:?}")
         };
@@ -213,7 +213,7 @@ fn what_was_settled_or_decided_since_no_later_leader_looks_at_again() {
     for (pays, decides) in [(false, true), (true, true), (false, false)] {
         index += 1;
         actor.handle_blank(index, Some(index)).unwrap();
-        actor.begin_turn(Moment::at(AT.plus_ms(index)));
+        actor.begin_turn(DecisionContext::at(AT.plus_ms(index)));
         assert!(actor.settle().unwrap());
         for order in (0..CARTS.len()).filter(|_| pays) {
             let (order_id, lead) = (id(order), None);
@@ -243,7 +243,7 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
     let mut actor: Actor<()> = Actor::new(before.clone(), 0, met);
     for stint in 1..=2 {
         actor.handle_blank(stint, Some(stint)).unwrap();
-        actor.begin_turn(Moment::at(AT.plus_ms(10)));
+        actor.begin_turn(DecisionContext::at(AT.plus_ms(10)));
         assert!(actor.settle().unwrap());
         for (order, promotions) in CARTS.iter().enumerate() {
             let nothing = |promotion: &usize| Item {
@@ -296,7 +296,7 @@ proptest! {
         let mut actor: Actor<()> = Actor::new(before.clone(), 0, met);
         for stint in 1..=2 {
             actor.handle_blank(stint, Some(stint)).unwrap();
-            actor.begin_turn(Moment::at(AT.plus_ms(10)));
+            actor.begin_turn(DecisionContext::at(AT.plus_ms(10)));
             prop_assert!(actor.settle().unwrap());
             let Some((tag, bytes)) = end_turn(&mut actor) else { continue };
             if stint == 1 {

@@ -3,7 +3,7 @@
 use qiang_engine::Place;
 use qiang_engine::limits::FORGET_BITE;
 use qiang_engine::record::{Record, ReturnedFrom};
-use qiang_engine::shard::{Moment, Retention};
+use qiang_engine::shard::{DecisionContext, Retention};
 
 use crate::script::{self, BEGINNING, Words};
 use crate::support::Driven;
@@ -11,7 +11,7 @@ use crate::transcripts::Script;
 
 pub struct ShardScript {
     driven: Driven,
-    moment: Moment,
+    moment: DecisionContext,
     /// How long closed orders of closed promotions are kept, in milliseconds.
     retention_ms: u64,
 }
@@ -20,7 +20,7 @@ impl ShardScript {
     pub fn new() -> Self {
         ShardScript {
             driven: Driven::new(1),
-            moment: Moment::at(BEGINNING),
+            moment: DecisionContext::at(BEGINNING),
             retention_ms: 10_000,
         }
     }

@@ -14,7 +14,7 @@ use qiang_engine::promotion::{Promotion, Terms};
 use qiang_engine::replica::Head;
 use qiang_engine::routing::{SHARDS, Sharing};
 use qiang_engine::seen::Met;
-use qiang_engine::shard::{ApplyError, Change, Moment, PublishedPromotion, Retention};
+use qiang_engine::shard::{ApplyError, Change, DecisionContext, PublishedPromotion, Retention};
 use qiang_engine::{Command, Place, PromotionId, Record, Replica, ShardId, UnixMs, early};
 
 use crate::support::{Driven, create, grab, promotion_id};
@@ -99,7 +99,7 @@ impl Shared {
     }
 
     fn turn(&mut self, commands: Vec<(usize, Command)>) {
-        self.actor.begin_turn(Moment::at(UnixMs(self.now)));
+        self.actor.begin_turn(DecisionContext::at(UnixMs(self.now)));
         for (place, command) in commands {
             let place = Place(u8::try_from(place).unwrap());
             self.actor.handle_command(place, &command, ()).unwrap();
@@ -349,7 +349,7 @@ fn nobody_is_refused_early_for_what_may_have_changed() {
             shown,
             &grab,
             (&Met::new(1, 1), Place(0)),
-            &Moment::at(UnixMs(shared.now)),
+            &DecisionContext::at(UnixMs(shared.now)),
         );
         refused.map(|refused| refused.rejection.code)
     };
@@ -412,7 +412,7 @@ fn every_shard_has_one_place_in_one_log() {
 fn a_turn_is_full_early_where_its_records_hold_terms() {
     let mut actor = Actor::new(Replica::new(1, 1), 0, Met::new(1, 1));
     actor.handle_blank(1, Some(1)).unwrap();
-    actor.begin_turn(Moment::at(UnixMs(1_000)));
+    actor.begin_turn(DecisionContext::at(UnixMs(1_000)));
     let sku_ids: Vec<String> = (0..1_000).map(|sku| format!("{sku:060}")).collect();
     let terms = Terms {
         sku_ids,
@@ -431,6 +431,6 @@ fn a_turn_is_full_early_where_its_records_hold_terms() {
     // Their terms are in a record twice.
     assert_eq!(created, BATCH_TERMS_BYTES.div_ceil(2 * terms.bytes()));
     actor.end_turn(true);
-    actor.begin_turn(Moment::at(UnixMs(1_001)));
+    actor.begin_turn(DecisionContext::at(UnixMs(1_001)));
     assert!(!actor.turn_full(), "the next one begins from nothing");
 }

@@ -12,7 +12,7 @@ use qiang_engine::command::{
 use qiang_engine::limits::FORGET_BITE;
 use qiang_engine::order::{Item, Items, Order, ReturnReason};
 use qiang_engine::promotion::{Channel, Channels, Limits, Price, PromotionState, Rate, Terms};
-use qiang_engine::shard::{Moment, Retention};
+use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::{
     Answer, Command, OrderId, Place, PromotionId, Record, Rejection, Shard, UnixMs,
 };
@@ -120,12 +120,12 @@ pub enum Step {
 /// Hears a story as it is told.
 pub trait Listener {
     /// A command is about to be executed.
-    fn before_command(&mut self, _command: &Command, _moment: &Moment, _shard: &Shard) {}
+    fn before_command(&mut self, _command: &Command, _moment: &DecisionContext, _shard: &Shard) {}
     /// A command was executed.
     fn on_command(
         &mut self,
         _command: &Command,
-        _moment: &Moment,
+        _moment: &DecisionContext,
         _answer: &Result<Answer, Rejection>,
     ) {
     }
@@ -142,16 +142,16 @@ pub trait Listener {
     /// A record was applied.
     fn on_record(&mut self, _record: &Record, _after: &Shard) {}
     /// A step is over.
-    fn on_step(&mut self, _shard: &Shard, _moment: &Moment) {}
+    fn on_step(&mut self, _shard: &Shard, _moment: &DecisionContext) {}
 }
 
 /// Tells a story to a new shard and returns it.
 pub fn tell(steps: &[Step], default_rate: Option<Rate>, listener: &mut impl Listener) -> Driven {
     let mut told = Telling {
         driven: Driven::new(7),
-        moment: Moment {
+        moment: DecisionContext {
             default_rate,
-            ..Moment::at(UnixMs(BEGINS_AT))
+            ..DecisionContext::at(UnixMs(BEGINS_AT))
         },
         grabs: Vec::new(),
         listener,
@@ -165,7 +165,7 @@ pub fn tell(steps: &[Step], default_rate: Option<Rate>, listener: &mut impl List
 
 struct Telling<'l, L> {
     driven: Driven,
-    moment: Moment,
+    moment: DecisionContext,
     /// Grabs that came, to let them come again.
     grabs: Vec<Command>,
     listener: &'l mut L,

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use qiang_engine::command::{CallerLimits, Grab, sum_items};
 use qiang_engine::promotion::Channel;
-use qiang_engine::shard::{AllShards, Moment, Records, Together};
+use qiang_engine::shard::{AllShards, DecisionContext, Records, Together};
 use qiang_engine::{
     Answer, Command, OrderId, Pin, Place, PromotionId, Record, Rejection, Shard, UnixMs,
 };
@@ -65,7 +65,11 @@ impl Driven {
     }
 
     /// Executes a command as if it were committed at once.
-    pub fn execute(&mut self, command: &Command, moment: &Moment) -> Result<Answer, Rejection> {
+    pub fn execute(
+        &mut self,
+        command: &Command,
+        moment: &DecisionContext,
+    ) -> Result<Answer, Rejection> {
         let all = self.alone();
         let decided = all.decide(Place(0), command, moment);
         if let Command::Grab(grab) = command {
@@ -95,7 +99,7 @@ impl Driven {
 
     /// Executes a command at a time, with no default rate.
     pub fn at(&mut self, now: u64, command: &Command) -> Result<Answer, Rejection> {
-        self.execute(command, &Moment::at(UnixMs(now)))
+        self.execute(command, &DecisionContext::at(UnixMs(now)))
     }
 
     pub fn apply(&mut self, record: Record) {

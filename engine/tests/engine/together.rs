@@ -15,7 +15,7 @@ use qiang_engine::order::{Item, OrderState, ReturnReason};
 use qiang_engine::promotion::Terms;
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::seen::Met;
-use qiang_engine::shard::{AllShards, Moment, Retention};
+use qiang_engine::shard::{AllShards, DecisionContext, Retention};
 use qiang_engine::{Answer, Command, Place, Record, Refusal, Replica, UnixMs};
 
 use crate::support::{self, create, grab, order_id, promotion_id};
@@ -155,7 +155,7 @@ impl Shop {
 
     /// Lets time do its work, and has a command decided, if there is one.
     fn turn(&mut self, command: Option<(Place, &Command)>) -> Option<Result<Answer, Refusal>> {
-        self.actor.begin_turn(Moment::at(UnixMs(self.now)));
+        self.actor.begin_turn(DecisionContext::at(UnixMs(self.now)));
         if let Some((place, command)) = command {
             self.actor.prefetch([(place, command)].into_iter());
             self.actor.handle_command(place, command, ()).unwrap();
@@ -191,7 +191,7 @@ impl Shop {
 
     /// A turn for many grabs, and for what is due.
     fn grab_all(&mut self, grabs: impl Iterator<Item = Grab>) {
-        self.actor.begin_turn(Moment::at(UnixMs(self.now)));
+        self.actor.begin_turn(DecisionContext::at(UnixMs(self.now)));
         for grab in grabs {
             let home = Place(u8::try_from(shard_of(&grab.items[0].promotion_id).0).unwrap());
             let command = Command::Grab(grab);
@@ -858,7 +858,7 @@ fn what_is_asked_at_once_and_is_too_much_for_one_entry_comes_to_two() {
         terms: Box::default(),
     };
     shop.ask(place_of("F"), &create).unwrap();
-    shop.actor.begin_turn(Moment::at(UnixMs(shop.now)));
+    shop.actor.begin_turn(DecisionContext::at(UnixMs(shop.now)));
     for order in 0..=BATCH_RECORDS_MAX {
         let of_f = Command::Grab(grab(&id(order), "alice", "1.2.3.4", &[("F", 1)]));
         assert_eq!(shop.actor.split_turn(), order == BATCH_RECORDS_MAX);
@@ -886,7 +886,7 @@ fn changes_of_many_items_fill_an_entry_as_their_grabs_do() {
     let items: Vec<(&str, u32)> = names.iter().map(|name| (name.as_str(), 1)).collect();
     let full = BATCH_ITEMS_MAX / ITEMS_MAX;
     shop.grab_all((0..=full).map(|order| grab(&id(order), "alice", "1.2.3.4", &items)));
-    shop.actor.begin_turn(Moment::at(UnixMs(shop.now)));
+    shop.actor.begin_turn(DecisionContext::at(UnixMs(shop.now)));
     for order in 0..=full {
         assert_eq!(shop.actor.split_turn(), order == full);
         let handed_on = change(order, &[], true, Some("bob"));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use qiang_engine::actor::{Actor, Effect, Fatal};
 use qiang_engine::limits::REPEATED_WITHIN_MS;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::shard::{Moment, PREFETCH_MAX, Retention};
+use qiang_engine::shard::{DecisionContext, PREFETCH_MAX, Retention};
 use qiang_engine::{Refusal, Replica};
 use rand::RngExt;
 use tokio::time::Instant;
@@ -312,7 +312,7 @@ impl ActorTask {
     fn run_turn(&mut self, actor: &mut Actor<Reply>) -> Result<bool, Fatal> {
         let policy = self.around.policy.get();
         let now = self.around.clock.now();
-        let moment = Moment {
+        let moment = DecisionContext {
             now,
             default_rate: policy.default_rate,
             rate_percent: policy.rate_percent,

@@ -84,7 +84,7 @@ fn actor_with_pending(task: &mut ActorTask, records: usize) -> Actor<Reply> {
     let mut actor = Actor::new(Replica::new(1, 0), 0, Met::new(1, 0));
     task.hear_blank(&mut actor, 1, Some(own_blank(1, 1)))
         .expect("a blank");
-    actor.begin_turn(Moment::at(UnixMs(1)));
+    actor.begin_turn(DecisionContext::at(UnixMs(1)));
     for record in 0..records {
         let create = create(&format!("A{record}"));
         actor

@@ -11,7 +11,7 @@
 use std::sync::atomic::Ordering;
 
 use qiang_engine::command::Grab;
-use qiang_engine::shard::Moment;
+use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Place, Rejection, UnixMs, early};
 
 use crate::commands::board::Board;
@@ -43,7 +43,7 @@ impl EarlyRefusals {
         let policy = self.policy.get();
         // An actor's time stands still while its clock goes back a little.
         let decided_at = UnixMs(group.decided_at.load(Ordering::Acquire));
-        let moment = Moment {
+        let moment = DecisionContext {
             now: self.clock.now().max(decided_at),
             default_rate: policy.default_rate,
             rate_percent: policy.rate_percent,
