@@ -409,7 +409,7 @@ impl OldFlows {
                     match decided_at(self.next, &value) {
                         Ok(Some(at)) if at < EARLIEST => {}
                         Ok(Some(at)) if at < time => {
-                            (end, self.ahead) = (Some(self.next + 1), None)
+                            (end, self.ahead) = (Some(self.next + 1), None);
                         }
                         Ok(Some(at)) if at <= now => return end,
                         Ok(Some(at)) => {

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::group::groups::Presence;
-use crate::group::state_machine::{State, StateMachine, ToActor};
+use crate::group::state_machine::{Machine, StateMachine, ToActor};
 use crate::log::log_store::encode_log_id;
 use crate::log::types::{Entry, Payload, encode_entry};
 use crate::mailbox::{LogEvent, Mailbox};
@@ -167,7 +167,7 @@ async fn who_hears_of_a_snapshot_reads_nothing_that_it_may_contradict() {
         log_bytes: Arc::default(),
     };
     let mut machine = StateMachine {
-        state: State::Sales(to_actor),
+        state: Machine::Sales(to_actor),
         log: mine.log.clone(),
         snapshots: mine.snapshots.clone(),
         applied: Some(log_id(3)),
