@@ -333,6 +333,9 @@ fn raft_config(options: &NodeOptions) -> Config {
         removed_leader_step_down: StepDownPolicy::Never,
         // A restored leader reuses its term and can overwrite what others committed without it.
         enable_leader_restore: Some(false),
+        // A follower on an older copy of its directory votes all the same. Left behind, it would
+        // look well and make no quorum.
+        allow_log_reversion: Some(true),
         ..Config::default()
     }
 }

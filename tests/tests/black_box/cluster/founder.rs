@@ -92,3 +92,31 @@ fn a_founder_on_an_old_copy_of_its_directory_takes_nobody_along() {
     cluster.decides();
     cluster.has_all(&sales);
 }
+
+#[test]
+fn a_follower_on_an_old_copy_of_its_directory_catches_up_and_makes_a_quorum() {
+    let mut cluster = Cluster::of_four();
+    let promotions = cluster.promotions();
+    let copied = tempfile::tempdir().expect("a temporary directory");
+    cluster.node_mut(3).stop_gracefully();
+    copy(cluster.node(3).data_dir(), copied.path());
+    cluster.node_mut(3).restart();
+    // From here on nothing is committed without node 3.
+    cluster.node_mut(4).kill();
+    let grab = |cluster: &Cluster, order| {
+        let grab = cluster.node(1).grab(order, "alice").of(&promotions[0], 1);
+        grab.granted_within(Duration::from_secs(30));
+    };
+    grab(&cluster, "o-1");
+    cluster.node_mut(4).restart();
+    cluster.settle();
+
+    let follower = cluster.node_mut(3);
+    follower.kill();
+    fs::remove_dir_all(follower.data_dir()).expect("deleted");
+    copy(copied.path(), follower.data_dir());
+    follower.restart();
+    cluster.node_mut(4).kill();
+    grab(&cluster, "o-2");
+    assert_eq!(cluster.node(3).order("o-1").state(), "held");
+}
