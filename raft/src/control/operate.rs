@@ -125,7 +125,7 @@ impl Node {
             Ok(answer) => answer,
             Err(error) => {
                 return refused(format!(
-                    "no node answers at {address}: {error}. Start it first, with --join and the peer address of a node of this cluster"
+                    "no node answers at {address}: {error}. Start it first, with --join and the peer address of a node of this cluster; if it runs already, on an empty data directory"
                 ));
             }
         };

@@ -13,10 +13,10 @@ use qiang_engine::PromotionId;
 use qiang_engine::routing::shard_of;
 use serde_json::Value;
 
-use super::super::Failure;
 use super::super::client::Client;
 use super::super::output::Output;
 use super::super::values::{in_url, with_query};
+use super::super::{ClusterView, Failure};
 use super::reader::{Page, Reader, ends};
 use super::report::{self, ShardReport, drift};
 use super::tally::{Change, Counters, Tally};
@@ -27,6 +27,9 @@ const SETTLE_WITHIN: Duration = Duration::from_secs(10);
 
 /// How long a page of flows is waited for while counters differ.
 const SETTLE_WAIT: Duration = Duration::from_millis(250);
+
+/// How long a node that follows well may take to come where another was.
+const CATCHES_UP_WITHIN: Duration = Duration::from_secs(1);
 
 /// Promotions asked for at a time.
 const PAGE: usize = 500;
@@ -84,6 +87,9 @@ async fn verify_shard(
     shard.read_on(client).await?;
     let too_old = shard.leave_out_too_old();
     shard.settle(client, settle_within).await?;
+    if !shard.open.is_empty() {
+        check_not_behind(client).await?;
+    }
     let drift = shard.open.iter().flat_map(|(promotion, counted)| {
         drift(
             number,
@@ -176,6 +182,28 @@ impl Shard {
             }
         }
         Ok(())
+    }
+}
+
+/// Counters are the leader's, and flows those of the node that was asked: if that node does not
+/// catch up with the others, they differ for no fault of either.
+async fn check_not_behind(client: &Client) -> Result<(), Failure> {
+    let applied = async || {
+        let view = ClusterView::ask(client, false).await.ok()?;
+        let replicas = &view.shards.first()?.replicas;
+        let own = replicas.iter().find(|own| own.node == view.told_by)?;
+        let furthest = replicas.iter().map(|other| other.applied_index).max()?;
+        Some((own.applied_index, furthest))
+    };
+    let Some((_, furthest)) = applied().await.filter(|(own, furthest)| own < furthest) else {
+        return Ok(());
+    };
+    tokio::time::sleep(CATCHES_UP_WITHIN).await;
+    match applied().await {
+        Some((own, _)) if own < furthest => Err(Failure::Server(format!(
+            "the node asked has the log only up to entry {own} of {furthest}, so its flows cannot be compared: ask another"
+        ))),
+        _ => Ok(()),
     }
 }
 
