@@ -286,6 +286,13 @@ async fn start_groups(groups: &Arc<Groups>, may_found: bool) -> Result<(), Start
     let identity = groups.store.identity();
     let founds = may_found && !identity.joined && !identity.has_history;
     let mut present = groups.held()?;
+    if founds && present.is_empty() {
+        // A new cluster has no older node. So nothing is left to write down once it serves.
+        let credentials = groups.peers.credentials();
+        let spoken = credentials.speak(credentials.newest_protocol()).await;
+        let doing = "write down the format of the data directory";
+        spoken.map_err(|source| StartError::System { doing, source })?;
+    }
     if founds {
         present = GROUPS.into();
     }
