@@ -382,7 +382,7 @@ impl Drop for Database {
         if std::thread::panicking() {
             let log = fs::read_to_string(self.home.path().join("log")).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
-            let last = &lines[lines.len().saturating_sub(30)..];
+            let last = &lines[lines.len().saturating_sub(80)..];
             eprintln!("---- the database's log ----\n{}", last.join("\n"));
         }
     }
