@@ -123,7 +123,7 @@ impl Machine {
 
     /// Puts a backup on a disk that is blank.
     pub fn restore(&self, backup: &Path) -> Result<(), String> {
-        let store = self.open()?;
+        let store = self.open(false)?;
         let options = RestoreOptions {
             data_dir: self.dir.clone(),
             node_id: self.id,
@@ -147,8 +147,10 @@ impl Machine {
             .map_err(|error| format!("machine {}: {error}", self.id))
     }
 
-    fn open(&self) -> Result<Store, String> {
+    /// `joined` counts where the disk is blank: the directory is made to join a cluster.
+    fn open(&self, joined: bool) -> Result<Store, String> {
         let identity = Identity {
+            joined,
             incarnation: self.incarnation,
             ..Identity::new(CLUSTER, self.id, 1)
         };
@@ -173,7 +175,7 @@ impl Machine {
         };
         let whole = self.disk.image();
         self.disk.put_back(lost);
-        let opened = self.open();
+        let opened = self.open(true);
         self.disk.put_back(&whole);
         match opened {
             Err(why) if why.contains("had been synced up to") => Ok(()),
@@ -190,7 +192,7 @@ impl Machine {
         protocols: RangeInclusive<u16>,
     ) -> Result<Start, String> {
         self.try_on_less()?;
-        let store = self.open()?;
+        let store = self.open(!bootstrap)?;
         let is_older = protocols == OLDER;
         if std::mem::replace(&mut self.was_older, is_older) != is_older {
             let unread = |what| format!("the older program would find {what} on {}", self.id);
