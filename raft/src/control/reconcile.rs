@@ -36,6 +36,9 @@ const LEADS_AT_LEAST: Duration = Duration::from_secs(2);
 /// vain where the other node is slow.
 const TRIES_AGAIN_WITHIN: Duration = Duration::from_mins(2);
 
+/// The same after one that succeeded: the other node has only lost the leadership again.
+const TRIES_AGAIN_AFTER_SUCCESS: Duration = Duration::from_secs(8);
+
 /// How long a node is asked for its view of a group.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -87,6 +90,15 @@ impl Memory {
         let at = now;
         self.tried.insert(group, Tried { wanted, at, pause });
         true
+    }
+
+    /// Another node leads a group, or none.
+    fn on_follows(&mut self, group: GroupId, leader: Option<u64>) {
+        self.leads_since.remove(&group);
+        let tried = self.tried.get_mut(&group);
+        if let Some(tried) = tried.filter(|tried| Some(tried.wanted.0) == leader) {
+            tried.pause = tried.pause.min(TRIES_AGAIN_AFTER_SUCCESS);
+        }
     }
 }
 
@@ -140,7 +152,7 @@ impl Node {
                 continue;
             };
             if !raft.is_leader() {
-                memory.leads_since.remove(&group);
+                memory.on_follows(group, raft.look(|metrics| metrics.current_leader));
                 continue;
             }
             let since = *memory.leads_since.entry(group).or_insert_with(Instant::now);
@@ -476,5 +488,16 @@ mod tests {
         );
         assert_eq!(tries((2, 8), 1000..1001), 1, "the operator wants another");
         assert_eq!(tries((1, 9), 1001..1002), 1, "or the same anew");
+    }
+
+    #[test]
+    fn who_took_over_each_time_gets_the_leadership_back_within_seconds() {
+        let mut memory = Memory::default();
+        let begun = Instant::now();
+        for second in (0..900).step_by(9) {
+            let at = begun + Duration::from_secs(second);
+            assert!(memory.may_try(META_GROUP, (1, 7), at), "at {second} s");
+            memory.on_follows(META_GROUP, Some(1));
+        }
     }
 }
