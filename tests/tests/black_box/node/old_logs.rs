@@ -5,6 +5,10 @@
 //! yet what became of them, and `c-1-2` was never granted. In `tests/data/one_log`, by a released
 //! program, they share one already, as was the default on small machines. `four_logs.backup` is the
 //! released program's backup of the first. Whatever was acknowledged is there.
+//!
+//! `tests/data/shrunk` is node 1 of four with four logs, after the released program (aee7833) has
+//! removed the others, taken a backup and stopped, as `docs/cluster.md` tells operators to do. It
+//! keeps orders and flows for ten years, so that the test does not grow old.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,6 +21,8 @@ use qiang_tests::{Cluster, Node, audit, wait_until};
 use serde_json::{Value, json};
 
 const FOUR_LOGS: &str = "four_logs";
+
+const SHRUNK: &str = "shrunk";
 
 /// Long enough for what happens by itself, also on a busy machine.
 const SOON: Duration = Duration::from_secs(30);
@@ -158,6 +164,54 @@ fn a_cluster_whose_logs_were_joined_grows_again_and_new_nodes_have_the_old_flows
     cluster.settle();
     has_everything(cluster.node(12));
     has_the_same_flows(cluster.node(12), FOUR_LOGS);
+}
+
+/// An order of A:2 and a cart of one unit of each promotion were paid, two more such were
+/// cancelled, and two were still held when the cluster was shrunk.
+#[track_caller]
+fn has_what_four_nodes_sold(node: &Node) {
+    for (order, state, reason) in [
+        ("paid", "confirmed", Value::Null),
+        ("cancelled", "returned", json!("user")),
+        ("unpaid", "returned", json!("expired")),
+    ] {
+        for (order, items) in [(order.to_owned(), 1), (format!("{order}-cart"), 8)] {
+            let shown = wait_until(SOON, "the order is over", || {
+                let shown = node.order(&order).view();
+                if shown["state"] == state {
+                    Ok(shown)
+                } else {
+                    Err(shown.to_string())
+                }
+            });
+            assert_eq!(shown["reason"], reason, "{shown}");
+            let found = shown["items"].as_array().map(Vec::len);
+            assert_eq!(found, Some(items), "{shown}");
+        }
+    }
+    for promotion in ["A", "B", "C", "D", "E", "F", "G", "H"] {
+        let sold = if promotion == "A" { 3 } else { 1 };
+        let shown = node.offered(promotion);
+        let units = ["remaining", "held", "confirmed"].map(|member| shown.number(member));
+        assert_eq!(units, [100 - sold, 0, sold], "{promotion}");
+    }
+    has_the_same_flows(node, SHRUNK);
+    audit(node);
+}
+
+#[test]
+fn a_cluster_that_the_released_program_has_shrunk_opens_whole_and_grows_again() {
+    let mut first = node_on(SHRUNK);
+    first.restart();
+    has_what_four_nodes_sold(&first);
+    let mut cluster = Cluster::around(first);
+    cluster.add(5, "a");
+    cluster.settle();
+    let shown = cluster.node(1).get("/v1/cluster").expect(200);
+    assert_eq!(shown["shards"][0]["voters"], json!([1, 5]), "{shown}");
+    has_what_four_nodes_sold(cluster.node(5));
+    let cart = cluster.node(5).grab("new", "alice").of("A", 1).of("H", 1);
+    cart.granted_within(SOON);
 }
 
 #[test]
