@@ -8,13 +8,15 @@ use proptest::prelude::*;
 
 use qiang_engine::actor::{Actor, Effect};
 use qiang_engine::batch::Batch;
+use qiang_engine::command::Code;
 use qiang_engine::limits::FORGET_BITE;
 use qiang_engine::order::ReturnReason;
+use qiang_engine::promotion::{Limits, Terms};
 use qiang_engine::seen::Met;
 use qiang_engine::shard::{DecisionContext, PublishedPromotion, Retention, Showing};
 use qiang_engine::{Command, Place, PromotionId, Replica, Shard, UnixMs};
 
-use crate::support::{create, grab, order_id, pin, promotion_id};
+use crate::support::{Driven, create, grab, order_id, pin, promotion_id};
 
 /// An actor of one shard, with what it shows and what it has proposed.
 struct Host {
@@ -225,6 +227,46 @@ fn no_promotion_is_forgotten_before_every_node_can_read_that() {
     host.moment.protocol = 13;
     host.turn([None]);
     assert_eq!(host.shard().promotion_count(), 0);
+}
+
+#[test]
+fn a_cancelled_order_is_forgotten_amid_the_sale_and_counters_and_its_buyers_limit_stay() {
+    let by_alice = |order: &str, units: u32| {
+        Command::Grab(grab(order, "alice", "203.0.113.9", &[("A", units)]))
+    };
+    let limited = Command::CreatePromotion {
+        promotion_id: promotion_id("A"),
+        quantity: 10,
+        terms: Box::new(Terms {
+            limits: Limits {
+                per_pin: Some(3),
+                ..Limits::default()
+            },
+            ..Terms::default()
+        }),
+    };
+    let pay = Command::Confirm {
+        order_id: order_id("paid"),
+        lead: None,
+    };
+    let mut driven = Driven::new(1);
+    let (paid, cancelled) = (by_alice("paid", 2), by_alice("cancelled", 1));
+    for command in [limited, paid, pay, cancelled, cancel("cancelled")] {
+        driven.at(1_000, &command).unwrap();
+    }
+
+    let (all, kept) = (driven.alone(), Retention::of(10_000));
+    let (records, _) = all.forgettable(Place(0), 0, UnixMs(11_000), kept, FORGET_BITE);
+    driven.apply_all(records);
+    assert!(driven.shard.order(&order_id("cancelled")).is_none());
+    assert!(driven.shard.order(&order_id("paid")).is_some());
+
+    let counters = driven.shard.promotion(&promotion_id("A")).unwrap().counters;
+    assert_eq!((counters.granted, counters.returned), (3, 1));
+    assert_eq!((counters.confirmed, counters.remaining), (2, 8));
+    let refused = driven.at(11_000, &by_alice("too-many", 2)).unwrap_err();
+    assert_eq!(refused.code, Code::PinLimit);
+    driven.at(11_000, &by_alice("last", 1)).unwrap();
 }
 
 #[test]
