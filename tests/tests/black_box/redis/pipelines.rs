@@ -3,6 +3,7 @@
 
 use super::serving;
 use qiang_tests::{Cluster, Node, Redis, free_port, wait_until};
+use serde_json::Value;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -70,6 +71,42 @@ fn a_follower_has_grabs_of_all_shards_decided_in_their_order_and_all_answered_al
     for number in 0..PROMOTIONS {
         assert_eq!(redis.ask(&format!("HGET C_P{number}_0 b")), "1");
     }
+}
+
+#[test]
+fn a_pipeline_past_the_bound_of_grabs_is_answered_in_order_and_leaves_room_again() {
+    const BOUND: usize = 4;
+    const SENT: usize = 32;
+    let (node, address) = serving(Node::builder());
+    node.promotion("A").quantity(100).create();
+    let bound = format!("grab_concurrency={BOUND}");
+    node.cli(&["config", "set", &bound]).ok();
+    let one = |number: usize| grab(&format!("o-{number}"), "A 1");
+    let grabs: Vec<String> = (0..SENT).map(one).collect();
+    let grabs: Vec<&str> = grabs.iter().map(String::as_str).collect();
+    let is_first_grant = |number: usize, answer: &str| {
+        let told: Value = serde_json::from_str(answer).unwrap_or_default();
+        told["order_id"] == format!("o-{number}") && told["replayed"] == false
+    };
+
+    // They are one small write, and so one round: none is answered before the last is read.
+    let mut redis = Redis::connect(&address);
+    let answers = redis.ask_all(&grabs);
+    for (number, answer) in answers.iter().enumerate() {
+        if number < BOUND {
+            assert!(is_first_grant(number, answer), "{number}: {answers:?}");
+        } else {
+            assert!(answer.starts_with("-OVERLOADED "), "{number}: {answers:?}");
+        }
+    }
+    assert_eq!(node.offered("A").view()["granted"], BOUND);
+
+    // All the room is there again, and nothing was done of those that were refused.
+    let again = redis.ask_all(&grabs[BOUND..2 * BOUND]);
+    for (number, answer) in (BOUND..).zip(&again) {
+        assert!(is_first_grant(number, answer), "{number}: {again:?}");
+    }
+    assert_eq!(node.offered("A").view()["granted"], 2 * BOUND);
 }
 
 #[test]
