@@ -12,9 +12,25 @@ parts=$(($(nproc) > 10 ? $(nproc) : 10))
 
 say() { printf 'dev: %s\n' "$*" >&2; }
 
-# Where cargo keeps the sources of a crate.
+# How many compilers run at once: as many as cargo would start, if memory allows. The largest part takes 1.4 GB.
+compilers() {
+    local count=${CARGO_BUILD_JOBS:-} free_kb limit_bytes part_kb=1500000
+    [[ $count =~ ^-?[1-9][0-9]*$ ]] || count=$(nproc)
+    # As with cargo, a negative number is so many fewer than there are cores.
+    ((count > 0)) || count=$(($(nproc) + count))
+    free_kb=$(awk '/^MemAvailable:/ { print $2 }' /proc/meminfo)
+    # In a container, that is the host's.
+    limit_bytes=$(cat /sys/fs/cgroup/memory.max 2>/dev/null || true)
+    if [[ $limit_bytes =~ ^[0-9]+$ ]] && ((limit_bytes / 1024 < free_kb)); then free_kb=$((limit_bytes / 1024)); fi
+    ((count * part_kb <= free_kb)) || count=$((free_kb / part_kb))
+    echo $((count > 1 ? count : 1))
+}
+
+# Where cargo keeps the sources of a crate. In CI a stale Cargo.lock must fail, and not be rewritten here.
 sources_of() {
-    cargo metadata --format-version 1 | grep -oE "\"manifest_path\":\"[^\"]*/$1-[^/\"]*/Cargo.toml\"" | head -n1 |
+    local metadata=(cargo metadata --format-version 1)
+    if [[ ${CI:-} == true ]]; then metadata+=(--locked); fi
+    "${metadata[@]}" | grep -oE "\"manifest_path\":\"[^\"]*/$1-[^/\"]*/Cargo.toml\"" | head -n1 |
         sed 's/.*:"//; s|/Cargo.toml"||'
 }
 
@@ -47,7 +63,7 @@ compile() {
     say "RocksDB: $(find "$(dirname "$1")" -name '*.cc.o' -size +0 | wc -l) of $(find "$(dirname "$1")" -name '*.cc' | wc -l) parts are compiled"
 }
 export -f compile say
-printf '%s\0' "$work"/*.cc | xargs -0 -P "$(nproc)" -I{} bash -c 'set -e; compile "$@"' bash {} "${flags[@]}"
+printf '%s\0' "$work"/*.cc | xargs -0 -P "$(compilers)" -I{} bash -c 'set -e; compile "$@"' bash {} "${flags[@]}"
 
 ar crs "$work/librocksdb.a" "$work"/*.o
 # Moved when it is whole, so that an interrupted run leaves nothing that could be taken for it.

@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # Makes the Debian package of a binary that is built: `deb.sh BINARY`. `./dev package` builds one and calls this.
+# `deb.sh --tools` only installs what that needs.
 #
 # What is generated goes to target/package/release, beside the binary without its debug information; cargo-deb takes
 # it from there, and so does the Containerfile. What is not generated lies in this folder. Which file goes where is said in
 # server/Cargo.toml.
 set -euo pipefail
 
-binary=$(realpath "$1")
+binary=${1:?usage: deb.sh BINARY, or deb.sh --tools}
+[[ $binary == --tools ]] || binary=$(realpath -e "$binary")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 target=$(realpath "${CARGO_TARGET_DIR:-../target}")
 built=$target/package/release
@@ -26,6 +28,10 @@ need_cargo_deb() {
 # dpkg-shlibdeps finds out which libraries the binary needs of the system.
 need_dpkg_dev() {
     ! command -v dpkg-shlibdeps >/dev/null || return 0
+    if ! command -v apt-get >/dev/null; then
+        say "dpkg-shlibdeps is needed and not found: make the package on Debian or Ubuntu, or use ./dev optimize"
+        exit 1
+    fi
     local as_root=()
     ((EUID == 0)) || as_root=(sudo)
     say "installing dpkg-dev"
@@ -52,14 +58,15 @@ third_party() {
     done
 }
 
+need_dpkg_dev
+need_cargo_deb
+[[ $binary != --tools ]] || exit 0
+
 version=$(cargo pkgid --package qiang | sed 's/.*[#@]//')
 maintainer="${DEBFULLNAME:-$(git config user.name || echo "The qiang authors")}"
 maintainer+=" <${DEBEMAIL:-$(git config user.email || echo "root@$(hostname --fqdn)")}>"
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s)
 export SOURCE_DATE_EPOCH
-
-need_dpkg_dev
-need_cargo_deb
 
 rm -rf "$target/package"
 mkdir -p "$built"
