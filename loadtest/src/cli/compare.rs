@@ -130,7 +130,7 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, Failure> {
     let mut places = places.chain(beside).chain(in_path);
     places.find(|place| place.is_file()).ok_or_else(|| {
         Failure::Usage(
-            "there is no qiang here: build it (cargo build --release -p qiang) or name it with --qiang"
+            "there is no qiang here: run ./dev optimize, then give --qiang target/optimized/qiang"
                 .to_owned(),
         )
     })
