@@ -74,9 +74,9 @@ impl Store {
     ///
     /// Nothing is written until [`Store::simulated_write`]; only calls that block
     /// ([`crate::GroupLog::forget_below`], [`crate::GroupLog::make_way`],
-    /// [`crate::GroupLog::go_on_after`], [`crate::GroupLog::clear`], [`Store::close`]) write and
-    /// sync all that waits by themselves. A store that is dropped was killed: what was not written
-    /// is lost. The queue has no bound.
+    /// [`crate::GroupLog::go_on_after`], [`Store::close`]) write and sync all that waits by
+    /// themselves. A store that is dropped was killed: what was not written is lost. The queue has
+    /// no bound.
     ///
     /// # Errors
     /// See [`OpenError`]; also if the directory is complete but `disk` is blank.

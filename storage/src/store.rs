@@ -285,7 +285,7 @@ impl Store {
     }
 
     /// The groups that this node holds, in order: those with entries, a floor, or a committed index
-    /// on disk. A vote and a tombstone do not count: they outlive a group that was cleared.
+    /// on disk. A vote and a tombstone do not count.
     ///
     /// # Errors
     /// If the database cannot be read.

@@ -81,8 +81,7 @@ async fn a_group_has_said_everything_when_it_is_to_begin_anew() {
 async fn what_a_former_program_deleted_when_the_group_left_still_counts() {
     let (_dir, groups) = groups();
     let (log, last) = (groups.store.log(GROUP).expect("its log"), log_id(7));
-    let cleared = log.clear(Some(encode_log_id(&last)));
-    cleared.expect("it is taken");
+    log.save_tombstone(encode_log_id(&last));
     for (candidate, outlives) in [(None, true), (Some(log_id(6)), true), (Some(last), false)] {
         let told = groups.outlives(GROUP, candidate);
         assert_eq!(told.expect("it is read"), outlives, "{candidate:?}");

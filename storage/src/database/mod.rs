@@ -53,13 +53,6 @@ pub(crate) enum Cursor<'a> {
     Memory(memory::Cursor<'a>),
 }
 
-/// While it lives, no merge of the group's table files begins.
-pub(crate) enum Unmerged<'a> {
-    Rocks(rocks::Unmerged<'a>),
-    #[cfg(feature = "simulation")]
-    Memory(&'a Memory, GroupId),
-}
-
 /// Why a batch was not written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BatchError {
@@ -177,42 +170,6 @@ impl Database {
             #[cfg(feature = "simulation")]
             Self::Memory(memory) => {
                 memory.drop_files_below(group, index);
-                Ok(())
-            }
-        }
-    }
-
-    /// Keeps table files of `group` from being merged. To be called before the deletion of its
-    /// entries is written: it then stays above all of them, in memory or in a file that is
-    /// never dropped as a whole, so that dropping files cannot take it away from entries that a
-    /// merge under way is just copying.
-    pub(crate) fn hold_merges(&self, group: GroupId) -> Result<Unmerged<'_>, rocksdb::Error> {
-        match self {
-            Self::Rocks(rocks) => Ok(Unmerged::Rocks(rocks.hold_merges(group)?)),
-            #[cfg(feature = "simulation")]
-            Self::Memory(memory) => Ok(Unmerged::Memory(memory, group)),
-        }
-    }
-
-    /// Merges all table files of `group`, so that what was deleted gives its space back.
-    pub(crate) fn merge(&self, group: GroupId) {
-        match self {
-            Self::Rocks(rocks) => rocks.merge(group),
-            // Deleted keys take no space there.
-            #[cfg(feature = "simulation")]
-            Self::Memory(_) => {}
-        }
-    }
-}
-
-impl Unmerged<'_> {
-    /// Deletes the group's table files but the newest, whose entries must all be deleted already.
-    pub(crate) fn drop_files(&self) -> Result<(), rocksdb::Error> {
-        match self {
-            Self::Rocks(unmerged) => unmerged.drop_files(),
-            #[cfg(feature = "simulation")]
-            Self::Memory(memory, group) => {
-                memory.drop_files_below(*group, u64::MAX);
                 Ok(())
             }
         }

@@ -167,12 +167,5 @@ mod tests {
         log.fill(25, values("new")).unwrap();
         assert_eq!(parts(&log), "[25..35] without [0..25, 35..100]");
         assert_eq!(log.read(25, 100, usize::MAX).unwrap(), values("new"));
-        // A group that has left and comes back finds nothing of it.
-        assert!(log.put_into_gap(50, values("old")).unwrap().is_some());
-        log.clear(None).unwrap();
-        assert_eq!(log.put_into_gap(60, values("late")).unwrap(), None);
-        drop(log);
-        let log = open(dir.path());
-        assert_eq!(parts(&log), "[] without []");
     }
 }

@@ -1,5 +1,4 @@
-//! What leaves a log for good: flows too old to be kept, what a snapshot takes the place of, and
-//! the log of a group that this node holds no more.
+//! What leaves a log for good: flows too old to be kept, and what a snapshot takes the place of.
 //!
 //! Invariant: that something is gone is durable before its space is given back, and a
 //! crash in between costs only space.
@@ -11,7 +10,7 @@ use super::fill::put_gap;
 use super::{GroupLog, put_first, truncate};
 use crate::group::LogState;
 use crate::operation::{Done, Edit};
-use crate::record::{Kind, gap_key, meta_key};
+use crate::record::gap_key;
 use crate::{GroupId, WriteError};
 
 impl GroupLog {
@@ -96,41 +95,6 @@ impl GroupLog {
         self.wait(&durable)
     }
 
-    /// Forgets the whole group, which has left this node for good: entries, floor, gaps and
-    /// committed index. The log is then as if it had never been written, and may begin anywhere.
-    /// Only the vote is kept, and `tombstone` beside it, or, without one, that of before: the group
-    /// may come back, and whom this node voted for, and how far the group had come, must not be
-    /// forgotten. It is one write: after a crash the group is as it was, or cleared. Blocks until
-    /// it is durable and the space is given back, and meanwhile holds up every other change of the
-    /// group: call it from a background thread, when the group's owner has stopped.
-    ///
-    /// # Errors
-    /// If the store takes no writes, or this write fails.
-    pub fn clear(&self, tombstone: Option<Bytes>) -> Result<(), WriteError> {
-        self.writable()?;
-        let id = self.group.id;
-        let database = &self.inner.core.database;
-        // Kept until the files are dropped: an entry appended now could already be in one of them.
-        let order = self.group.ordered();
-        let mut state = self.group.state();
-        let edits = clear(&mut state, id, tombstone);
-        let end = (state.epoch, 0);
-        drop(state);
-        // Before the write, see there.
-        let unmerged = database.hold_merges(id);
-        let (done, durable) = awaited();
-        self.submit_change(edits, Some(end), Some(done));
-        self.wait(&durable)?;
-        if let Err(error) = unmerged.and_then(|unmerged| unmerged.drop_files()) {
-            tracing::warn!(group = id.0, %error, "table files of a cleared group are merged away instead of dropped");
-        }
-        drop(order);
-        database.merge(id);
-        Ok(())
-    }
-}
-
-impl GroupLog {
     /// Waits for a callback. A simulation, which has no writer's thread, writes
     /// and syncs everything that waits.
     pub(super) fn wait(
@@ -171,41 +135,5 @@ fn forget(state: &mut LogState, id: GroupId, index: u64) -> Vec<Edit> {
     let first = gap.map_or(index, |gap| gap.1 + 1);
     state.first = Some(first).filter(|first| state.end.is_some_and(|end| *first < end));
     edits.push(put_first(id, first));
-    edits
-}
-
-/// Empties the state but for the vote and the tombstone and says what that changes on disk.
-fn clear(state: &mut LogState, id: GroupId, tombstone: Option<Bytes>) -> Vec<Edit> {
-    // From the very beginning: below the first flow there may be forgotten entries that
-    // no first index hides any more.
-    let mut edits = vec![Edit::DeleteEntries {
-        from: 0,
-        to: u64::MAX,
-    }];
-    for kind in [Kind::First, Kind::Floor, Kind::Committed] {
-        edits.push(Edit::Delete {
-            key: meta_key(id, kind).to_vec(),
-        });
-    }
-    for (first, _) in state.gaps.drain(..) {
-        edits.push(Edit::Delete {
-            key: gap_key(id, first).to_vec(),
-        });
-    }
-    if let Some(tombstone) = tombstone {
-        edits.push(Edit::Put {
-            key: meta_key(id, Kind::Tombstone).to_vec(),
-            payload: tombstone.to_vec(),
-        });
-        state.tombstone = Some(tombstone);
-    }
-    state.first = None;
-    state.floor = None;
-    state.end = None;
-    state.committed = None;
-    state.vouched_end = 0;
-    state.durable_end = 0;
-    state.tail.truncate(0);
-    state.epoch += 1;
     edits
 }

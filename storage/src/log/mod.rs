@@ -148,7 +148,7 @@ impl GroupLog {
     }
 
     /// Whether nothing is held but perhaps a vote and a tombstone: no entry, no floor, no committed
-    /// index. So is a log never written, and a cleared one.
+    /// index.
     pub fn is_empty(&self) -> bool {
         let state = self.group.state();
         state.end.is_none() && state.committed.is_none()
@@ -252,9 +252,21 @@ impl GroupLog {
         self.group.state().vote.clone()
     }
 
-    /// What [`GroupLog::clear`] was told to keep, when the group last left this node.
+    /// How far the log had come when an older program deleted it, as its group left the node.
     pub fn tombstone(&self) -> Option<Bytes> {
         self.group.state().tombstone.clone()
+    }
+
+    /// For tests: writes a tombstone as those programs did.
+    #[cfg(feature = "simulation")]
+    pub fn save_tombstone(&self, tombstone: Bytes) {
+        let _order = self.group.ordered();
+        let edit = Edit::Put {
+            key: meta_key(self.group.id, Kind::Tombstone).to_vec(),
+            payload: tombstone.to_vec(),
+        };
+        self.group.state().tombstone = Some(tombstone);
+        self.submit_change(vec![edit], None, None);
     }
 
     /// Notes how far the log is committed. Cheap: it rides in a later batch, or is written

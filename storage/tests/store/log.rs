@@ -627,3 +627,28 @@ fn committed_entries_on_their_way_stay_readable_when_a_snapshot_is_installed() {
         check(&log, start..start + 3, 1);
     }
 }
+
+#[test]
+fn groups_are_those_with_entries_a_floor_or_a_committed_index() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    for group in [1, 2, 4, 16] {
+        save_vote(&log(&store, group), "vote").unwrap();
+    }
+    log(&store, 4).save_tombstone(Bytes::from("left"));
+    append(&log(&store, 2), 0..1).unwrap();
+    log(&store, 3).purge(7, Bytes::new()).unwrap();
+    append(&log(&store, 16), 0..1).unwrap();
+    append(&log(&store, 5), 0..1).unwrap();
+    log(&store, 5).truncate_after(None).unwrap();
+    settle(&log(&store, 5));
+    let held = [2, 3, 16];
+    assert_eq!(store.groups().unwrap(), held.map(GroupId));
+    for group in 0..17 {
+        assert_eq!(log(&store, group).is_empty(), !held.contains(&group));
+    }
+    store.close();
+    let store = open(dir.path());
+    assert_eq!(store.groups().unwrap(), held.map(GroupId));
+    assert_eq!(log(&store, 4).tombstone(), Some(Bytes::from("left")));
+}

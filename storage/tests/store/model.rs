@@ -57,9 +57,6 @@ pub enum Step {
         group: u16,
         back: u64,
     },
-    Clear {
-        group: u16,
-    },
     Read {
         group: u16,
         from: u64,
@@ -83,7 +80,6 @@ pub fn step() -> impl Strategy<Value = Step> {
         2 => (group.clone(), 0..20_u64).prop_map(|(group, back)| Step::Forget { group, back }),
         1 => (group.clone(), any::<u32>()).prop_map(|(group, vote)| Step::Vote { group, vote }),
         2 => (group.clone(), 0..6_u64).prop_map(|(group, back)| Step::Commit { group, back }),
-        1 => group.clone().prop_map(|group| Step::Clear { group }),
         4 => (group, 0..150_u64, 0..100_u64, 0..20_000_usize)
             .prop_map(|(group, from, length, bytes_max)| Step::Read { group, from, length, bytes_max }),
         1 => Just(Step::Reopen),
@@ -113,7 +109,6 @@ pub struct Model {
     floor: Option<u64>,
     pub end: u64,
     vote: Option<Bytes>,
-    tombstone: Option<Bytes>,
     pub committed: Option<u64>,
 }
 
@@ -321,18 +316,6 @@ impl Pair {
                     self.log(group).save_committed(index, Bytes::from("c"));
                 }
             }
-            Step::Clear { group } => {
-                let model = &mut self.models[usize::from(group)];
-                // A log that has nothing leaves the tombstone of before.
-                let tombstone = (model.end > 0).then(|| marker(model.end));
-                *model = Model {
-                    vote: model.vote.take(),
-                    tombstone: tombstone.clone().or(model.tombstone.take()),
-                    ..Model::default()
-                };
-                self.log(group).clear(tombstone).unwrap();
-                assert!(self.log(group).is_empty());
-            }
             Step::Read {
                 group,
                 from,
@@ -415,7 +398,6 @@ impl Pair {
             assert_eq!(log.runs(), model.runs(), "runs of {group}");
             assert_eq!(log.gaps(), runs_of(&model.lacking), "gaps of {group}");
             assert_eq!(log.vote(), model.vote, "vote of {group}");
-            assert_eq!(log.tombstone(), model.tombstone, "tombstone of {group}");
             assert_eq!(
                 log.committed().map(|committed| committed.0),
                 model.committed,
