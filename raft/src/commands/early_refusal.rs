@@ -1,8 +1,8 @@
 //! Grabs that are refused from the board, without waking their shard: the stampede after the last
 //! unit, and the one before the start.
 //!
-//! Invariant: an early refusal is what the shard's actor would have answered at some moment since
-//! it was asked for. The board holds what is committed, and shows it before anybody is told, and
+//! Invariant: an early refusal is what the actor would have answered at some moment since it
+//! was asked for. The board holds what is committed, and shows it before anybody is told, and
 //! all that was committed before this stint before that is known to have begun; what is on its way
 //! may be committed, and seen on other nodes, before the board shows it, so an unsettled promotion
 //! goes to the actor; the lease says that nobody else has committed more; and what the shard has
@@ -32,7 +32,7 @@ pub struct EarlyRefusals {
 
 impl EarlyRefusals {
     /// Refuses a grab on the shard at `place` at once, if that is certain; otherwise
-    /// its shard's actor is to decide.
+    /// the actor is to decide.
     pub fn refuse(&self, group: &ShardGroup, place: Place, grab: &Grab) -> Option<Rejection> {
         // What waits came first. One of it may be the same grab.
         let term = group.stint_term()?;

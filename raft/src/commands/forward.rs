@@ -10,7 +10,7 @@ use crate::mailbox::question::{Each, Outcome};
 pub const PASS_ON: u16 = 1 << 15;
 
 /// Stands for the shard of grabs that each go to their own. Nodes of before know no such shard
-/// either, and are then asked for each grab by itself.
+/// either, and are then asked shard by shard.
 pub const ANY_SHARD: ShardId = ShardId(1 << 14);
 
 /// Clients' commands on their way to a leader. `C` is a list of commands, or on the
@@ -28,7 +28,7 @@ pub struct Forwarded<C> {
 pub enum ForwardAnswer {
     /// The shard's answers, in the order of the commands.
     Decided(Each<Outcome>),
-    /// This node does not lead the shard; nothing was done.
+    /// This node does not lead; nothing was done.
     Elsewhere {
         /// The node that does, if known.
         leader: Option<u64>,

@@ -5,5 +5,6 @@ pub mod board;
 pub mod detour;
 pub mod early_refusal;
 pub mod forward;
+mod journey;
 pub mod proposal;
 pub mod router;

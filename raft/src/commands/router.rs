@@ -1,13 +1,9 @@
-//! The way of commands to the leader of their shard, wherever that is: here, or forwarded, many to
-//! a frame; and again, until the deadline, while leaders change.
+//! The way of commands to the leader, wherever that is: here, or forwarded, many to a frame; and
+//! again, until the deadline, while leaders change.
 //!
-//! Invariant: a command whose outcome is unknown is repeated only if once more is
-//! the same as once, and however such a repeat is refused, the outcome stays
-//! unknown: the first may still take effect. What another node is to pass on goes from there to the
-//! leader, and no further.
+//! Invariant: what another node is to pass on goes from there to the leader, and no further.
 
 use std::iter::zip;
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +18,7 @@ use tokio::time::{Instant, sleep};
 use crate::commands::detour::Detour;
 use crate::commands::early_refusal::EarlyRefusals;
 use crate::commands::forward::{ANY_SHARD, ForwardAnswer, Forwarded, PASS_ON};
+use crate::commands::journey::{Journey, Tried, are_final};
 use crate::group::groups::Groups;
 use crate::log::group_id::SALES;
 use crate::log::types::TypeConfig;
@@ -30,7 +27,7 @@ use crate::peer::rpc::{self, Kind};
 use crate::peer::{CallError, Lane, Responder};
 use crate::world::spawn;
 
-/// The pause before a shard without a leader is asked again: the first, and the longest.
+/// The pause before a leader is looked for again: the first, and the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(40);
 
@@ -46,121 +43,9 @@ enum Way {
     Through(u64),
 }
 
-/// What asking one node came to.
-enum Tried {
-    /// An answer to each command.
-    Answered(Each<Outcome>),
-    /// Nothing was done; somebody else may lead.
-    NotDone {
-        leader: Option<u64>,
-    },
-    /// Nothing was done: it cannot be reached.
-    NotSent,
-    Unknown,
-}
-
-impl Tried {
-    /// What it came to for the command at `position` alone.
-    fn of_one(&self, position: usize) -> Tried {
-        match self {
-            Tried::Answered(outcomes) => Tried::Answered(smallvec![outcomes[position].clone()]),
-            Tried::NotDone { leader } => Tried::NotDone { leader: *leader },
-            Tried::NotSent => Tried::NotSent,
-            Tried::Unknown => Tried::Unknown,
-        }
-    }
-}
-
 /// The place of a shard; none for [`ANY_SHARD`].
 fn place(shard: ShardId) -> Option<Place> {
     (shard != ANY_SHARD).then(|| shard.place())
-}
-
-/// Whether none of the commands is to be tried again.
-fn are_final(commands: &[Command], outcomes: &[Outcome]) -> bool {
-    zip(commands, outcomes).all(|(command, outcome)| is_final(command, outcome))
-}
-
-/// Whether `outcome` is what the caller of `command` is to be told: it is not to be tried again.
-fn is_final(command: &Command, outcome: &Outcome) -> bool {
-    match outcome {
-        Err(Refusal::Unavailable) => false,
-        Err(Refusal::OutcomeUnknown) => !command.may_repeat(),
-        _ => true,
-    }
-}
-
-/// Commands that a first attempt did not bring to their end, and what they came to so far.
-struct Journey<'a> {
-    commands: &'a [Command],
-    outcomes: Each<Option<Outcome>>,
-    /// Whether an attempt may have taken effect, by command.
-    unknown: Each<bool>,
-}
-
-impl<'a> Journey<'a> {
-    fn of(commands: &'a [Command]) -> Self {
-        Journey {
-            commands,
-            outcomes: smallvec![None; commands.len()],
-            unknown: smallvec![false; commands.len()],
-        }
-    }
-
-    /// Positions of commands without an outcome, ascending.
-    fn open(&self) -> Each<usize> {
-        let positions = 0..self.commands.len();
-        positions
-            .filter(|position| self.outcomes[*position].is_none())
-            .collect()
-    }
-
-    /// Takes what an attempt at the commands at `open` came to; who
-    /// leads instead, if that was learnt.
-    fn take_all(&mut self, open: Each<usize>, tried: Tried) -> Option<u64> {
-        let outcomes = match tried {
-            Tried::Answered(outcomes) => outcomes,
-            Tried::NotDone { leader } => return leader,
-            Tried::NotSent => return None,
-            Tried::Unknown => smallvec![Err(Refusal::OutcomeUnknown); open.len()],
-        };
-        for (position, outcome) in open.into_iter().zip(outcomes) {
-            self.take(position, outcome);
-        }
-        None
-    }
-
-    /// Takes what the attempt at the command at `position` came to; it stays
-    /// open if it is to be tried again.
-    fn take(&mut self, position: usize, outcome: Outcome) {
-        if is_final(&self.commands[position], &outcome) {
-            // The attempt before may still take effect where this one did not.
-            let in_doubt = outcome.is_err() && self.may_have_happened(position);
-            self.outcomes[position] = Some(if in_doubt {
-                Err(Refusal::OutcomeUnknown)
-            } else {
-                outcome
-            });
-        } else if outcome == Err(Refusal::OutcomeUnknown) {
-            self.unknown[position] = true;
-        }
-    }
-
-    fn may_have_happened(&self, position: usize) -> bool {
-        self.unknown[position] && !self.commands[position].is_read()
-    }
-
-    /// The time is over: what is still open ends with what is known of it.
-    fn end(mut self) -> Each<Outcome> {
-        for position in self.open() {
-            self.outcomes[position] = Some(Err(if self.may_have_happened(position) {
-                Refusal::OutcomeUnknown
-            } else {
-                Refusal::Unavailable
-            }));
-        }
-        self.outcomes.into_iter().flatten().collect()
-    }
 }
 
 /// Finds leaders.
@@ -181,7 +66,7 @@ impl Router {
         }
     }
 
-    /// Has the leader of `shard` answer each command of `question`, in their order.
+    /// Has the leader answer each command of `question`, which are for `shard`, in their order.
     pub async fn ask(
         &self,
         shard: ShardId,
@@ -205,8 +90,19 @@ impl Router {
         }
     }
 
-    /// Has the leader answer grabs of any shards, in their order, without a task that waits: `told`
-    /// is given all outcomes on whatever thread has the last.
+    /// Has the leader answer grabs of any shards, in their order.
+    pub async fn ask_grabs(&self, grabs: Vec<Command>, deadline: Instant) -> Each<Outcome> {
+        let (way, question) = (self.way(0), Question::new(grabs));
+        let tried = self.attempt(way, ANY_SHARD, &question, deadline).await;
+        let grabs = question.commands();
+        match tried {
+            Tried::Answered(outcomes) if are_final(grabs, &outcomes) => outcomes,
+            tried => self.try_grabs_again(grabs, way, &tried, deadline).await,
+        }
+    }
+
+    /// The same without a task that waits: `told` is given all outcomes on whatever thread has the
+    /// last.
     ///
     /// If the actor never answers, nor does this: the caller has to keep the deadline, too.
     pub fn tell(
@@ -217,15 +113,7 @@ impl Router {
     ) {
         let router = self.clone();
         if self.leader(0) != Some(self.groups.node_id) {
-            let ask = async move {
-                let (way, question) = (router.way(0), Question::new(grabs));
-                let tried = router.attempt(way, ANY_SHARD, &question, deadline).await;
-                let grabs = question.commands();
-                told(match tried {
-                    Tried::Answered(outcomes) if are_final(grabs, &outcomes) => outcomes,
-                    tried => router.try_each_again(grabs, way, tried, deadline).await,
-                });
-            };
+            let ask = async move { told(router.ask_grabs(grabs, deadline).await) };
             return drop(self.groups.home.host(|| spawn(ask)));
         }
         let taker = move |grabs: &[Command], outcomes: Each<Outcome>| {
@@ -236,7 +124,7 @@ impl Router {
             let ask = async move {
                 let here = Some(Way::Leader(router.groups.node_id));
                 let tried = Tried::Answered(outcomes);
-                told(router.try_each_again(&grabs, here, tried, deadline).await);
+                told(router.try_grabs_again(&grabs, here, &tried, deadline).await);
             };
             home.host(|| spawn(ask));
         };
@@ -245,19 +133,31 @@ impl Router {
         mailbox.wake();
     }
 
-    /// Asks anew for grabs that were tried together, each by itself and of its own shard.
-    async fn try_each_again(
+    /// Asks anew for grabs that were tried together: those of each shard in their order, and of
+    /// that shard by name, as an older leader needs it.
+    async fn try_grabs_again(
         &self,
         grabs: &[Command],
         way: Option<Way>,
-        tried: Tried,
+        tried: &Tried,
         deadline: Instant,
     ) -> Each<Outcome> {
-        let again = grabs.iter().enumerate().map(|(position, grab)| {
-            let tried = (way, tried.of_one(position));
-            self.try_again(own_shard(grab), slice::from_ref(grab), tried, deadline)
+        let mut of_shards = vec![Vec::new(); usize::from(SHARDS)];
+        for (position, grab) in grabs.iter().enumerate() {
+            of_shards[usize::from(own_shard(grab).0)].push(position);
+        }
+        let again = zip(0.., &of_shards).map(|(shard, positions)| async move {
+            let grabs: Vec<Command> = positions.iter().map(|at| grabs[*at].clone()).collect();
+            let tried = (way, tried.of_some(positions));
+            self.try_again(ShardId(shard), &grabs, tried, deadline)
+                .await
         });
-        join_all(again).await.into_iter().flatten().collect()
+        let answered = join_all(again).await.into_iter().flatten();
+        let mut outcomes: Each<Outcome> = smallvec![Err(Refusal::OutcomeUnknown); grabs.len()];
+        for (position, outcome) in zip(of_shards.iter().flatten(), answered) {
+            outcomes[*position] = outcome;
+        }
+        outcomes
     }
 
     /// Asks anew, until the deadline, what the first attempt did not bring to its end.
@@ -334,7 +234,7 @@ impl Router {
         Some(Err(Refusal::Rejected(rejection)))
     }
 
-    /// Answers another node's question for a shard that it believes is led here.
+    /// Answers another node's question; it believes that this one leads.
     pub fn answer_forwarded(&self, forwarded: Forwarded<Each<Command>>, to: Responder) {
         let Forwarded {
             shard,
@@ -488,82 +388,5 @@ impl Router {
                 Tried::Unknown
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use qiang_engine::command::Code;
-    use qiang_engine::{Answer, PromotionId, Rejection};
-
-    use super::*;
-    use crate::mailbox::question::only_outcome;
-
-    fn promotion() -> PromotionId {
-        PromotionId::new("A").expect("an id")
-    }
-
-    /// A command that may be repeated, and may take effect.
-    fn delete() -> Command {
-        Command::DeletePromotion {
-            promotion_id: promotion(),
-        }
-    }
-
-    fn read() -> Command {
-        Command::GetPromotion {
-            promotion_id: promotion(),
-        }
-    }
-
-    fn not_found() -> Refusal {
-        Refusal::Rejected(Rejection::new(Code::PromotionNotFound, Some(promotion())))
-    }
-
-    /// What `command` comes to whose attempts come to these; the time is over after them.
-    fn told(command: Command, attempts: impl IntoIterator<Item = Outcome>) -> Outcome {
-        let commands = [command];
-        let mut journey = Journey::of(&commands);
-        for outcome in attempts {
-            journey.take_all(journey.open(), Tried::Answered(smallvec![outcome]));
-        }
-        only_outcome(journey.end())
-    }
-
-    #[test]
-    fn whatever_refuses_a_repeat_says_nothing_of_the_attempt_before() {
-        for refusal in [not_found(), Refusal::Overloaded, Refusal::Unavailable] {
-            let outcome = told(
-                delete(),
-                [Err(Refusal::OutcomeUnknown), Err(refusal.clone())],
-            );
-            assert_eq!(outcome, Err(Refusal::OutcomeUnknown), "{refusal:?}");
-            let outcome = told(delete(), [Err(Refusal::Unavailable), Err(refusal.clone())]);
-            assert_eq!(outcome, Err(refusal), "nothing had been done before");
-        }
-    }
-
-    #[test]
-    fn a_read_without_an_answer_has_done_nothing() {
-        for refusal in [not_found(), Refusal::Overloaded, Refusal::Unavailable] {
-            let outcome = told(read(), [Err(Refusal::OutcomeUnknown), Err(refusal.clone())]);
-            assert_eq!(outcome, Err(refusal));
-        }
-    }
-
-    #[test]
-    fn what_others_may_undo_is_not_done_again() {
-        let stop = Command::StopPromotion {
-            promotion_id: promotion(),
-            stopped: true,
-        };
-        let attempts = [Err(Refusal::OutcomeUnknown), Ok(Answer::Done)];
-        assert_eq!(told(stop, attempts), Err(Refusal::OutcomeUnknown));
-    }
-
-    #[test]
-    fn an_answer_ends_the_doubt() {
-        let answered = told(delete(), [Err(Refusal::OutcomeUnknown), Ok(Answer::Done)]);
-        assert_eq!(answered, Ok(Answer::Done));
     }
 }

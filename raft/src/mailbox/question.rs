@@ -1,4 +1,4 @@
-//! What a caller asks of a shard's actor: commands that are handed over
+//! What a caller asks of the actor: commands that are handed over
 //! together, and the answers to them.
 //!
 //! Invariant: every command handed over is answered exactly once. A reply that is dropped

@@ -74,7 +74,7 @@ impl Node {
         tasks.push(task);
     }
 
-    /// Has the leader of `shard` answer `command`, wherever it is; waits for one until `deadline`.
+    /// Has the leader answer a command for `shard`; waits for a leader until `deadline`.
     pub async fn ask(
         &self,
         shard: ShardId,
@@ -85,7 +85,7 @@ impl Node {
         only_outcome(self.ask_many(shard, &question, deadline).await)
     }
 
-    /// Has the leader of `shard` answer each command of `question`, as [`Node::ask`] would.
+    /// Has the leader answer each command of `question`, as [`Node::ask`] would.
     pub async fn ask_many(
         &self,
         shard: ShardId,
@@ -95,8 +95,13 @@ impl Node {
         self.inner.router.ask(shard, question, deadline).await
     }
 
-    /// Has the leader answer grabs of any shards, in their order, without a task that waits: `told`
-    /// is given all outcomes on whatever thread has the last.
+    /// Has the leader answer grabs of any shards, in their order.
+    pub async fn ask_grabs(&self, grabs: Vec<Command>, deadline: Instant) -> Each<Outcome> {
+        self.inner.router.ask_grabs(grabs, deadline).await
+    }
+
+    /// The same without a task that waits: `told` is given all outcomes on whatever thread has the
+    /// last.
     ///
     /// Where nobody answers, nor does this: whoever asks has to keep the deadline, too.
     pub fn tell(

@@ -1,15 +1,13 @@
-//! Grabs on their way to their shards, alone and in batches.
+//! Grabs on their way to the leader, alone and in batches.
 
 use std::time::Instant;
 
-use futures::future::join_all;
 use qiang_engine::command::{Grab, Granted};
-use qiang_engine::routing::SHARDS;
 use qiang_engine::{Answer, Command, Refusal};
-use qiang_raft::{Each, Outcome, Question, shard_of_grab};
+use qiang_raft::{Each, Outcome, shard_of_grab};
 
+use super::Service;
 use super::timeline::RefusalCounter;
-use super::{Service, shards};
 
 /// What grabs that were asked for together came to, in their order. A refusal is counted when it is
 /// taken.
@@ -54,37 +52,14 @@ impl Service {
         self.node.tell(grabs, deadline, told);
     }
 
-    /// Independent grabs, answered in their order. Those whose first items are on one shard go to
-    /// it together.
+    /// Independent grabs, decided and answered in their order.
     pub async fn grab_batch(
         &self,
         grabs: Vec<Grab>,
     ) -> impl Iterator<Item = Result<Granted, Refusal>> + use<> {
-        let deadline = self.deadline();
-        let mut ways = Vec::with_capacity(grabs.len());
-        // With room for more than an even share, so that few grow.
-        let room = 2 * grabs.len() / usize::from(SHARDS);
-        let mut of_shard: Vec<Vec<Command>> = shards().map(|_| Vec::with_capacity(room)).collect();
-        for grab in grabs {
-            let shard = usize::from(shard_of_grab(&grab).0);
-            ways.push(shard);
-            of_shard[shard].push(Command::Grab(grab));
-        }
-        let asked = shards().zip(of_shard).map(|(shard, commands)| async move {
-            if commands.is_empty() {
-                return Each::new();
-            }
-            let question = Question::new(commands);
-            self.node.ask_many(shard, &question, deadline).await
-        });
-        let outcomes = join_all(asked).await;
-        // Each way has its outcomes in the order of its grabs.
-        let mut outcomes: Vec<_> = outcomes.into_iter().map(Each::into_iter).collect();
-        let refusals = self.refusal_counter();
-        ways.into_iter().map(move |shard| {
-            let outcome = outcomes[shard].next();
-            granted_of(outcome.unwrap_or(Err(Refusal::OutcomeUnknown)), refusals)
-        })
+        let grabs = grabs.into_iter().map(Command::Grab).collect();
+        let outcomes = self.node.ask_grabs(grabs, self.deadline()).await;
+        Outcomes(outcomes.into_iter(), self.refusal_counter())
     }
 }
 
