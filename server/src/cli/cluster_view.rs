@@ -92,9 +92,24 @@ impl ClusterView {
         })
     }
 
-    /// The shards in order, then the meta group.
+    /// The group of the sales, then `meta`. An older node may have shards on several logs: then
+    /// each is a group.
     pub(crate) fn groups(&self) -> impl Iterator<Item = &GroupView> {
-        self.shards.iter().chain([&self.meta])
+        let logs = if self.has_one_log() { 1 } else { usize::MAX };
+        self.shards.iter().take(logs).chain([&self.meta])
+    }
+
+    fn has_one_log(&self) -> bool {
+        self.shards.windows(2).all(|pair| pair[0].is_like(&pair[1]))
+    }
+
+    /// What people call one of its [groups](Self::groups).
+    pub(crate) fn name_of(&self, group: &GroupView) -> String {
+        match group.shard {
+            None => "meta".to_owned(),
+            Some(_) if self.has_one_log() => "sales".to_owned(),
+            Some(shard) => shard.to_string(),
+        }
     }
 
     /// The node of this number, if it belongs to the cluster.
@@ -104,7 +119,7 @@ impl ClusterView {
 
     /// How many groups there are.
     pub(crate) fn groups_count(&self) -> usize {
-        self.shards.len() + 1
+        self.groups().count()
     }
 
     /// How many groups have the voters and the leader that they should have.
@@ -115,10 +130,12 @@ impl ClusterView {
 }
 
 impl GroupView {
-    /// The shard's number, or `meta`.
-    pub(crate) fn name(&self) -> String {
-        self.shard
-            .map_or_else(|| "meta".to_owned(), |shard| shard.to_string())
+    /// Whether both have the same members and leader, and are to have.
+    fn is_like(&self, other: &Self) -> bool {
+        (self.leader, self.planned_leader) == (other.leader, other.planned_leader)
+            && (self.has_quorum, self.changing) == (other.has_quorum, other.changing)
+            && (&self.voters, &self.learners) == (&other.voters, &other.learners)
+            && self.planned_voters == other.planned_voters
     }
 
     /// Whether it is the group of the cluster's own state.

@@ -140,7 +140,7 @@ pub(super) async fn rebalance(
     done(
         out,
         revision,
-        &format!("{} groups were changed", moves.len()),
+        "replicas and leaders are where they should be",
     )
 }
 

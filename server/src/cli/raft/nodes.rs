@@ -190,10 +190,14 @@ pub(super) async fn drain(
 /// How many groups a node does not lead.
 pub(super) fn drained(view: &ClusterView, node: u64) -> Result<Stage, Failure> {
     let stays = |group: &&GroupView| group.planned_leader == Some(node);
-    let stays: Vec<String> = view.groups().filter(stays).map(GroupView::name).collect();
+    let stays: Vec<String> = view
+        .groups()
+        .filter(stays)
+        .map(|group| view.name_of(group))
+        .collect();
     if !stays.is_empty() {
         return Err(Failure::Check(format!(
-            "no other node can lead these shards, which node {node} goes on leading: {}",
+            "no other node can lead these groups, which node {node} goes on leading: {}",
             stays.join(", ")
         )));
     }

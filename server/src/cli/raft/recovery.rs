@@ -94,8 +94,7 @@ pub(super) fn told(recovered: &Value) -> String {
         listed(&numbers)
     };
     format!(
-        "{} groups go on with nodes {}; nodes {} are out of the cluster. This is incarnation {}",
-        recovered["groups"],
+        "the cluster goes on with nodes {}; nodes {} are out of the cluster. This is incarnation {}",
         numbers("survivors"),
         numbers("abandoned"),
         recovered["incarnation"]

@@ -5,7 +5,7 @@ use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use serde_json::Value;
 
 use super::super::output::{Output, printable, table, tell};
-use super::super::{Client, ClusterView, Failure, GroupView};
+use super::super::{Client, ClusterView, Failure};
 
 /// Whom to ask.
 #[derive(Debug, Clone, Copy, Args)]
@@ -123,7 +123,7 @@ pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
     let lost = view
         .groups()
         .filter(|group| group.has_quorum == Some(false));
-    let lost: Vec<String> = lost.map(GroupView::name).collect();
+    let lost: Vec<String> = lost.map(|group| view.name_of(group)).collect();
     if lost.is_empty() {
         return Ok(());
     }

@@ -91,6 +91,17 @@ fn a_group_without_a_quorum_is_exit_code_6_and_named() {
 }
 
 #[test]
+fn shards_on_one_log_are_one_group() {
+    let mut told = told();
+    told["shards"] = (0..16)
+        .map(|shard| group(Some(shard), None, &[1]))
+        .collect();
+    let failure = status::check_quorum(&view(&told)).unwrap_err().to_string();
+    let named = "1 of 2 groups have no leader with a quorum: sales.";
+    assert!(failure.starts_with(named), "{failure}");
+}
+
+#[test]
 fn the_reason_of_a_fault_is_told() {
     let mut told = told();
     told["nodes"][1]["fault"] = json!("no space left on device");
@@ -161,10 +172,10 @@ fn a_node_has_left_only_when_the_document_has_forgotten_it() {
 #[test]
 fn a_node_is_drained_when_it_leads_nothing_not_even_the_meta_group() {
     let mut told = told();
-    told["shards"][0]["planned_leader"] = json!(2);
+    told["shards"][0]["planned_leader"] = json!(3);
     let done = |told: &Value| nodes::drained(&view(told), 1).unwrap().done;
     assert_eq!(done(&told), 1);
-    told["shards"][0]["leader"] = json!(2);
+    told["shards"][0]["leader"] = json!(3);
     assert_eq!(done(&told), 2);
     told["meta"]["leader"] = json!(2);
     assert!(nodes::drained(&view(&told), 1).unwrap().is_over());
@@ -240,7 +251,7 @@ fn recovery_names_who_is_out_before_and_after() {
         json!({"incarnation": 2, "survivors": [3, 4], "abandoned": [1, 2], "groups": 17});
     assert_eq!(
         recovery::told(&recovered),
-        "17 groups go on with nodes 3 and 4; nodes 1 and 2 are out of the cluster. This is incarnation 2"
+        "the cluster goes on with nodes 3 and 4; nodes 1 and 2 are out of the cluster. This is incarnation 2"
     );
     let mut told = told();
     told["meta"]["has_quorum"] = json!(false);

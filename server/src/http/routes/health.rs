@@ -66,7 +66,7 @@ pub(crate) fn readiness(status: &NodeReport) -> Result<(), Problem> {
     if let Some(first) = shards.first() {
         let count = shards.len();
         let detail = format!(
-            "{count} of {} groups do not serve; {}: {}",
+            "{count} of {}, shards and meta, do not serve; {}: {}",
             hosted().count(),
             first.shard,
             first.reason

@@ -4,7 +4,7 @@
 //! Invariant: no process of a demo outlives it.
 
 use qiang_tests::{
-    Client, Place, Run, binary, comes_true, free_neighbours, run, run_unread, wait_until,
+    Client, Place, Redis, Run, binary, comes_true, free_neighbours, run, run_unread, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::{Value, json};
@@ -298,6 +298,41 @@ fn a_demo_is_a_cluster_with_promotions_to_grab_and_gone_at_ctrl_c() {
 }
 
 #[test]
+fn the_redis_command_that_a_demo_prints_is_granted_at_the_printed_port() {
+    let files = Files::new();
+    let (out, data) = (
+        files.home.path().join("out"),
+        files.home.path().join("data"),
+    );
+    let base_port = free_neighbours(1).to_string();
+    let data = data.to_str().expect("a plain path");
+    let arguments = [
+        "demo",
+        "--nodes",
+        "1",
+        "--base-port",
+        &base_port,
+        "--data-dir",
+        data,
+    ];
+    let _demo = Beside::start(&arguments.map(str::to_owned), &out);
+    let printed = wait_until(READY_WITHIN, "the demo has said what to try", || {
+        let printed = read(&out);
+        if printed.contains("Ctrl-C stops the demo.") {
+            Ok(printed)
+        } else {
+            Err(printed)
+        }
+    });
+    let (port, command) = printed
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("redis-cli -p ")?.split_once(' '))
+        .unwrap_or_else(|| panic!("no line for redis-cli in {printed}"));
+    let answer = Redis::connect(&format!("127.0.0.1:{port}")).ask(command);
+    assert!(answer.contains(r#""outcome":"granted""#), "{answer}");
+}
+
+#[test]
 fn no_node_outlives_a_demo_that_is_killed() {
     let mut demo = Demo::start(2);
     demo.signal(Signal::KILL);
@@ -489,11 +524,11 @@ fn a_lost_data_centre_is_shown_and_recovered_from_the_command_line() {
     demo.kill(1);
     demo.kill(2);
     let status = demo.raft(3, &["status"]);
-    status.fails_naming(6, &["17 of 17 groups"]);
+    status.fails_naming(6, &["2 of 2 groups"]);
     // A script that reads no further than it needs to is told the same.
     let mut status_unread = Command::new(binary());
     status_unread.args(["raft", "status", "--server", demo.address(3)]);
-    run_unread(&mut status_unread).fails_naming(6, &["17 of 17 groups"]);
+    run_unread(&mut status_unread).fails_naming(6, &["2 of 2 groups"]);
     let silent = status
         .stdout
         .lines()
