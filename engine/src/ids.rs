@@ -214,7 +214,8 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// A shard's place among those that share its log, from 0: what names it within the log.
+/// A shard's place among those that share its log, from 0: what names it within the log. It is
+/// the shard's number, but in the logs of a directory that had several.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]

@@ -10,7 +10,7 @@ use super::together::{AllShards, Records, Together};
 use super::{DecisionContext, Shard};
 use crate::command::{Code, Rejection};
 use crate::ids::{OrderId, Place, PromotionId, UnixMs};
-use crate::order::{Item, Items, OrderState, ReturnReason, Told};
+use crate::order::{Item, Items, OrderState, ReturnReason};
 use crate::record::{Record, ReturnedFrom};
 
 /// What becomes of an order that was granted, and thereby of all its parts.
@@ -162,11 +162,7 @@ impl AllShards<'_> {
             Some((part.place, record))
         };
         let mut records: Records = parts.iter().filter_map(record).collect();
-        let told = match outcome {
-            Outcome::Confirmed => Told::Confirmed,
-            Outcome::Returned(_) => Told::Returned,
-        };
-        records.extend(self.told(home, told, now));
+        records.extend(self.note_told(home, outcome, now));
         records
     }
 }

@@ -179,8 +179,22 @@ impl AllShards<'_> {
         Some(((part.place, part.slot + 1), records))
     }
 
+    /// What notes at its home how an order has ended, if it is an old one.
+    pub(super) fn note_told(
+        self,
+        home: Part,
+        outcome: Outcome,
+        now: UnixMs,
+    ) -> Option<(Place, Record)> {
+        let told = match outcome {
+            Outcome::Confirmed => Told::Confirmed,
+            Outcome::Returned(_) => Told::Returned,
+        };
+        self.told(home, told, now)
+    }
+
     /// What notes at an old order's home that all its guests know this.
-    pub(super) fn told(self, home: Part, after: Told, now: UnixMs) -> Option<(Place, Record)> {
+    fn told(self, home: Part, after: Told, now: UnixMs) -> Option<(Place, Record)> {
         let record = self.shard(home.place).told(home.slot, after, now)?;
         Some((home.place, record))
     }

@@ -161,13 +161,7 @@ impl Node {
                 .into_iter()
                 .filter(|id| *id != self.node_id() && can_lead(id) && self.is_well(&raft, *id))
                 .collect();
-            candidates.sort_by_key(|id| {
-                (
-                    cluster.nodes[id].info.dc != *own_dc,
-                    (u64::from(group.0) + id) % 7,
-                    *id,
-                )
-            });
+            candidates.sort_by_key(|id| (cluster.nodes[id].info.dc != *own_dc, *id));
             Some((group, candidates))
         });
         let all = led.map(|(group, candidates)| async move {

@@ -19,9 +19,10 @@ impl Node {
         let groups = &self.inner.groups;
         let lease = self.inner.options.timing.lease();
         let shards = || (0..SHARDS).map(ShardId);
+        let lacking_entries = self.lacking_entries();
         let status = |shard| {
             let mut status = groups.shards.status(shard, lease);
-            status.lacking_entries = self.lacking_entries(shard);
+            status.lacking_entries = lacking_entries;
             status
         };
         let mut statuses: Vec<GroupStatus> = shards().map(status).collect();
@@ -42,9 +43,9 @@ impl Node {
         statuses
     }
 
-    /// How many older entries of a shard's log are still to come here.
-    fn lacking_entries(&self, shard: ShardId) -> u64 {
-        let reader = self.flow_reader(shard);
+    /// How many older entries of the shards' log are still to come here.
+    fn lacking_entries(&self) -> u64 {
+        let reader = self.flow_reader(ShardId(0));
         let gaps = reader.map(|reader| gaps_of(self.store(), &reader.log));
         let gaps = gaps.unwrap_or_default();
         gaps.iter().map(|gap| gap.end - gap.start).sum()

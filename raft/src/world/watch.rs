@@ -130,11 +130,6 @@ impl<T> Receiver<T> {
         self.changed().await.is_ok()
     }
 
-    /// Takes the present value for seen.
-    pub fn mark_seen(&mut self) {
-        self.take_change();
-    }
-
     /// Whether there is a value that was not seen; it counts as seen from now on.
     fn take_change(&mut self) -> bool {
         let version = self.shared.version.load(Ordering::Acquire);

@@ -7,7 +7,7 @@ use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, ShardId};
 use super::{Service, as_read};
 
 /// The shard that is asked about orders: all shards decide about them together.
-const ANY_SHARD: ShardId = ShardId(0);
+const ASKED_SHARD: ShardId = ShardId(0);
 
 /// A cancellation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl Service {
     }
 
     async fn ask_about_order(&self, command: Command) -> Result<Order, Refusal> {
-        match self.ask(ANY_SHARD, command, self.deadline()).await? {
+        match self.ask(ASKED_SHARD, command, self.deadline()).await? {
             Answer::Order(order) => Ok(*order),
             _ => Err(Refusal::OutcomeUnknown),
         }

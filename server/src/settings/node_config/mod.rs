@@ -133,8 +133,7 @@ section! {
 section! {
     /// The log on disk.
     StorageSection {
-        /// Accepted and without effect: 0, 1, 2, 4, 8 or 16. All shards of a cluster that begins
-        /// here share one log.
+        /// Accepted and without effect: 0, 1, 2, 4, 8 or 16. All shards share one log.
         logs: u16 = 0,
         /// Bytes of one memtable, and so about the size of one write-ahead file; up to
         /// four exist while the disk lags.
