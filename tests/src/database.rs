@@ -151,6 +151,12 @@ impl Database {
         self.home.path().join("socket")
     }
 
+    /// A starting MySQL or MariaDB deletes the temporary tables in this folder, whoever has made
+    /// them, and MariaDB crashes when one of its own goes missing.
+    fn own_temporary_files(&self) -> String {
+        format!("--tmpdir={}", self.home.path().display())
+    }
+
     fn install(&self) {
         let data = self.data.to_str().expect("a path of ours is text");
         let mut install = match self.kind {
@@ -158,7 +164,7 @@ impl Database {
                 let program = find_mysql("mysqld").expect("found before");
                 let mut install = unprivileged(&program);
                 install.args(["--no-defaults", "--initialize-insecure"]);
-                install.arg(format!("--datadir={data}"));
+                install.args([format!("--datadir={data}"), self.own_temporary_files()]);
                 install
             }
             Kind::MariaDb => {
@@ -168,6 +174,7 @@ impl Database {
                     "--no-defaults",
                     "--skip-test-db",
                     &format!("--datadir={data}"),
+                    &self.own_temporary_files(),
                 ]);
                 install.arg("--auth-root-authentication-method=normal");
                 install
@@ -214,6 +221,7 @@ impl Database {
                 let mut server = unprivileged(&program.expect("found before"));
                 server.arg("--no-defaults").arg("--datadir").arg(data);
                 server.arg("--socket").arg(socket).args(["--port", &port]);
+                server.arg(self.own_temporary_files());
                 server.args(["--bind-address=127.0.0.1", "--skip-name-resolve"]);
                 server.args(["--ssl-cert", &certificate, "--ssl-key", &key]);
                 if self.kind == Kind::MySql {

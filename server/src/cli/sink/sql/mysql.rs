@@ -69,15 +69,9 @@ impl Database for MySql {
     fn execute_with(&mut self, statement: &Statement, rows: Vec<Given>) -> Result<u64, Error> {
         let values = match statement {
             Statement::OfArray(statement) => {
-                // Prepared anew each time: MariaDB 10.11 was seen to crash in such an update of a
-                // join, and second runs of prepared ones are known for that.
-                let rows = in_json(&rows)?;
-                let prepared = self.0.prep(statement).map_err(|error| told(&error))?;
-                let run = self.0.exec_drop(&prepared, (rows,));
+                let run = self.0.exec_drop(statement, (in_json(&rows)?,));
                 run.map_err(|error| told(&error))?;
-                let changed = self.0.affected_rows();
-                self.0.close(prepared).map_err(|error| told(&error))?;
-                return Ok(changed);
+                return Ok(self.0.affected_rows());
             }
             Statement::OfValues(values) => values,
         };
