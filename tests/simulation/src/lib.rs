@@ -48,6 +48,10 @@ use std::time::Duration;
 
 pub use trace::Trace;
 
+/// As in the product.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// How a run is shaped.
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {

@@ -274,8 +274,9 @@ impl Machine {
         self.disk.set_full(false);
         if let Some(process) = self.process.take() {
             process.life.kill();
+            // Not once it is down: what a crash happened to leave was never said to be synced.
+            self.synced_changes = self.disk.synced_changes();
         }
-        self.synced_changes = self.disk.synced_changes();
         self.disk
             .crash(|unsynced| Random.random_range(0..=unsynced));
     }

@@ -25,6 +25,10 @@ const UPGRADES_ONE_IN: u32 = 3;
 /// How long a cluster that is well may take to speak a protocol that all of its nodes know.
 const SPOKEN_WITHIN: Duration = Duration::from_secs(30);
 
+/// Only the newer protocol asks for others' clocks. Until they are heard, a leader may doubt that
+/// its own was set right; then it closes what is over.
+const CLOCKS_COMPARED_WITHIN: Duration = Duration::from_secs(2);
+
 /// In some runs has the first of these machines, which begins the cluster, start the older program,
 /// and some of the others; whether this is such a run.
 pub fn begin_older(stage: &Stage, machines: &[u64]) -> bool {
@@ -43,14 +47,14 @@ pub fn begin_older(stage: &Stage, machines: &[u64]) -> bool {
     true
 }
 
-/// Waits until all speak the newer protocol.
+/// Waits until all speak the newer protocol, and have gone by each other's clocks for a while.
 pub async fn all_speak_newer(stage: &Stage) -> Result<(), String> {
     let until = Instant::now() + SPOKEN_WITHIN;
     loop {
         let mut members = stage.members().into_iter();
         let older = members.find(|(_, process)| process.node.protocol() < protocol::NEWEST);
         match older {
-            None => return Ok(()),
+            None => break,
             Some((id, _)) if Instant::now() >= until => {
                 return Err(format!(
                     "node {id} does not come to speak the newer protocol"
@@ -59,6 +63,8 @@ pub async fn all_speak_newer(stage: &Stage) -> Result<(), String> {
             Some(_) => sleep(Duration::from_millis(100)).await,
         }
     }
+    sleep(CLOCKS_COMPARED_WITHIN).await;
+    Ok(())
 }
 
 /// Leaves a promotion that is closed and has no orders, as others here seldom are. The record that
