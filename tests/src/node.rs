@@ -445,6 +445,8 @@ impl Node {
             .args(&self.flags)
             .current_dir(self.home.path())
             .env("NO_COLOR", "1")
+            // The default writes 64 MiB at each start, which is most of what a short test costs.
+            .env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576")
             .envs(self.environment.iter().map(|(name, value)| (name, value)));
         if self.is_numbered {
             command.args(["--node-id", &self.id.to_string()]);

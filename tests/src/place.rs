@@ -5,8 +5,10 @@
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// Clusters that run at the same time.
-const PLACES: usize = 2;
+/// Clusters that run at the same time: one more than there are cores.
+fn places() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from) + 1
+}
 
 static TAKEN: Mutex<usize> = Mutex::new(0);
 static LEFT: Condvar = Condvar::new();
@@ -19,7 +21,7 @@ impl Place {
     /// Waits until there is one.
     pub fn take() -> Self {
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_full = |taken: &mut usize| *taken == PLACES;
+        let is_full = |taken: &mut usize| *taken >= places();
         let waited = LEFT.wait_while(taken, is_full);
         *waited.unwrap_or_else(PoisonError::into_inner) += 1;
         Self(())

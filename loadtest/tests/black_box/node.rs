@@ -63,6 +63,7 @@ impl Node {
             .arg(home.path().join("data"))
             .args(["--listen", &address])
             .args(["--peer-listen", &format!("127.0.0.1:{}", free_port())])
+            .env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
