@@ -25,6 +25,20 @@ pub enum Tried {
 }
 
 impl Tried {
+    /// What pieces of so many commands each came to together.
+    pub fn of_all(mut pieces: Vec<(usize, Tried)>) -> Tried {
+        let is_undone = |tried: &Tried| matches!(tried, Tried::NotDone { .. } | Tried::NotSent);
+        if pieces.iter().all(|(_, tried)| is_undone(tried)) {
+            return pieces.pop().map_or(Tried::NotSent, |(_, tried)| tried);
+        }
+        let outcomes = pieces.into_iter().flat_map(|(count, tried)| match tried {
+            Tried::Answered(outcomes) => outcomes,
+            Tried::NotDone { .. } | Tried::NotSent => smallvec![Err(Refusal::Unavailable); count],
+            Tried::Unknown => smallvec![Err(Refusal::OutcomeUnknown); count],
+        });
+        Tried::Answered(outcomes.collect())
+    }
+
     /// What it came to for the commands at these positions.
     pub fn of_some(&self, positions: &[usize]) -> Tried {
         match self {
@@ -193,6 +207,24 @@ mod tests {
         };
         let attempts = [Err(Refusal::OutcomeUnknown), Ok(Answer::Done)];
         assert_eq!(told(stop, attempts), Err(Refusal::OutcomeUnknown));
+    }
+
+    #[test]
+    fn of_pieces_nothing_was_done_only_if_that_is_so_of_each() {
+        let elsewhere = || Tried::NotDone { leader: Some(2) };
+        let undone = Tried::of_all(vec![(2, Tried::NotSent), (1, elsewhere())]);
+        assert!(matches!(undone, Tried::NotDone { leader: Some(2) }));
+        let done = Tried::Answered(smallvec![Ok(Answer::Done)]);
+        let mixed = Tried::of_all(vec![(1, done), (2, Tried::Unknown), (1, elsewhere())]);
+        let Tried::Answered(outcomes) = mixed else {
+            panic!("some were answered");
+        };
+        let unknown = Err(Refusal::OutcomeUnknown);
+        let undone = Err(Refusal::Unavailable);
+        assert_eq!(
+            outcomes[..],
+            [Ok(Answer::Done), unknown.clone(), unknown, undone]
+        );
     }
 
     #[test]

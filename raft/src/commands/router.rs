@@ -34,6 +34,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(40);
 /// How long the leader is waited for on behalf of another node: longer than anybody waits there.
 const PASSED_ON_MAX: Duration = Duration::from_mins(1);
 
+/// Commands that are forwarded as one question. A refusal may show an order of some 15 KB, and all
+/// answers must fit a frame.
+const FORWARDED_MAX: usize = 1024;
+
 /// Whom commands are given to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Way {
@@ -92,6 +96,9 @@ impl Router {
 
     /// Has the leader answer grabs of any shards, in their order.
     pub async fn ask_grabs(&self, grabs: Vec<Command>, deadline: Instant) -> Each<Outcome> {
+        if grabs.is_empty() {
+            return Each::new();
+        }
         let (way, question) = (self.way(0), Question::new(grabs));
         let tried = self.attempt(way, ANY_SHARD, &question, deadline).await;
         let grabs = question.commands();
@@ -355,7 +362,25 @@ impl Router {
         stopped() && alone()
     }
 
+    /// Sends commands to another node, in their order.
     async fn forward(
+        &self,
+        way: Way,
+        shard: ShardId,
+        commands: &[Command],
+        deadline: Instant,
+    ) -> Tried {
+        if commands.len() <= FORWARDED_MAX {
+            return self.forward_piece(way, shard, commands, deadline).await;
+        }
+        let pieces = commands.chunks(FORWARDED_MAX).map(|piece| async move {
+            let tried = self.forward_piece(way, shard, piece, deadline).await;
+            (piece.len(), tried)
+        });
+        Tried::of_all(join_all(pieces).await)
+    }
+
+    async fn forward_piece(
         &self,
         way: Way,
         shard: ShardId,

@@ -10,7 +10,7 @@ use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::actor::Actor;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::seen::Met;
-use qiang_engine::{ShardId, protocol};
+use qiang_engine::protocol;
 
 use crate::group::contacts::Contacts;
 use crate::group::deleted_flows::DeletedFlows;
@@ -238,20 +238,22 @@ impl ShardGroup {
         self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A shard of this group.
-    pub fn status(&self, shard: ShardId, lease: Duration) -> GroupStatus {
-        let facade = &self.shards[usize::from(shard.0)];
+    /// Its shards, in order, by one look at Raft.
+    pub fn statuses(&self, lease: Duration) -> impl Iterator<Item = GroupStatus> {
         let status = self.look(|metrics| raft_status(metrics, lease));
         let mut status = status.unwrap_or_else(GroupStatus::unknown);
-        status.group = shard.to_string();
         status.applied_index = *self.applied.borrow();
         status.deciding = self.deciding.load(Ordering::Relaxed);
         status.pending_entries = self.pending.load(Ordering::Relaxed);
         status.mailbox_depth = self.mailbox.depth();
-        status.orders = facade.orders.load(Ordering::Relaxed);
-        status.digest = *facade.lock_digest();
         status.stopped = self.stopped().or(status.stopped);
-        status
+        let shards = self.shards.iter().enumerate();
+        shards.map(move |(shard, facade)| GroupStatus {
+            group: shard.to_string(),
+            orders: facade.orders.load(Ordering::Relaxed),
+            digest: *facade.lock_digest(),
+            ..status.clone()
+        })
     }
 }
 

@@ -20,12 +20,11 @@ impl Node {
         let lease = self.inner.options.timing.lease();
         let shards = || (0..SHARDS).map(ShardId);
         let lacking_entries = self.lacking_entries();
-        let status = |shard| {
-            let mut status = groups.shards.status(shard, lease);
-            status.lacking_entries = lacking_entries;
-            status
-        };
-        let mut statuses: Vec<GroupStatus> = shards().map(status).collect();
+        let statuses = groups.shards.statuses(lease).map(|status| GroupStatus {
+            lacking_entries,
+            ..status
+        });
+        let mut statuses: Vec<GroupStatus> = statuses.collect();
         let mut meta = GroupStatus::unknown();
         if let Some(raft) = groups.raft(META_GROUP) {
             meta = raft.look(|metrics| raft_status(metrics, lease));

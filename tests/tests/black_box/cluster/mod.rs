@@ -6,6 +6,7 @@
 //! is oversold; and what is refused has changed nothing. The drills print what they
 //! measured; no figure is asserted.
 
+mod batches;
 mod clocks;
 mod failover;
 mod founder;
