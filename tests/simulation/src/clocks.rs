@@ -52,10 +52,9 @@ impl Clocks {
         self.right.now()
     }
 
-    /// The latest time that one says, or has ever said.
+    /// The latest time that a node may go by, or has ever gone by.
     pub fn latest(&self) -> UnixMs {
-        self.said(self.ahead_ms.values().max())
-            .max(self.latest_before)
+        self.said(self.believed().max()).max(self.latest_before)
     }
 
     /// The earliest time that one says.
@@ -63,13 +62,19 @@ impl Clocks {
         self.said(self.ahead_ms.values().min())
     }
 
-    /// The earliest time that a node may go by: it follows a jump only when that has lasted, and
-    /// may stand still before it sees the jump.
+    /// The earliest time that a node may go by.
     pub fn earliest_believed(&self) -> UnixMs {
+        self.said(self.believed().min())
+    }
+
+    /// How far ahead a node may take the time to be: it follows a jump only when that has lasted,
+    /// and may stand still before it sees the jump.
+    fn believed(&self) -> impl Iterator<Item = &i64> {
         let former = self.former.iter();
         let lately = former.filter(|(_, set)| set.elapsed() < 2 * JUMP_BELIEVED_AFTER);
-        let believed = lately.map(|(ahead_ms, _)| ahead_ms);
-        self.said(believed.chain(self.ahead_ms.values()).min())
+        lately
+            .map(|(ahead_ms, _)| ahead_ms)
+            .chain(self.ahead_ms.values())
     }
 
     fn said(&self, ahead_ms: Option<&i64>) -> UnixMs {

@@ -53,7 +53,7 @@ const STILL_COME_MS: u64 = 300;
 
 /// How long after its end, by the clock that is furthest behind, a promotion may still
 /// not be closed once all is well.
-const CLOSED_WITHIN_MS: u64 = 1_000;
+pub const CLOSED_WITHIN_MS: u64 = 1_000;
 
 /// What is known of a promotion.
 #[derive(Debug, Clone)]

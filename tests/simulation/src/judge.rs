@@ -11,7 +11,7 @@ use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::shard::Shard;
 use qiang_engine::{OrderId, PromotionId, Record, ShardId};
 use qiang_raft::{Flow, FlowError, FlowQuery};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::backup::{self, Saved};
 use crate::buyers::{Asked, Book, Told, order_id};
@@ -24,6 +24,9 @@ use crate::story::Stage;
 
 /// After so long another backup is taken, where orders were forgotten since the last.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// For so long: until then all is over that expires or is forgotten soon.
+const HELD_BY_ALL_WITHIN: Duration = Duration::from_mins(2);
 
 /// What was seen before.
 #[derive(Default)]
@@ -140,7 +143,11 @@ async fn judged_shards(stage: &Arc<Stage>) -> Result<Vec<Shard>, String> {
     let members = stage.members();
     let mut saved = backup::of_settled(stage).await?;
     // Time goes on, and orders may have been forgotten since.
+    let until = Instant::now() + HELD_BY_ALL_WITHIN;
     while !is_held_by_all(&members, &saved)? {
+        if Instant::now() >= until {
+            return Err("the nodes are never all where a backup ends".to_owned());
+        }
         sleep(AGAIN_AFTER).await;
         saved = backup::of_settled(stage).await?;
     }
@@ -172,6 +179,10 @@ fn is_held_by_all(members: &[(u64, Process)], saved: &Saved) -> Result<bool, Str
         for (status, shard) in statuses.iter().zip(&saved.shards) {
             match status.digest.filter(|_| status.hosted) {
                 Some((index, _)) if index > saved.end => return Ok(false),
+                // It has not heard yet of what the time has brought.
+                Some((index, digest)) if index < saved.end && digest != shard.digest() => {
+                    return Ok(false);
+                }
                 Some((index, digest)) if digest != shard.digest() => {
                     return Err(format!(
                         "shard {}: node {id} at {index} differs from the backup",

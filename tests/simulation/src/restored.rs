@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_engine::Shard;
+use tokio::time::sleep;
 
 use crate::backup::{self, Saved};
 use crate::buyers::{self, Book, Told, order_id};
@@ -87,7 +88,12 @@ async fn grow_amid_faults(stage: &Arc<Stage>, judge: &mut Judge) -> Result<(), S
 
 /// Holds what there is against what the backup had.
 async fn judge_restored(stage: &Arc<Stage>, saved: &Saved, book: &Book) -> Result<(), String> {
-    let restored = backup::of_settled(stage).await?.shards;
+    let mut restored = backup::of_settled(stage).await?.shards;
+    if hours::judge(stage, &restored).is_err() {
+        // It may have begun only just now.
+        sleep(Duration::from_millis(hours::CLOSED_WITHIN_MS)).await;
+        restored = backup::of_settled(stage).await?.shards;
+    }
     judge_offers(stage, &restored, "in the restored cluster");
     hours::judge(stage, &restored)?;
     partners::note_all(stage, &restored);

@@ -60,6 +60,10 @@ const LOSES_ANOTHER_ONE_IN: u32 = 3;
 /// So many orders in doubt are repeated at once in the end.
 const RESOLVED_AT_ONCE: usize = 32;
 
+/// How long those are also sent to machines that belong to no cluster. Who asks one waits long, and
+/// a run must end before orders expire that are not meant to.
+const OUTSIDERS_ASKED_FOR: Duration = Duration::from_mins(2);
+
 /// The longest pause before a machine joins that grows a cluster, in milliseconds.
 const JOINS_EVERY_MS: u64 = 1_500;
 
@@ -795,11 +799,24 @@ fn unsettled(stage: &Stage) -> Option<String> {
 async fn resolve(stage: &Arc<Stage>) -> Result<(), String> {
     let mut orders: Vec<(String, Told)> = stage.book().into_iter().collect();
     orders.retain(|(_, told)| told.in_doubt && told.granted.is_none());
-    // Who asks a machine that belongs to no cluster waits long.
+    let began = Instant::now();
     for some in orders.chunks(RESOLVED_AT_ONCE) {
+        if began.elapsed() > OUTSIDERS_ASKED_FOR {
+            switch_outsiders_off(stage);
+        }
         try_join_all(some.iter().map(|(order, _)| resolve_one(stage, order))).await?;
     }
     Ok(())
+}
+
+fn switch_outsiders_off(stage: &Stage) {
+    let members: Vec<u64> = stage.members().into_iter().map(|(id, _)| id).collect();
+    for id in stage.machines() {
+        if !members.contains(&id) {
+            stage.trace.note(format_args!("{id} is switched off"));
+            stage.machine_goes(id);
+        }
+    }
 }
 
 async fn resolve_one(stage: &Arc<Stage>, order: &str) -> Result<(), String> {
