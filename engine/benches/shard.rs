@@ -14,10 +14,10 @@ use foldhash::fast::FixedState;
 use qiang_engine::actor::{Actor, Effect};
 use qiang_engine::batch::{Batch, Part, Tag};
 use qiang_engine::command::{CallerLimits, Grab};
+use qiang_engine::key_filter::Met;
 use qiang_engine::order::Item;
 use qiang_engine::promotion::{Channel, Limits, Terms};
 use qiang_engine::routing::shard_of;
-use qiang_engine::seen::Met;
 use qiang_engine::shard::{AllShards, DecisionContext, PREFETCH_MAX, Together};
 use qiang_engine::{Command, OrderId, Pin, Place, PromotionId, Record, Replica, Shard, UnixMs};
 

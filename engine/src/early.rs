@@ -6,7 +6,7 @@
 
 use crate::command::{Code, Grab, Rejection, lower_of};
 use crate::ids::Place;
-use crate::seen::Met;
+use crate::key_filter::Met;
 use crate::shard::{DecisionContext, PublishedPromotion, ip_bytes};
 
 /// A grab that was refused early.

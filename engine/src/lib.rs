@@ -13,6 +13,7 @@ pub mod codec;
 pub mod command;
 pub mod early;
 pub mod ids;
+pub mod key_filter;
 pub mod limits;
 pub mod order;
 pub mod promotion;
@@ -20,7 +21,6 @@ pub mod protocol;
 pub mod record;
 pub mod replica;
 pub mod routing;
-pub mod seen;
 pub mod shard;
 pub mod skim;
 

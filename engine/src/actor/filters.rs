@@ -7,7 +7,7 @@
 use super::Actor;
 use crate::batch::Tag;
 use crate::ids::Place;
-use crate::seen::{FIRST_KEYS, Filters};
+use crate::key_filter::{FIRST_KEYS, Filters};
 
 /// Keys for each order beyond which filters are renewed: twice an id, a pin and an address.
 const KEYS_PER_ORDER_MAX: u64 = 6;

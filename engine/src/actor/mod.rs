@@ -23,9 +23,9 @@ use crate::batch::Tag;
 use crate::codec::DecodeError;
 use crate::command::{Answer, Refusal};
 use crate::ids::{Place, UnixMs};
+use crate::key_filter::Met;
 use crate::record::Record;
 use crate::replica::Replica;
-use crate::seen::Met;
 use crate::shard::{ApplyError, Change, DecisionContext, Shard, Touched};
 
 /// What the actor wants done, in order. `R` is the host's handle for one caller's reply.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::{Shard, ip_bytes};
 use crate::ids::{OrderId, Pin, Place};
-use crate::seen::{Filters, KeyFilter, Met};
+use crate::key_filter::{Filters, KeyFilter, Met};
 
 impl Shard {
     /// Tells `met` of every order there is and of every one that comes in from now on, as those of

@@ -57,9 +57,9 @@ pub use shown::{Change, PublishedPromotion, Showing, Touched};
 pub use together::{AllShards, Records, Together};
 
 use crate::ids::{OrderId, Pin, PromotionId};
+use crate::key_filter::KeyFilter;
 use crate::order::{AsGranted, Buyer, CartPart, GrantedItem, Order};
 use crate::promotion::{Promotion, PromotionView};
-use crate::seen::KeyFilter;
 use index::{Index, PARTS, Vacancy};
 use networks::Network;
 use orders::{Deadlines, Line, OrderSlot};

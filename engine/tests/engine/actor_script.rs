@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use qiang_engine::actor::{Actor, Effect};
 use qiang_engine::batch::{Batch, Part, Tag};
+use qiang_engine::key_filter::Met;
 use qiang_engine::replica::Folded;
-use qiang_engine::seen::Met;
 use qiang_engine::shard::{AllShards, DecisionContext, Retention, Showing, Together};
 use qiang_engine::{Place, Record, Replica};
 

@@ -7,7 +7,7 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
 use qiang_engine::early::{self, Refused};
-use qiang_engine::seen::Met;
+use qiang_engine::key_filter::Met;
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, Command, Place, PromotionId, Rejection, Shard};
 

@@ -9,10 +9,10 @@ use proptest::prelude::*;
 use qiang_engine::actor::{Actor, Effect};
 use qiang_engine::batch::Batch;
 use qiang_engine::command::Code;
+use qiang_engine::key_filter::Met;
 use qiang_engine::limits::FORGET_BITE;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Limits, Terms};
-use qiang_engine::seen::Met;
 use qiang_engine::shard::{DecisionContext, PublishedPromotion, Retention, Showing};
 use qiang_engine::{Command, Place, PromotionId, Replica, Shard, UnixMs};
 

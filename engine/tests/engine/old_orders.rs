@@ -9,13 +9,13 @@ use proptest::prelude::*;
 use qiang_engine::actor::{Actor, Effect};
 use qiang_engine::batch::Batch;
 use qiang_engine::command::OrderChange;
+use qiang_engine::key_filter::Met;
 use qiang_engine::order::{
     CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, OrderState, ReturnReason, Told,
 };
 use qiang_engine::promotion::Channel;
 use qiang_engine::record::{Granted, ReturnedFrom};
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::seen::Met;
 use qiang_engine::shard::{AllShards, DecisionContext, Together};
 use qiang_engine::{Command, OrderId, Place, Record, Replica, Shard, Tag, TryId, UnixMs};
 

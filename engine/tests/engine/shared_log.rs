@@ -9,11 +9,11 @@ use proptest::prelude::*;
 use qiang_engine::actor::{Actor, Effect};
 use qiang_engine::batch::Batch;
 use qiang_engine::command::Code;
+use qiang_engine::key_filter::Met;
 use qiang_engine::limits::BATCH_TERMS_BYTES;
 use qiang_engine::promotion::{Promotion, Terms};
 use qiang_engine::replica::Head;
 use qiang_engine::routing::{SHARDS, Sharing};
-use qiang_engine::seen::Met;
 use qiang_engine::shard::{ApplyError, Change, DecisionContext, PublishedPromotion, Retention};
 use qiang_engine::{Command, Place, PromotionId, Record, Replica, ShardId, UnixMs, early};
 

@@ -10,11 +10,11 @@ use proptest::prelude::*;
 use qiang_engine::actor::{Actor, Effect};
 use qiang_engine::batch::Batch;
 use qiang_engine::command::{Code, Grab, OrderChange};
+use qiang_engine::key_filter::Met;
 use qiang_engine::limits::{BATCH_ITEMS_MAX, BATCH_RECORDS_MAX, ITEMS_MAX};
 use qiang_engine::order::{Item, OrderState, ReturnReason};
 use qiang_engine::promotion::Terms;
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::seen::Met;
 use qiang_engine::shard::{AllShards, DecisionContext, Retention};
 use qiang_engine::{Answer, Command, Place, Record, Refusal, Replica, UnixMs};
 

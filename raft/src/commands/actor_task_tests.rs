@@ -7,8 +7,8 @@ use std::thread;
 use bytes::Bytes;
 use openraft::impls::leader_id_adv::LeaderId;
 use qiang_engine::command::{OrderFilter, OrderSearch};
+use qiang_engine::key_filter::Met;
 use qiang_engine::promotion::Terms;
-use qiang_engine::seen::Met;
 use qiang_engine::{Command, Place, PromotionId, Replica, UnixMs};
 
 use super::*;

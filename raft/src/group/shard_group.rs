@@ -8,9 +8,9 @@ use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::actor::Actor;
+use qiang_engine::key_filter::Met;
 use qiang_engine::protocol;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::seen::Met;
 
 use crate::group::contacts::Contacts;
 use crate::group::deleted_flows::DeletedFlows;
