@@ -3,6 +3,7 @@
 pub mod beats;
 mod former;
 pub mod leader_transfer;
+mod membership;
 mod numbers;
 pub mod operate;
 pub mod reconcile;

@@ -8,16 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
-use openraft::{ChangeMembers, RaftMetrics};
 use qiang_storage::{GroupId, node_number};
 use tokio::time::{Instant, timeout};
 
 use crate::cluster::document::{Cluster, ClusterChange};
-use crate::cluster::member::{Duty, Member, NodeInfo};
+use crate::cluster::member::{Duty, Member};
 use crate::cluster::state::MetaCommand;
+use crate::control::membership::take_step;
 use crate::group::raft::GroupRaft;
 use crate::log::group_id::{GROUPS, META_GROUP, name};
-use crate::log::types::TypeConfig;
 use crate::node::Node;
 use crate::node::messages::{Members, MetaAnswer, ShardRequest};
 use crate::peer::rpc::Kind;
@@ -25,9 +24,6 @@ use crate::world::spawn;
 
 /// How often a node looks, at least; it also looks when the document changes.
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Entries that a learner may lack when it becomes a voter: it has them within a moment.
-const CAUGHT_UP_ENTRIES: u64 = 512;
 
 /// How long a new leader keeps what it has before it hands it over to whoever should have it.
 const LEADS_AT_LEAST: Duration = Duration::from_secs(2);
@@ -132,19 +128,6 @@ pub async fn run_reconciler(node: Node) {
     }
 }
 
-/// How a group's members differ from what they should be.
-#[derive(Debug, PartialEq, Eq)]
-enum Step {
-    /// These are to listen first.
-    Listen(BTreeMap<u64, NodeInfo>),
-    /// The voters are to be these; then nobody else is to listen but the rest.
-    Vote(BTreeSet<u64>),
-    /// These have other addresses now.
-    Readdress(BTreeMap<u64, NodeInfo>),
-    /// These are no longer to listen.
-    Forget(BTreeSet<u64>),
-}
-
 impl Node {
     async fn reconcile(&self, cluster: &Cluster, memory: &mut Memory) {
         for group in GROUPS {
@@ -207,31 +190,6 @@ impl Node {
                 }
             }
             self.readdress(cluster).await;
-        }
-    }
-
-    /// The next step of a group that can be taken now: who has flows that others still
-    /// lack listens until they have them.
-    async fn due_step(&self, cluster: &Cluster, group: GroupId, raft: &GroupRaft) -> Option<Step> {
-        match next_step(cluster, group, raft, self.node_id())? {
-            Step::Forget(leaving) => {
-                let free = self.who_can_go(cluster, group, leaving).await;
-                (!free.is_empty()).then_some(Step::Forget(free))
-            }
-            // It would be begun and never end.
-            Step::Vote(wanted) => {
-                let is_there = |id: &&u64| **id == self.node_id() || self.is_well(raft, **id);
-                let there = wanted.iter().filter(is_there).count();
-                // Nobody is given a vote that is not there to use it: one more failure would stop
-                // the sale.
-                let votes = |metrics: &RaftMetrics<TypeConfig>| {
-                    metrics.membership_config.voter_ids().collect()
-                };
-                let voters: BTreeSet<u64> = raft.look(votes);
-                let come = wanted.difference(&voters).all(|id| is_there(&id));
-                (come && there > wanted.len() / 2).then_some(Step::Vote(wanted))
-            }
-            step => Some(step),
         }
     }
 
@@ -368,11 +326,6 @@ impl Node {
         found
     }
 
-    /// Whether a node is alive and not far behind.
-    pub(crate) fn is_well(&self, raft: &GroupRaft, node: u64) -> bool {
-        self.groups().liveness.is_alive(node) && raft.look(|metrics| caught_up(metrics, node))
-    }
-
     /// A node that came back with other addresses says so.
     async fn readdress(&self, cluster: &Cluster) {
         let own = self.node_id();
@@ -384,88 +337,6 @@ impl Node {
             tracing::warn!(why, "the cluster does not take this node's new addresses");
         }
     }
-}
-
-fn caught_up(metrics: &RaftMetrics<TypeConfig>, node: u64) -> bool {
-    let matched = metrics
-        .replication
-        .as_ref()
-        .and_then(|progress| *progress.get(&node)?);
-    let last = metrics.last_log_index.unwrap_or(0);
-    matched.is_some_and(|matched| matched.index + CAUGHT_UP_ENTRIES >= last)
-}
-
-/// The next step towards the members that a group should have. Its leader `own`
-/// votes until it has handed over.
-fn next_step(cluster: &Cluster, group: GroupId, raft: &GroupRaft, own: u64) -> Option<Step> {
-    let mut wanted: BTreeSet<u64> = cluster.voters().iter().copied().collect();
-    if wanted.is_empty() {
-        return None;
-    }
-    wanted.insert(own);
-    // All others listen. Who leaves the cluster leaves the sales first, once others have its flows;
-    // of its leaving it is told by the meta group.
-    let listens = |(id, member): &(&u64, &Member)| {
-        !wanted.contains(id) && (group == META_GROUP || member.duty != Duty::Leaving)
-    };
-    let listeners = cluster.nodes.iter().filter(listens);
-    let listeners: BTreeSet<u64> = listeners.map(|(id, _)| *id).collect();
-    raft.look(|metrics| {
-        let config = &metrics.membership_config;
-        let present: BTreeMap<u64, NodeInfo> = config
-            .nodes()
-            .map(|(id, info)| (*id, info.clone()))
-            .collect();
-        let known = |id: &u64| Some((*id, cluster.nodes.get(id)?.info.clone()));
-        let missing: BTreeMap<u64, NodeInfo> = wanted
-            .union(&listeners)
-            .filter(|id| !present.contains_key(id))
-            .filter_map(known)
-            .collect();
-        if !missing.is_empty() {
-            return Some(Step::Listen(missing));
-        }
-        let voters: BTreeSet<u64> = config.voter_ids().collect();
-        let is_joint = config.membership().get_joint_config().len() > 1;
-        if voters != wanted || is_joint {
-            let newcomers = wanted.difference(&voters);
-            let ready = newcomers.into_iter().all(|id| caught_up(metrics, *id));
-            return ready.then_some(Step::Vote(wanted));
-        }
-        let moved: BTreeMap<u64, NodeInfo> = present
-            .iter()
-            .filter_map(|(id, info)| known(id).filter(|(_, now)| now != info))
-            .collect();
-        if !moved.is_empty() {
-            return Some(Step::Readdress(moved));
-        }
-        // Last, for it may have to wait.
-        let superfluous: BTreeSet<u64> = present
-            .keys()
-            .copied()
-            .filter(|id| !wanted.contains(id) && !listeners.contains(id))
-            .collect();
-        (!superfluous.is_empty()).then_some(Step::Forget(superfluous))
-    })
-}
-
-async fn take_step(group: GroupId, raft: &GroupRaft, step: Step) -> Result<(), String> {
-    tracing::info!(group = name(group), ?step, "changing the members");
-    let change = match step {
-        Step::Listen(nodes) => {
-            for (node_id, info) in nodes {
-                let added = raft.add_learner(node_id, info, false).await;
-                added.map_err(|error| error.to_string())?;
-            }
-            return Ok(());
-        }
-        // Who no longer votes listens until the next step, so that it hears of it.
-        Step::Vote(voters) => ChangeMembers::ReplaceAllVoters(voters),
-        Step::Forget(nodes) => ChangeMembers::RemoveNodes(nodes),
-        Step::Readdress(nodes) => ChangeMembers::SetNodes(nodes),
-    };
-    let changed = raft.change_membership(change, true).await;
-    changed.map(drop).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
