@@ -1,5 +1,11 @@
+//! The roll call, the checks and the plan of a recovery, without a cluster.
+
+use super::checks::check_majorities;
+use super::roll::Roll;
 use super::*;
+use crate::cluster::document::Cluster;
 use crate::cluster::member::{Duty, Member};
+use crate::node::messages::GroupEnd;
 use crate::testing::log_id;
 
 /// A document of this revision that names these nodes of data centre b, each by an address of that

@@ -1,0 +1,233 @@
+//! Whether recovery is needed and can succeed: checked before anything is changed, and once more
+//! when the survivors stand still.
+//!
+//! Invariant: a check goes by what the nodes have answered; it asks nobody and changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use qiang_storage::{GroupId, node_number};
+
+use super::RecoverError;
+use super::roll::{Roll, is_present};
+use crate::cluster::member::WITNESS_DC;
+use crate::group::status::GroupStatus;
+use crate::log::group_id::{GROUPS, name};
+use crate::node::Node;
+use crate::node::messages::{GroupEnd, SurvivorState};
+use crate::peer::{Out, rpc};
+
+impl Node {
+    /// Makes sure that recovery is needed and can succeed.
+    pub(super) fn check_recovery(
+        &self,
+        roll: &Roll,
+        dc: &str,
+        lost: &[u64],
+        force: bool,
+    ) -> Result<BTreeSet<u64>, RecoverError> {
+        let in_dc = |id: &u64| roll.nodes.get(id).is_some_and(|info| info.dc == dc);
+        let own = self.node_id();
+        if roll.removed.contains(&own) {
+            return refused(format!(
+                "node {} was removed from the cluster: ask one that is in it",
+                node_number(own)
+            ));
+        }
+        for id in roll.nodes.keys() {
+            if let Err(rpc::Error::Refused(why)) = &roll.answers[id] {
+                let number = node_number(*id);
+                return refused(format!("node {number} cannot say what it has: {why}"));
+            }
+        }
+        if dc == WITNESS_DC || !roll.nodes.keys().any(in_dc) {
+            return refused(format!(
+                "the cluster has no data centre {dc:?} that could go on"
+            ));
+        }
+        if !in_dc(&own) {
+            return refused(format!(
+                "this node is not in data centre {dc:?}: ask one that is"
+            ));
+        }
+        let is_lost = |id: &u64| !in_dc(id) || lost.contains(&node_number(*id));
+        let mut talk_otherwise = roll.talk_otherwise.iter();
+        if let Some((id, why)) = talk_otherwise.find(|(id, _)| is_lost(id) && !force) {
+            let (number, address) = (node_number(*id), &roll.nodes[id].peer_address);
+            return refused(format!(
+                "node {number} is not lost: it answers at {address}, though not to this node ({why}). Stop it, or use --force if something else answers there"
+            ));
+        }
+        let mut survivors = BTreeMap::new();
+        for (id, info) in &roll.nodes {
+            let number = node_number(*id);
+            match (in_dc(id), &roll.answers[id]) {
+                (true, Ok(_)) if lost.contains(&number) => {
+                    return refused(format!("node {number} answers: it is not lost"));
+                }
+                (true, Ok(state)) => {
+                    survivors.insert(*id, state);
+                }
+                (true, Err(_)) if lost.contains(&number) => {}
+                (true, Err(_)) => {
+                    return refused(format!(
+                        "node {number} of data centre {dc:?} does not answer: recovery needs every node that is left, because each may have the longest log of a group. Start it, or name it with --lost-node if it is lost for good, too"
+                    ));
+                }
+                (false, answer) if is_present(answer) => {
+                    return refused(format!(
+                        "node {number} of data centre {:?} answers: it is not lost. Stop it, or use move-leaders",
+                        info.dc
+                    ));
+                }
+                (false, _) => {}
+            }
+        }
+        // Nodes of the past answer: those that live in it with them still hear them.
+        let is_silent = |id: &&u64| roll.nodes.contains_key(*id) && roll.answers[*id].is_err();
+        for (id, state) in &survivors {
+            if let Some(lost) = state.hears.iter().find(is_silent) {
+                return refused(format!(
+                    "node {} hears node {} of data centre {:?}: it is not lost. Stop it, or use move-leaders",
+                    node_number(*id),
+                    node_number(*lost),
+                    roll.nodes[lost].dc
+                ));
+            }
+        }
+        Self::check_survivors(roll, &survivors, dc, force)?;
+        Ok(survivors.into_keys().collect())
+    }
+
+    /// Makes sure that those who are left are a part of the cluster that cannot go on
+    /// by itself, and have all of it.
+    fn check_survivors(
+        roll: &Roll,
+        survivors: &BTreeMap<u64, &SurvivorState>,
+        dc: &str,
+        force: bool,
+    ) -> Result<(), RecoverError> {
+        let lives = survivors.values().map(|state| state.report.incarnation);
+        let newest = lives.max().unwrap_or_default();
+        for (id, state) in survivors {
+            let number = node_number(*id);
+            match state.out {
+                Some(Out::Removed) => {
+                    return refused(format!("node {number} was removed from the cluster"));
+                }
+                // An attempt that did not end may have begun the next one on a survivor alone.
+                Some(Out::OutlivedBy(by)) if by > newest && !force => {
+                    return refused(format!(
+                        "node {number} has heard of incarnation {by} of the cluster, which goes on without it: ask a node of that, or use --force if it is gone, too"
+                    ));
+                }
+                _ => {}
+            }
+        }
+        let is_lost = |voter: &u64| !survivors.contains_key(voter);
+        let needs_lost = |group: &GroupStatus| group.voters.iter().any(is_lost);
+        for (id, state) in survivors {
+            let number = node_number(*id);
+            if let Some(fault) = &state.report.fault {
+                return refused(format!("node {number} cannot write: {fault}"));
+            }
+            // One that survivors alone vote in was brought back by an attempt that did not end.
+            let led =
+                state.report.groups.iter().find(|group| {
+                    group.leader == Some(*id) && group.has_quorum && needs_lost(group)
+                });
+            if let Some(led) = led {
+                return refused(format!(
+                    "group {} has a quorum, led by node {number}: nothing is lost",
+                    led.group
+                ));
+            }
+        }
+        // After an attempt that did not end the document still has the lost vote, or not all are in
+        // the same life of the cluster, or they stand still.
+        let is_needed = survivors.values().any(|state| {
+            let mut groups = state.report.groups.iter();
+            state.stands_still
+                || state.report.incarnation != newest
+                || groups.any(needs_lost)
+                || state.cluster.voters().iter().any(is_lost)
+        });
+        if !is_needed {
+            return refused(if roll.nodes.keys().all(|id| !is_lost(id)) {
+                format!("every node is in data centre {dc:?}: there is nothing to recover from")
+            } else {
+                format!(
+                    "no node outside of data centre {dc:?} votes in any group: nothing is lost. Use remove-node"
+                )
+            });
+        }
+        if !force {
+            let ends = survivors.values().flat_map(|state| &state.ends);
+            check_majorities(ends, is_lost).or_else(refused)?;
+        }
+        // By what is on disk: after an attempt that did not end no group may run.
+        let ends = survivors.values().flat_map(|state| &state.ends);
+        let held: BTreeSet<u16> = ends.map(|end| end.group).collect();
+        match GROUPS.into_iter().find(|group| !held.contains(&group.0)) {
+            Some(missing) => refused(format!("no node that is left has group {}", name(missing))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Makes sure that the lost are a majority of no group: what they committed would be nowhere else.
+/// Who votes, the longest log says: had others been made voters since, a majority had agreed, and
+/// whoever of them is left had that in its log.
+pub(super) fn check_majorities<'a>(
+    ends: impl Iterator<Item = &'a GroupEnd>,
+    is_lost: impl Fn(&u64) -> bool,
+) -> Result<(), String> {
+    let mut longest: BTreeMap<u16, &GroupEnd> = BTreeMap::new();
+    for end in ends {
+        let known = longest.entry(end.group).or_insert(end);
+        if end.last > known.last {
+            *known = end;
+        }
+    }
+    let sets = longest.values();
+    for (group, voters) in sets.flat_map(|end| end.voters.iter().map(|set| (end.group, set))) {
+        let lost = voters.iter().filter(|id| is_lost(id));
+        let lost: Vec<String> = lost.map(|id| node_number(*id).to_string()).collect();
+        if 2 * lost.len() > voters.len() {
+            return Err(format!(
+                "lost are nodes {}, a majority of those that vote in group {}: what was acknowledged may be on them alone. Start one of them that can be started, or use --force to go on without what only they have",
+                lost.join(", "),
+                name(GroupId(group))
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Makes sure that those who stand still now are all who should, by what they have learnt since
+/// they were asked for their state; and, unless it was known before that recovery `gives_up` what
+/// was acknowledged, that it does not.
+pub(super) fn check_standstill(
+    roll: &Roll,
+    ends: &BTreeMap<u64, Vec<GroupEnd>>,
+    dc: &str,
+    lost: &[u64],
+    gives_up: bool,
+) -> Result<(), String> {
+    let is_lost = |id: &u64| !ends.contains_key(id);
+    let is_late = |id: &u64| is_lost(id) && !lost.contains(&node_number(*id));
+    let late = roll
+        .nodes
+        .iter()
+        .find(|(id, info)| info.dc == dc && is_late(id));
+    if let Some((id, _)) = late {
+        return Err(format!("node {} has joined meanwhile", node_number(*id)));
+    }
+    if gives_up {
+        return Ok(());
+    }
+    check_majorities(ends.values().flatten(), is_lost)
+}
+
+fn refused<T>(why: impl Into<String>) -> Result<T, RecoverError> {
+    Err(RecoverError::Refused(why.into()))
+}

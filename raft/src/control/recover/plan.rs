@@ -1,0 +1,68 @@
+//! How each group goes on after recovery: who votes, who begins it, and in which term.
+//!
+//! Invariant: the survivor with the longest log of a group begins it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::RecoverError;
+use super::roll::Roll;
+use crate::cluster::member::NodeInfo;
+use crate::log::group_id::{GROUPS, name};
+use crate::node::messages::{GroupEnd, Resumption};
+
+/// Added to the highest term seen: far above what nodes that cannot be asked may have reached.
+const TERMS_SKIPPED: u64 = 1000;
+
+/// How every group goes on, by node: the survivors that have it vote, the longest log begins.
+pub(super) fn plan(
+    roll: &Roll,
+    ends: &BTreeMap<u64, Vec<GroupEnd>>,
+) -> Result<BTreeMap<u64, Vec<Resumption>>, RecoverError> {
+    let term = ends
+        .values()
+        .flatten()
+        .map(|end| end.term.max(end.last.map_or(0, |last| last.leader_id.term)))
+        .max();
+    let term = term.unwrap_or(0) + TERMS_SKIPPED;
+    let mut plan: BTreeMap<u64, Vec<Resumption>> =
+        ends.keys().map(|node| (*node, Vec::new())).collect();
+    for group in GROUPS {
+        let holders: Vec<(u64, &GroupEnd)> = ends
+            .iter()
+            .filter_map(|(node, ends)| {
+                let end = ends.iter().find(|end| end.group == group.0)?;
+                Some((*node, end))
+            })
+            .collect();
+        // Who only listened votes from now on only if it should have, or has the longest log.
+        let votes = |node: &u64| roll.cluster.voters().contains(node);
+        // Of equal logs that of a voter goes on: who votes alone by its own log might lead, too.
+        let longest = holders.iter().max_by_key(|(node, end)| {
+            let has_voted = end.voters.iter().any(|voters| voters.contains(node));
+            (end.last, has_voted, votes(node), Reverse(*node))
+        });
+        let Some((best, _)) = longest else {
+            return Err(RecoverError::Interrupted(format!(
+                "no survivor has group {}",
+                name(group)
+            )));
+        };
+        let voters = holders.iter().map(|(node, _)| node);
+        let voters: Vec<(u64, NodeInfo)> = voters
+            .filter(|node| votes(node) || *node == best)
+            .filter_map(|node| Some((*node, roll.nodes.get(node)?.clone())))
+            .collect();
+        for (node, _) in &holders {
+            if let Some(groups) = plan.get_mut(node) {
+                groups.push(Resumption {
+                    group: group.0,
+                    voters: voters.clone(),
+                    begins: node == best,
+                    term,
+                });
+            }
+        }
+    }
+    Ok(plan)
+}
