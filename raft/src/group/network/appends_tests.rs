@@ -1,0 +1,71 @@
+//! When word of a commit goes with entries, and when alone.
+
+use futures::channel::mpsc;
+use openraft::entry::RaftEntry;
+use openraft::impls::Vote;
+use openraft::impls::leader_id_adv::LeaderId;
+
+use super::*;
+use crate::log::types::{Entry, LogId};
+
+/// A request after entry `prev`, with `entries` of them, that tells of the commit of `commit`.
+fn request(prev: u64, entries: u64, commit: u64) -> AppendEntriesRequest<TypeConfig> {
+    let id = |index| {
+        LogId::new(
+            LeaderId {
+                term: 1,
+                node_id: 1,
+            },
+            index,
+        )
+    };
+    AppendEntriesRequest {
+        vote: Vote {
+            leader_id: LeaderId {
+                term: 1,
+                node_id: 1,
+            },
+            committed: true,
+        },
+        prev_log_id: Some(id(prev)),
+        entries: (1..=entries)
+            .map(|after| Entry::new_blank(id(prev + after)))
+            .collect(),
+        leader_commit: Some(id(commit)),
+    }
+}
+
+fn committed(request: &AppendEntriesRequest<TypeConfig>) -> (usize, u64) {
+    let commit = request.leader_commit.map_or(0, |commit| commit.index);
+    (request.entries.len(), commit)
+}
+
+#[tokio::test]
+async fn word_of_a_commit_goes_with_the_entries_that_follow_it_closely() {
+    let (input, requests) = mpsc::unbounded();
+    let mut sent = Box::pin(carrying_commits(requests));
+    for request in [
+        request(1, 1, 0),
+        request(2, 0, 1),
+        request(2, 0, 2),
+        request(2, 2, 2),
+    ] {
+        input.unbounded_send(request).expect("open");
+    }
+    assert_eq!(sent.next().await.as_ref().map(committed), Some((1, 0)));
+    assert_eq!(sent.next().await.as_ref().map(committed), Some((2, 2)));
+}
+
+#[tokio::test]
+async fn word_of_a_commit_goes_alone_when_nothing_follows() {
+    let (input, requests) = mpsc::unbounded();
+    let mut sent = Box::pin(carrying_commits(requests));
+    input.unbounded_send(request(2, 0, 1)).expect("open");
+    assert_eq!(sent.next().await.as_ref().map(committed), Some((0, 1)));
+    input.unbounded_send(request(2, 1, 2)).expect("open");
+    assert_eq!(sent.next().await.as_ref().map(committed), Some((1, 2)));
+    input.unbounded_send(request(3, 0, 2)).expect("open");
+    drop(input);
+    assert_eq!(sent.next().await.as_ref().map(committed), Some((0, 2)));
+    assert!(sent.next().await.is_none());
+}

@@ -1,0 +1,258 @@
+//! openraft's way to peers: its questions as messages of one group on the node's links.
+//! `appends` keeps track of entries on their way, and `snapshot` sends a snapshot.
+//!
+//! Invariant: `stream_append` takes its first request before it can fail, because
+//! openraft's backoff waits inside the stream of requests; a node that is down would
+//! otherwise be asked without pause.
+
+mod appends;
+mod snapshot;
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::v2::RaftNetworkV2;
+use openraft::network::{Backoff, RPCOption};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::type_config::alias::{SnapshotOf, VoteOf};
+use openraft::{AnyError, OptionalSend, RaftNetworkFactory};
+use qiang_engine::codec;
+use qiang_storage::GroupId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use self::appends::{Appending, UnderWay, carrying_commits};
+use crate::cluster::member::NodeInfo;
+use crate::group::contacts::Contacts;
+use crate::log::types::TypeConfig;
+use crate::peer::rpc::{self, Kind, Scoped};
+use crate::peer::{Call, CallError, Lane, Peers};
+use crate::snapshot::SnapshotFile;
+use crate::world::others_first;
+
+/// Bytes of an append after which others on this thread have their turn.
+const LARGE_APPEND_BYTES: usize = 256 << 10;
+
+/// How long an answer to appends may take after the one before it, beside the time that its append
+/// is on its way: more than a slow sync, and as long as a silent connection is kept.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause before a follower that could not be reached is asked again. A link that is down
+/// answers at once, so this is all there is between two tries.
+const BACKOFF: Duration = Duration::from_millis(50);
+
+/// The same before a snapshot is sent anew.
+const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Makes the connections of one group.
+#[derive(Clone)]
+pub struct Network {
+    pub group: GroupId,
+    pub peers: Peers,
+    pub contacts: Arc<Contacts>,
+}
+
+/// One group's connection to one peer, on one lane.
+pub struct Connection {
+    group: GroupId,
+    peers: Peers,
+    contacts: Arc<Contacts>,
+    target: u64,
+    lane: Lane,
+}
+
+impl Network {
+    fn connection(&self, target: u64, node: &NodeInfo, lane: Lane) -> Connection {
+        self.peers.set_address(target, &node.peer_address);
+        Connection {
+            group: self.group,
+            peers: self.peers.clone(),
+            contacts: self.contacts.clone(),
+            target,
+            lane,
+        }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = Connection;
+
+    async fn new_client(&mut self, target: u64, node: &NodeInfo) -> Connection {
+        self.connection(target, node, Lane::Log)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &NodeInfo) -> Connection {
+        self.connection(target, node, Lane::Control)
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, node: &NodeInfo) -> Connection {
+        self.connection(target, node, Lane::Bulk)
+    }
+}
+
+/// Every failure is `Unreachable`, for which openraft waits before it asks again.
+fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::new(&AnyError::error(error.to_string())))
+}
+
+fn rpc_error(error: &CallError) -> RPCError<TypeConfig> {
+    match error {
+        CallError::NotSent(_) => unreachable(error),
+        CallError::Broken | CallError::TimedOut => RPCError::Network(NetworkError::new(error)),
+    }
+}
+
+/// Reads an answer: what was asked for, or why the other side could not.
+fn answer<T: DeserializeOwned>(
+    received: Result<Bytes, CallError>,
+) -> Result<T, RPCError<TypeConfig>> {
+    rpc::answer(received).map_err(|error| match error {
+        rpc::Error::Call(error) => rpc_error(&error),
+        rpc::Error::Refused(_) | rpc::Error::Malformed(_) => unreachable(&error),
+    })
+}
+
+impl Connection {
+    fn call(&self, lane: Lane, kind: Kind, what: &impl Serialize) -> Call {
+        let payload = codec::encode(&Scoped {
+            group: self.group.0,
+            what,
+        });
+        self.peers.call(self.target, lane, kind as u8, &payload)
+    }
+
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        kind: Kind,
+        what: &impl Serialize,
+        patience: Duration,
+    ) -> Result<T, RPCError<TypeConfig>> {
+        answer(self.call(self.lane, kind, what).within(patience).await)
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for Connection {
+    type SnapshotData = SnapshotFile;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let answer = self.append(&request).answer();
+        let answer = timeout(option.soft_ttl(), answer).await;
+        answer.unwrap_or_else(|_| Err(rpc_error(&CallError::TimedOut)))
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<
+            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            RPCError<TypeConfig>,
+        >,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        // A heartbeat is late after an interval; entries are not, as long as they come.
+        let patience = match self.lane {
+            Lane::Log => APPEND_TIMEOUT,
+            _ => option.soft_ttl(),
+        };
+        let requests = Box::pin(carrying_commits(input).fuse());
+        let state = Some((&*self, requests, UnderWay::new(patience)));
+        let answers = stream::unfold(state, move |state| async move {
+            let (connection, mut input, mut under_way) = state?;
+            loop {
+                let answer = tokio::select! {
+                    biased;
+                    Some(answer) = under_way.next() => answer,
+                    request = input.next(), if under_way.has_room() => {
+                        let Some(request) = request else {
+                            let answer = under_way.next().await?;
+                            let ended = !matches!(answer, Ok(Ok(_)));
+                            return Some((answer, (!ended).then_some((connection, input, under_way))));
+                        };
+                        let appending = Appending {
+                            prev: request.prev_log_id,
+                            last: request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id),
+                            sent: connection.append(&request),
+                        };
+                        let is_large = appending.sent.bytes >= LARGE_APPEND_BYTES;
+                        under_way.add(appending);
+                        if is_large {
+                            others_first().await;
+                        }
+                        continue;
+                    }
+                };
+                let ended = !matches!(answer, Ok(Ok(_)));
+                return Some((answer, (!ended).then_some((connection, input, under_way))));
+            }
+        });
+        Box::pin(async move { Ok(Box::pin(answers) as BoxStream<'s, _>) })
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.lane = Lane::Control;
+        self.ask(Kind::Vote, &request, option.soft_ttl()).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.lane = Lane::Control;
+        self.ask(Kind::PreVote, &request, option.soft_ttl()).await
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.lane = Lane::Control;
+        self.ask(Kind::TransferLeader, &request, option.soft_ttl())
+            .await
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        let pause = match self.lane {
+            Lane::Bulk => SNAPSHOT_BACKOFF,
+            _ => BACKOFF,
+        };
+        Some(Backoff::new(std::iter::repeat(pause)))
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: VoteOf<TypeConfig>,
+        snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            sent = self.send_snapshot(vote, snapshot) => sent,
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Sending a snapshot to a follower, piece by piece.
+//!
+//! Invariant: a file that could not be read to its end, or was not installed, is checked, and set
+//! aside if it is bad.
+
+use std::io::Read;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::error::{NetworkError, RPCError, StreamingError};
+use openraft::raft::SnapshotResponse;
+use openraft::type_config::alias::{SnapshotOf, VoteOf};
+use qiang_storage::SnapshotReader;
+
+use super::Connection;
+use crate::group::messages::{SnapshotChunk, SnapshotInstall};
+use crate::log::types::TypeConfig;
+use crate::peer::rpc::Kind;
+use crate::snapshot::SnapshotFile;
+use crate::world::{blocking, room};
+
+/// KiB of a snapshot sent at once; the next are sent when they have arrived.
+const SNAPSHOT_CHUNK_KIB: usize = 1024;
+
+/// How long one piece of a snapshot may take.
+const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the installation of a snapshot may take on the other side: it is read whole.
+const SNAPSHOT_INSTALL_TIMEOUT: Duration = Duration::from_mins(2);
+
+impl Connection {
+    /// Sends a snapshot's file piece by piece, each when the one before has
+    /// arrived, and has it installed.
+    pub(super) async fn send_snapshot(
+        &self,
+        vote: VoteOf<TypeConfig>,
+        snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let path = snapshot.snapshot.path.clone();
+        let broken = |error: std::io::Error| StreamingError::from(NetworkError::new(&error));
+        let opened = blocking(move || SnapshotReader::to_send(&path)).await;
+        let (file, bytes) = opened.and_then(|opened| opened).map_err(broken)?;
+        let file = Arc::new(file);
+        let index = snapshot.snapshot.index;
+        let chunk_bytes = (room(SNAPSHOT_CHUNK_KIB) << 10) as u64;
+        let mut offset = 0;
+        loop {
+            let chunk_bytes = (bytes - offset).min(chunk_bytes);
+            let reading = file.clone();
+            let read = blocking(move || -> std::io::Result<Vec<u8>> {
+                let mut bytes = Vec::new();
+                (&*reading).take(chunk_bytes).read_to_end(&mut bytes)?;
+                Ok(bytes)
+            });
+            let bytes = match read.await.and_then(|read| read) {
+                Ok(bytes) => bytes,
+                Err(error) => {
+                    set_aside_if_bad(snapshot.snapshot).await.map_err(broken)?;
+                    return Err(broken(error));
+                }
+            };
+            if bytes.is_empty() {
+                break;
+            }
+            let length = bytes.len() as u64;
+            let chunk = SnapshotChunk {
+                index,
+                offset,
+                bytes: bytes.into(),
+            };
+            self.ask::<()>(Kind::SnapshotChunk, &chunk, SNAPSHOT_CHUNK_TIMEOUT)
+                .await
+                .map_err(streaming)?;
+            offset += length;
+        }
+        let install = SnapshotInstall {
+            vote,
+            meta: snapshot.meta,
+            index,
+            bytes: offset,
+        };
+        let installed = self.ask(Kind::SnapshotInstall, &install, SNAPSHOT_INSTALL_TIMEOUT);
+        let installed = installed.await;
+        if installed.is_err() {
+            // It may be the file that is wrong.
+            set_aside_if_bad(snapshot.snapshot).await.map_err(broken)?;
+        }
+        installed.map_err(streaming)
+    }
+}
+
+async fn set_aside_if_bad(file: SnapshotFile) -> std::io::Result<()> {
+    blocking(move || file.set_aside_if_bad()).await?
+}
+
+fn streaming(error: RPCError<TypeConfig>) -> StreamingError<TypeConfig> {
+    match error {
+        RPCError::Timeout(error) => error.into(),
+        RPCError::Unreachable(error) => error.into(),
+        RPCError::Network(error) => error.into(),
+        RPCError::RemoteError(error) => StreamingError::from(NetworkError::new(&error)),
+    }
+}
