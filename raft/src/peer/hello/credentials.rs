@@ -1,87 +1,18 @@
-//! The handshake: who speaks, to whom, of which life of which cluster, and for what.
+//! What a node knows for its handshakes: who it is, which protocol it speaks, whom it lets in, and
+//! whether it is out of the cluster.
 //!
-//! Invariant: no message passes between nodes of different clusters, of different
-//! incarnations of one cluster (but those of recovery itself), or of protocols that do not
-//! know each other. So a node of an abandoned past, cut off when the others were recovered
-//! without it, is heard by nobody.
-//!
-//! Two nodes agree on the newest protocol that one of them knows the cluster to speak, and the data
-//! directories of both say so before anything else passes. For that the number of a handshake's
-//! message is a protocol: in a hello the newest that the node knows, in a welcome the one agreed
-//! on. Programs of protocol 12 send 0 there, and do not look at it.
+//! Invariant: the data directory has the number of a newer protocol before the node speaks it.
 
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use qiang_engine::{codec, protocol};
-use qiang_storage::{FORMAT_VERSION, Store, node_number};
-use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncWrite, AsyncWriteExt};
+use qiang_engine::protocol;
+use qiang_storage::{Store, node_number};
 
-use super::frame::{FrameWriter, read_frame};
-use super::{Lane, Stream};
+use super::{Hello, Identified, Out, PROTOCOLS, Welcome};
+use crate::peer::Lane;
 use crate::world::blocking;
-
-/// The protocols between nodes that this program speaks.
-pub const PROTOCOLS: RangeInclusive<u16> = protocol::OLDEST..=protocol::NEWEST;
-
-// A data directory has the number of the newest protocol that it may hold something of.
-const _: () = assert!(FORMAT_VERSION == protocol::NEWEST as u64);
-
-/// First bytes of every handshake.
-const MAGIC: [u8; 5] = *b"QIANG";
-
-/// Bytes of a handshake at most: names are short.
-pub(super) const HELLO_BYTES_MAX: usize = 4096;
-
-/// Who a node is to its peers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identified {
-    /// The cluster; empty for a node that asks to learn it.
-    pub cluster_id: String,
-    /// Which life of the cluster.
-    pub incarnation: u64,
-    /// The node's id.
-    pub node_id: u64,
-}
-
-/// What the dialling side says first.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hello {
-    magic: [u8; 5],
-    /// The protocol that it speaks; once it is welcome, that of the connection.
-    pub protocol: u16,
-    /// Who it is.
-    pub who: Identified,
-    /// Whom it wants; `None` for whoever is there.
-    pub to: Option<u64>,
-    /// What for.
-    pub lane: Lane,
-}
-
-/// What the accepting side says to that.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Welcome {
-    /// Go on.
-    Yes(Identified),
-    /// Not with you, for this reason.
-    No {
-        /// Why, for people.
-        reason: String,
-        /// If this is for good, why.
-        out: Option<Out>,
-    },
-}
-
-/// Why a node is out of the cluster for good.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Out {
-    /// The cluster lives on in this incarnation, in which the node has no part.
-    OutlivedBy(u64),
-    /// It was removed.
-    Removed,
-}
 
 /// What a node shows in handshakes, and whom it lets in. Clones share it.
 #[derive(Clone)]
@@ -285,7 +216,7 @@ impl Credentials {
         self.read(|state| Some(state.out.as_ref()?.0))
     }
 
-    fn set_out(&self, out: Out, reason: &str) {
+    pub(super) fn set_out(&self, out: Out, reason: &str) {
         let is_news = self.write(|state| {
             // It may have begun that life meanwhile.
             let is_own = matches!(out, Out::OutlivedBy(by) if by <= state.who.incarnation);
@@ -308,7 +239,7 @@ impl Credentials {
     }
 
     /// The answer to a hello of a node that `knows` this protocol at most.
-    fn answer(&self, hello: &Hello, knows: u16) -> Welcome {
+    pub(super) fn answer(&self, hello: &Hello, knows: u16) -> Welcome {
         self.read(|state| {
             let own = &state.who;
             let number = node_number(own.node_id);
@@ -382,131 +313,10 @@ impl Credentials {
     }
 }
 
-impl Hello {
-    /// Whether a node of a cluster calls one that it knows. Others only ask who is there, and may
-    /// do so in a protocol that nobody speaks yet.
-    pub(super) fn is_of_a_link(&self) -> bool {
-        self.to.is_some() && !self.who.cluster_id.is_empty()
-    }
-}
-
 /// The protocol that a node had come to speak, by its data directory.
 pub(crate) fn protocol_of(store: &Store) -> u16 {
     let format = u16::try_from(store.format()).unwrap_or(u16::MAX);
     format.max(protocol::OLDEST)
-}
-
-/// Introduces this node to whom it has dialled: who that is, and the protocol of the connection.
-pub async fn introduce(
-    stream: &mut dyn Stream,
-    credentials: &Credentials,
-    to: Option<u64>,
-    lane: Lane,
-) -> io::Result<(Identified, u16)> {
-    let hello = Hello {
-        magic: MAGIC,
-        protocol: credentials.spoken_protocol(),
-        who: credentials.who(),
-        to,
-        lane,
-    };
-    send(stream, &hello, credentials.newest_protocol()).await?;
-    match receive(stream).await? {
-        Some((Welcome::Yes(who), agreed)) => {
-            let agreed = agreed.max(hello.protocol);
-            credentials.speak(agreed).await?;
-            Ok((who, agreed))
-        }
-        Some((Welcome::No { reason, out }, _)) => {
-            if let Some(out) = out {
-                credentials.set_out(out, &reason);
-            }
-            Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
-        }
-        None => Err(io::ErrorKind::UnexpectedEof.into()),
-    }
-}
-
-/// Takes the introduction of whoever has dialled; `None` if it hung up without a
-/// word, as a probe of the port does.
-pub async fn receive_introduction(
-    stream: &mut dyn Stream,
-    credentials: &Credentials,
-) -> io::Result<Option<Hello>> {
-    let Some((mut hello, knows)) = receive::<Hello>(stream).await? else {
-        return Ok(None);
-    };
-    if hello.magic != MAGIC {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "what was said is no handshake",
-        ));
-    }
-    let knows = knows.max(hello.protocol);
-    let answer = credentials.answer(&hello, knows);
-    if hello.is_of_a_link() && matches!(answer, Welcome::Yes(_)) {
-        credentials.speak(hello.protocol).await?;
-        // Where a later one has come to be spoken meanwhile, the connection is over at once.
-        hello.protocol = credentials.spoken_protocol().min(knows);
-    }
-    let own = credentials.who();
-    if hello.who.cluster_id == own.cluster_id
-        && hello.who.incarnation > own.incarnation
-        && hello.lane != Lane::Recovery
-    {
-        let heard = format!(
-            "node {} lives in incarnation {} of the cluster, this one in {}",
-            node_number(hello.who.node_id),
-            hello.who.incarnation,
-            own.incarnation
-        );
-        credentials.set_out(Out::OutlivedBy(hello.who.incarnation), &heard);
-    }
-    send(stream, &answer, hello.protocol).await?;
-    match answer {
-        Welcome::Yes(_) => Ok(Some(hello)),
-        Welcome::No { reason, .. } => Err(io::Error::new(
-            io::ErrorKind::PermissionDenied,
-            format!(
-                "node {} was turned away: {reason}",
-                node_number(hello.who.node_id)
-            ),
-        )),
-    }
-}
-
-async fn send(
-    stream: &mut (impl AsyncWrite + Unpin + ?Sized),
-    what: &impl Serialize,
-    protocol: u16,
-) -> io::Result<()> {
-    let mut frame = FrameWriter::default();
-    frame.push(protocol.into(), 0, &codec::encode(what));
-    stream.write_all(&frame.finish()).await?;
-    stream.flush().await
-}
-
-/// What the other side says, and the protocol beside it.
-async fn receive<T: serde::de::DeserializeOwned>(
-    mut stream: &mut dyn Stream,
-) -> io::Result<Option<(T, u16)>> {
-    let mut said = None;
-    let more = read_frame(&mut stream, HELLO_BYTES_MAX, |message| {
-        said = Some(message);
-    })
-    .await?;
-    if !more {
-        return Ok(None);
-    }
-    let said =
-        said.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "an empty handshake"))?;
-    let what = codec::decode_within::<HELLO_BYTES_MAX, T>(&said.payload).map_err(|error| {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("what was said is no handshake: {error}"),
-        )
-    })?;
-    Ok(Some((what, u16::try_from(said.id).unwrap_or(0))))
 }
 
 #[cfg(test)]
@@ -515,6 +325,7 @@ mod tests {
 
     use qiang_storage::new_node_id;
 
+    use super::super::MAGIC;
     use super::*;
 
     #[test]
