@@ -1,0 +1,103 @@
+//! What a node without data asks of the cluster that it joins: which cluster that is, and which
+//! number the node is to have.
+
+use std::io;
+use std::time::Duration;
+
+use qiang_engine::codec;
+use qiang_storage::{Identity, new_node_id, node_number};
+use serde::de::DeserializeOwned;
+
+use crate::node::Node;
+use crate::node::messages::Introduction;
+use crate::options::{Begin, NodeOptions, StartError, World};
+use crate::peer::rpc::{self, Kind};
+use crate::peer::{Credentials, Identified, Peers};
+use crate::world::random_u64;
+
+/// How long a node that joins waits for the node it asks.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Node {
+    /// The number for a node that was given none: that of its data directory; without one, the one
+    /// that the cluster which it joins chooses; otherwise that of `options`.
+    pub async fn find_number(options: &NodeOptions, world: &World) -> Result<u64, StartError> {
+        match (Identity::read(&options.data_dir)?, &options.begin) {
+            (Some(known), _) => Ok(node_number(known.node_id)),
+            (None, Begin::Join(address)) => {
+                let question = codec::encode(&options.info.peer_address);
+                let asked = ask_as_stranger(options, world, address, Kind::Number, &question);
+                match asked.await {
+                    // An older program hangs up on a question that it does not know.
+                    Err(StartError::Join { address, source })
+                        if source.kind() == io::ErrorKind::UnexpectedEof =>
+                    {
+                        let source =
+                            io::Error::other("it may be too old to give numbers: give --node-id");
+                        Err(StartError::Join { address, source })
+                    }
+                    answered => Ok(answered?.1),
+                }
+            }
+            (None, Begin::Bootstrap | Begin::Existing) => Ok(options.node_id),
+        }
+    }
+}
+
+/// Asks the node at `address` which cluster it belongs to.
+pub(super) async fn join(
+    options: &NodeOptions,
+    world: &World,
+    address: &str,
+) -> Result<Identity, StartError> {
+    let node_id = new_node_id(options.node_id, random_u64());
+    let node_id = node_id.ok_or(StartError::NumberTooGreat(options.node_id))?;
+    let asked = ask_as_stranger(options, world, address, Kind::Introduce, &[]);
+    let (who, introduction): (_, Introduction) = asked.await?;
+    if node_number(introduction.node_id) == options.node_id {
+        return Err(StartError::SameNode {
+            address: address.to_owned(),
+            node_id: options.node_id,
+        });
+    }
+    tracing::info!(
+        cluster = who.cluster_id,
+        node = node_number(who.node_id),
+        address,
+        "joining a cluster"
+    );
+    Ok(Identity {
+        cluster_id: who.cluster_id,
+        node_id,
+        incarnation: who.incarnation,
+        history: introduction.history,
+        outlived_by: None,
+        logs: 1,
+        old_logs: introduction.old_logs,
+        joined: true,
+        has_history: false,
+    })
+}
+
+/// Asks the node at `address` something before this one has a part in its cluster.
+async fn ask_as_stranger<T: DeserializeOwned>(
+    options: &NodeOptions,
+    world: &World,
+    address: &str,
+    kind: Kind,
+    question: &[u8],
+) -> Result<(Identified, T), StartError> {
+    // An id that nobody has: one that was removed would not be let in.
+    let unknown = new_node_id(0, random_u64()).expect("0 is a small number");
+    let credentials = Credentials::new("", 0, unknown);
+    credentials.set_protocols(options.protocols.clone());
+    let stranger = Peers::new(credentials, world.dial.clone());
+    let wrong = |source: io::Error| StartError::Join {
+        address: address.to_owned(),
+        source,
+    };
+    let asked = stranger.ask_stranger(address, kind as u8, question, JOIN_TIMEOUT);
+    let (who, answer) = asked.await.map_err(wrong)?;
+    let answer = rpc::answer(Ok(answer)).map_err(|error| wrong(io::Error::other(error)))?;
+    Ok((who, answer))
+}

@@ -1,0 +1,88 @@
+//! Taking the connections of peers, each of which is served until it ends or the node stops.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+
+use crate::answers::Answers;
+use crate::node::Node;
+use crate::peer::{Handler, Stream, serve, tell_dropped};
+use crate::world::spawn;
+
+/// Connections of peers at a time: four lanes of every other node, and
+/// room for those that reconnect.
+const PEER_CONNECTIONS_MAX: usize = 1024;
+
+/// The pause after a connection that could not be accepted: there may be too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+impl Node {
+    /// Answers peers that connect to `listener` until the node stops.
+    pub fn serve_peers(&self, listener: TcpListener) {
+        let node = self.clone();
+        let places = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
+        self.add_task(spawn(async move {
+            let answers = node.peer_answers();
+            loop {
+                let Ok(place) = places.clone().acquire_owned().await else {
+                    return;
+                };
+                match listener.accept().await {
+                    Ok((stream, _)) => {
+                        if let Err(error) = stream.set_nodelay(true) {
+                            tracing::debug!(%error, "a peer's connection ended");
+                            continue;
+                        }
+                        let (node, answers) = (node.clone(), answers.clone());
+                        spawn(async move {
+                            match node.secured(stream).await {
+                                Ok(stream) => node.serve_peer(stream, answers).await,
+                                Err(error) => tell_dropped(&error),
+                            }
+                            drop(place);
+                        });
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "a peer's connection was not accepted");
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                    }
+                }
+            }
+        }));
+    }
+
+    /// A connection with what stands in front of it.
+    async fn secured(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
+        match &self.inner.tls {
+            Some(tls) => tls.accept(stream).await,
+            None => Ok(Box::new(stream)),
+        }
+    }
+
+    /// What answers this node's peers.
+    pub fn peer_answers(&self) -> Arc<dyn Handler> {
+        Arc::new(Answers::new(self.clone()))
+    }
+
+    /// Answers the peer behind one connection until it ends or the node stops.
+    pub fn serve_peer(
+        &self,
+        stream: Box<dyn Stream>,
+        answers: Arc<dyn Handler>,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        let credentials = self.inner.groups.peers.credentials().clone();
+        let mut stopped = self.inner.stopped.subscribe();
+        async move {
+            tokio::select! {
+                biased;
+                () = serve(stream, credentials, answers) => {}
+                // Whether told or because nobody is left to tell.
+                _ = stopped.wait_until(|stopped| *stopped) => {}
+            }
+        }
+    }
+}

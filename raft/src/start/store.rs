@@ -1,0 +1,146 @@
+//! Opening a node's store at its start, and refusing one that the node must not run on.
+
+use std::io;
+
+use qiang_storage::{Identity, Store, node_number};
+
+use super::join::join;
+use crate::answers::INCOMING;
+use crate::cluster::state::MetaState;
+use crate::group::groups::group_error;
+use crate::group::old_logs;
+use crate::log::group_id::{META_GROUP, name};
+use crate::options::{Begin, NodeOptions, StartError, World};
+use crate::peer::protocol_of;
+use crate::world::{blocking, random_u64};
+
+/// Opens the store: of the cluster that the directory belongs to, a new one, or the one to join.
+pub(super) async fn open_store(options: &NodeOptions, world: &World) -> Result<Store, StartError> {
+    if let Some(store) = &world.store {
+        return Ok(store.clone());
+    }
+    let known = Identity::read(&options.data_dir)?;
+    if known.as_ref().is_some_and(|known| known.logs > 1) {
+        let dir = options.data_dir.clone();
+        let checked = blocking(move || old_logs::check(&dir)).await;
+        checked.map_err(|source| StartError::System {
+            doing: "read the data directory",
+            source,
+        })??;
+    }
+    let identity = match (known, &options.begin) {
+        (Some(known), _) if node_number(known.node_id) == options.node_id => known,
+        // Refused, unless the number is one that is its own id.
+        (Some(known), _) => Identity {
+            node_id: options.node_id,
+            ..known
+        },
+        (None, Begin::Bootstrap) => {
+            let cluster_id = format!("{:016x}", random_u64());
+            Identity::new(cluster_id, options.node_id, 1)
+        }
+        (None, Begin::Join(address)) => join(options, world, address).await?,
+        (None, Begin::Existing) => {
+            return Err(StartError::NotBootstrapped {
+                dir: options.data_dir.clone(),
+            });
+        }
+    };
+    let (dir, storage) = (options.data_dir.clone(), options.storage.clone());
+    let open = move || {
+        // What a process that was killed had received in part goes.
+        let clear = |_: &Store| drop(std::fs::remove_dir_all(dir.join(INCOMING)));
+        Store::open(&dir, &identity, &storage).inspect(clear)
+    };
+    let opened = blocking(open).await;
+    let panicked = |source| StartError::System {
+        doing: "open the store",
+        source,
+    };
+    let store = opened.map_err(panicked)??;
+    check_id(&store)?;
+    Ok(store)
+}
+
+/// Refuses a directory to join with that is empty and has the node's bare number as its id: that of
+/// a voter may have been lost before ids were made, and the others would take this for it.
+fn check_id(store: &Store) -> Result<(), StartError> {
+    let identity = store.identity();
+    let node_id = identity.node_id;
+    if !identity.joined || identity.has_history || node_number(node_id) != node_id {
+        return Ok(());
+    }
+    let held = store.groups();
+    if held
+        .map_err(|error| group_error("of this node", &error))?
+        .is_empty()
+    {
+        let dir = store.dir().to_owned();
+        return Err(StartError::OldAndEmpty { dir, node_id });
+    }
+    Ok(())
+}
+
+/// Joins the logs of a cluster that had several, or expects what others have of them.
+pub(super) async fn bring_over(store: &Store) -> Result<(), StartError> {
+    let store = store.clone();
+    let joined = blocking(move || {
+        old_logs::join(&store)?;
+        old_logs::expect_old_flows(&store).map_err(io::Error::other)
+    });
+    let joined = joined.await.and_then(|joined| joined);
+    joined.map_err(|error| StartError::Logs(error.to_string()))
+}
+
+/// What this node's disk knows of the cluster, as long as the node is where the cluster knows it.
+pub(super) async fn known_state(
+    store: &Store,
+    options: &NodeOptions,
+) -> Result<MetaState, StartError> {
+    let known = MetaState::in_store(store).await;
+    let known = known.map_err(|error| group_error(&name(META_GROUP), &error))?;
+    let spoken = known.protocol.max(protocol_of(store));
+    let newest = *options.protocols.end();
+    if spoken > newest {
+        return Err(StartError::OlderProgram { spoken, newest });
+    }
+    let nodes = &known.cluster.nodes;
+    let own = nodes.get(&store.identity().node_id);
+    match own.map(|member| &member.info.dc) {
+        Some(dc) if *dc != options.info.dc && nodes.len() > 1 => Err(StartError::OtherDc {
+            node_id: options.node_id,
+            known: dc.clone(),
+            given: options.info.dc.clone(),
+        }),
+        _ => Ok(known),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use qiang_storage::new_node_id;
+
+    use super::*;
+
+    #[test]
+    fn an_empty_directory_without_an_id_of_its_own_takes_no_part() {
+        let check = |node_id, joined| {
+            let dir = tempfile::tempdir().expect("a directory");
+            let identity = Identity {
+                joined,
+                ..Identity::new("tested", node_id, 1)
+            };
+            let options = qiang_storage::Options {
+                wal_warm_bytes: 0,
+                ..qiang_storage::Options::default()
+            };
+            let store = Store::open(dir.path(), &identity, &options).expect("a store");
+            check_id(&store)
+        };
+        let refused = check(3, true).expect_err("the others may know another node 3");
+        assert!(refused.to_string().contains("for node 3"), "{refused}");
+        let made = new_node_id(3, 7).expect("a small number");
+        assert!(check(made, true).is_ok());
+        assert!(check(1, false).is_ok(), "it founds its cluster");
+    }
+}
