@@ -1,6 +1,7 @@
 //! `qiang flows`: every accepted change in commit order, from a node or from a data directory,
 //! and what can be proved with them.
 
+mod change;
 mod export;
 mod line;
 mod offline;

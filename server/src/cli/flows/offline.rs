@@ -16,8 +16,9 @@ use serde_json::{Value, json};
 use super::super::Failure;
 use super::super::output::{Output, tell};
 use super::super::unfinished::Unfinished;
+use super::change::Change;
 use super::report::{self, Drift, ShardReport, drift};
-use super::tally::{Change, Counters, Tally};
+use super::tally::{Counters, Tally};
 use super::{RebuildArgs, states};
 
 /// What helps where a directory is damaged and there is no other copy.

@@ -17,9 +17,10 @@ use super::super::client::Client;
 use super::super::output::Output;
 use super::super::values::{in_url, with_query};
 use super::super::{ClusterView, Failure};
+use super::change::Change;
 use super::reader::{Page, Reader, ends};
 use super::report::{self, ShardReport, drift};
-use super::tally::{Change, Counters, Tally};
+use super::tally::{Counters, Tally};
 
 /// How long counters that differ are read again, with the flows that come
 /// meanwhile, before they are called drift.

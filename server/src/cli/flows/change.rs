@@ -1,0 +1,210 @@
+//! What a flow does to the counters, read from a line of the routes or from a record of the log:
+//! what `tally` folds.
+//!
+//! Invariant: as in `tally`, nothing here shares code with the engine's own fold.
+
+use std::borrow::Cow;
+
+use qiang_engine::Record;
+use serde::Deserialize;
+
+/// What a flow does to the counters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// A promotion came to be.
+    Created { promotion: String, quantity: i64 },
+    /// Units were added or taken away.
+    Added { promotion: String, units: i64 },
+    /// Units were granted to an order.
+    Granted {
+        order: String,
+        items: Vec<(String, i64)>,
+    },
+    /// An order was paid.
+    Confirmed { order: String },
+    /// An order was given back.
+    Returned { order: String },
+    /// An order goes on with fewer units.
+    Reduced {
+        order: String,
+        items: Vec<(String, i64)>,
+    },
+    /// A grant was undone as if it had never been.
+    Undone { order: String },
+    /// Closed orders were forgotten: their ids may come again.
+    Forgotten { orders: Vec<String> },
+    /// A closed promotion was forgotten: its id may come again.
+    PromotionForgotten { promotion: String },
+    /// No units moved.
+    Nothing,
+}
+
+/// Why flows cannot be folded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Contradiction {
+    /// It is not a flow.
+    #[error("a flow cannot be read: {0}")]
+    Unreadable(String),
+    /// A member is not there.
+    #[error("a flow of type {kind} has no {member}")]
+    Incomplete {
+        /// The flow's type.
+        kind: String,
+        /// The member.
+        member: &'static str,
+    },
+    /// A promotion was not created before.
+    #[error("promotion {0} appears before its creation")]
+    NoPromotion(String),
+    /// An order was not granted before.
+    #[error("order {0} appears before its grant")]
+    NoOrder(String),
+    /// A promotion was created again.
+    #[error("promotion {0} is created twice")]
+    Twice(String),
+    /// An order was granted again.
+    #[error("order {0} is granted twice")]
+    GrantedTwice(String),
+    /// An order was confirmed or returned out of turn.
+    #[error("order {order} is {verb} though it was {state} before")]
+    OutOfTurn {
+        /// The order.
+        order: String,
+        /// What the flow says.
+        verb: &'static str,
+        /// What it was.
+        state: &'static str,
+    },
+}
+
+/// The members of a flow, as the routes tell it, that move units.
+#[derive(Deserialize)]
+struct ToldFlow<'a> {
+    #[serde(borrow, rename = "type")]
+    kind: Cow<'a, str>,
+    promotion_id: Option<String>,
+    order_id: Option<String>,
+    quantity: Option<i64>,
+    add_quantity: Option<i64>,
+    items: Option<Vec<LineItem>>,
+    order_ids: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct LineItem {
+    promotion_id: String,
+    quantity: i64,
+}
+
+impl Change {
+    /// What a flow as the routes tell it does.
+    pub(crate) fn from_line(line: &str) -> Result<Self, Contradiction> {
+        let flow: ToldFlow<'_> = serde_json::from_str(line)
+            .map_err(|error| Contradiction::Unreadable(error.to_string()))?;
+        let kind = flow.kind;
+        let missing = |member| Contradiction::Incomplete {
+            kind: kind.to_string(),
+            member,
+        };
+        let promotion = || flow.promotion_id.ok_or_else(|| missing("promotion_id"));
+        let order = || flow.order_id.clone().ok_or_else(|| missing("order_id"));
+        Ok(match &*kind {
+            "promotion_created" => {
+                let quantity = flow.quantity.ok_or_else(|| missing("quantity"))?;
+                Change::Created {
+                    promotion: promotion()?,
+                    quantity,
+                }
+            }
+            "promotion_changed" => {
+                let units = flow.add_quantity.unwrap_or_default();
+                Change::Added {
+                    promotion: promotion()?,
+                    units,
+                }
+            }
+            "granted" | "order_changed" => {
+                let order = order()?;
+                let items = flow.items.ok_or_else(|| missing("items"))?;
+                let items = items
+                    .into_iter()
+                    .map(|item| (item.promotion_id, item.quantity))
+                    .collect();
+                if kind == "granted" {
+                    Change::Granted { order, items }
+                } else {
+                    Change::Reduced { order, items }
+                }
+            }
+            "confirmed" => Change::Confirmed { order: order()? },
+            "returned" => Change::Returned { order: order()? },
+            // A try that never came here has no order.
+            "undone" => flow
+                .order_id
+                .map_or(Change::Nothing, |order| Change::Undone { order }),
+            "forgotten" => Change::Forgotten {
+                orders: flow.order_ids.ok_or_else(|| missing("order_ids"))?,
+            },
+            "promotion_forgotten" => Change::PromotionForgotten {
+                promotion: promotion()?,
+            },
+            _ => Change::Nothing,
+        })
+    }
+
+    /// What a record of the log does.
+    pub(crate) fn from_record(record: &Record) -> Self {
+        match record {
+            Record::PromotionCreated { promotion } => Change::Created {
+                promotion: promotion.id.to_string(),
+                quantity: i64::try_from(promotion.counters.original).unwrap_or(i64::MAX),
+            },
+            Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
+                Change::Added {
+                    promotion: changed.promotion_id.to_string(),
+                    units: changed.add_quantity,
+                }
+            }
+            Record::Granted(granted) | Record::GrantedTogether(granted) => Change::Granted {
+                order: granted.order_id.to_string(),
+                items: items_of(&granted.items),
+            },
+            Record::OrderChanged(changed) => Change::Reduced {
+                order: changed.order_id.to_string(),
+                items: items_of(&changed.lines),
+            },
+            Record::Confirmed { order_id, .. } => Change::Confirmed {
+                order: order_id.to_string(),
+            },
+            Record::Returned { order_id, .. } => Change::Returned {
+                order: order_id.to_string(),
+            },
+            Record::Undone {
+                order: Some(order), ..
+            } => Change::Undone {
+                order: order.order_id.to_string(),
+            },
+            Record::Forgotten { orders, .. } => Change::Forgotten {
+                orders: orders
+                    .iter()
+                    .map(|order| order.order_id.to_string())
+                    .collect(),
+            },
+            Record::PromotionForgotten { promotion, .. } => Change::PromotionForgotten {
+                promotion: promotion.id.to_string(),
+            },
+            Record::Undone { order: None, .. }
+            | Record::PromotionClosed { .. }
+            | Record::Sealed { .. }
+            | Record::Told { .. }
+            | Record::Checkpoint { .. } => Change::Nothing,
+        }
+    }
+}
+
+fn items_of(items: &[qiang_engine::order::Item]) -> Vec<(String, i64)> {
+    let item = |item: &qiang_engine::order::Item| {
+        (item.promotion_id.to_string(), i64::from(item.quantity))
+    };
+    items.iter().map(item).collect()
+}
