@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::changes::{Ask, Changes, Counted, time};
+use super::changes::{Ask, Changes, Counted};
 use super::database::{Given, given};
 use super::dialect::{Statement, Statements};
+use super::rows::time;
 use super::writer::End;
 use crate::cli::sink::flow::Flow;
 use crate::cli::sink::source::{Page, Wanted};

@@ -1,6 +1,7 @@
 //! What flows make of the tables, without a database.
 
 use super::*;
+use crate::cli::sink::end_of_entry;
 
 const AT: &str = "2026-06-18T00:00:00.000Z";
 

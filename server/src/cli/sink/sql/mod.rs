@@ -1,9 +1,9 @@
 //! Flows into the tables of a database.
 //!
-//! `tables` says what there is, `dialect` in which words, `changes` what flows make of it, `batch`
-//! what one transaction has of that. `writer` brings it there, over a connection of `mysql` or
-//! `postgres`. `reconcile` corrects tables that followed another history; `rebuild` makes a
-//! cluster's state of them.
+//! `tables` says what there is, `rows` what is in it, `dialect` in which words, `changes` what
+//! flows make of it, `batch` what one transaction has of that. `writer` brings it there, over a
+//! connection of `mysql` or `postgres`. `reconcile` corrects tables that followed another history;
+//! `rebuild` makes a cluster's state of them.
 //!
 //! Invariant: a transaction moves the cursors of its flows from where they were, and writes all
 //! that the flows change. So each flow takes effect once, whatever dies, and however many sinks
@@ -18,6 +18,7 @@ mod postgres;
 mod postgres_tls;
 mod rebuild;
 mod reconcile;
+mod rows;
 mod tables;
 mod writer;
 

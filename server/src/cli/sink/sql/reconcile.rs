@@ -17,9 +17,9 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::changes::{LineRow, OrderRow, PromotionRow, time};
 use super::database::Database;
 use super::dialect::Statements;
+use super::rows::{LineRow, OrderRow, PromotionRow, time};
 use super::writer::{End, Writer, run, set_cursors};
 use crate::cli::sink::end_of_entry;
 use crate::cli::{Failure, in_url, tell};

@@ -22,9 +22,10 @@ use tokio::sync::{oneshot, watch};
 
 use super::Address;
 use super::batch::Batch;
-use super::changes::{Counted, PromotionRow};
+use super::changes::Counted;
 use super::database::{Cause, Database, Error, Given, given};
 use super::dialect::{Dialect, Statement, Statements};
+use super::rows::PromotionRow;
 use super::tables::TABLES;
 use crate::cli::sink::progress::Progress;
 use crate::cli::sink::source::{Page, Source, Wanted};
