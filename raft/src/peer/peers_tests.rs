@@ -12,7 +12,6 @@ use tokio::time::{Instant, advance, sleep};
 
 use super::*;
 use crate::peer::dialler::PAUSE_MIN;
-use crate::peer::frame::FRAME_BYTES_MAX;
 use crate::peer::hello::receive_introduction;
 use crate::peer::link::{QUEUE_MAX, SILENCE_MAX, time_on_way};
 use crate::peer::{BoxFuture, Handler, Incoming, Responder, serve};
@@ -184,17 +183,6 @@ async fn what_was_sent_is_broken_with_its_connection_and_the_next_one_goes_on() 
         .expect("one")
         .1
         .answer(b"yes");
-    assert_eq!(call.within(SOON).await, Ok(Bytes::from_static(b"yes")));
-}
-
-#[tokio::test]
-async fn an_answer_that_no_frame_holds_ends_its_connection_and_nothing_else() {
-    let (peers, dialer) = links();
-    let call = ask(&peers, b"much");
-    answer_all(dialer.node.take(1).await, &vec![0; FRAME_BYTES_MAX]);
-    assert_eq!(call.within(SOON).await, Err(CallError::Broken));
-    let call = ask(&peers, b"less");
-    answer_all(dialer.node.take(1).await, b"yes");
     assert_eq!(call.within(SOON).await, Ok(Bytes::from_static(b"yes")));
 }
 

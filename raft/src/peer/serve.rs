@@ -70,13 +70,9 @@ pub struct Responder {
 }
 
 impl Responder {
-    /// Answers. Answers that are given one after the other leave together. One that no frame holds
-    /// ends the connection: to whoever asked, the outcome is unknown.
+    /// Answers. Answers that are given one after the other leave together.
     pub fn answer(self, payload: &[u8]) {
-        if !fits(payload) {
-            tracing::error!(bytes = payload.len(), "an answer is too long to be sent");
-            return self.hang_up();
-        }
+        assert!(fits(payload), "answers are bounded by those who make them");
         let mut outbox = self.line.lock();
         let is_first = outbox.is_empty();
         outbox.push(self.id, 0, payload);
