@@ -14,7 +14,7 @@ use qiang_raft::world::{Clock, Random};
 use qiang_raft::{Cluster, Duty, Member, WITNESS_DC};
 use qiang_storage::node_number;
 use rand::RngExt;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::Shape;
 use crate::backup;
@@ -76,7 +76,7 @@ const LOSES_DISK_ONE_IN: u32 = 2;
 /// How long an order that expires is held.
 const EXPIRES_MS: u64 = 3_000;
 
-/// How long the others are held: longer than any run.
+/// How long the others are held: as long as a run may take.
 const HELD_MS: u64 = 3_600_000;
 
 /// A promotion.
@@ -509,7 +509,10 @@ pub async fn play(seed: u64, shape: Shape) -> Trace {
     );
     let kept = stage.retention;
     stage.trace.note(format_args!("{kept:?}"));
-    if let Err(why) = play_on(&stage, shape).await {
+    let run_max = Duration::from_millis(HELD_MS);
+    let endless = |_| Err(format!("the run has not ended after {run_max:?}"));
+    let played = timeout(run_max, play_on(&stage, shape)).await;
+    if let Err(why) = played.unwrap_or_else(endless) {
         stage.trace.violate(why);
     }
     stage.strike();
