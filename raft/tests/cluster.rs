@@ -200,21 +200,9 @@ impl Cluster {
     }
 
     async fn grab(&self, by: u64, order: &str, id: &str) -> Result<Granted, Refusal> {
-        let item = Item {
-            promotion_id: promotion(id),
-            quantity: 1,
-        };
-        let grab = Grab {
-            order_id: OrderId::new(order).expect("an id"),
-            pin: Pin::new("alice").expect("an id"),
-            ip: [203, 0, 113, 9].into(),
-            channel: Channel::App,
-            items: Items::from_iter([item]),
-            within: CallerLimits::default(),
-        };
         let shard = shard_of(&promotion(id));
         match self.nodes[&by]
-            .ask(shard, Command::Grab(grab), deadline())
+            .ask(shard, grab(order, id), deadline())
             .await?
         {
             Answer::Granted(granted) => Ok(granted),
@@ -248,6 +236,38 @@ impl Cluster {
 
 fn promotion(id: &str) -> PromotionId {
     PromotionId::new(id).expect("an id")
+}
+
+fn grab(order: &str, id: &str) -> Command {
+    let item = Item {
+        promotion_id: promotion(id),
+        quantity: 1,
+    };
+    Command::Grab(Grab {
+        order_id: OrderId::new(order).expect("an id"),
+        pin: Pin::new("alice").expect("an id"),
+        ip: [203, 0, 113, 9].into(),
+        channel: Channel::App,
+        items: Items::from_iter([item]),
+        within: CallerLimits::default(),
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grabs_that_wait_for_a_new_leader_are_decided_in_their_order() {
+    let mut cluster = Cluster::of(4).await;
+    let mut ids: Vec<String> = (0..20).map(|number| format!("P{number}")).collect();
+    ids.sort_by_key(|id| std::cmp::Reverse(shard_of(&promotion(id)).0));
+    for id in &ids {
+        cluster.create(1, id, 1).await;
+    }
+    let leader = cluster.nodes[&3].cluster().placement.leader;
+    cluster.stop(node_number(leader.expect("a leader"))).await;
+    // One order id for all of them: only who is decided first gets it.
+    let grabs = ids.iter().map(|id| grab("o-1", id)).collect();
+    let outcomes = cluster.nodes[&3].ask_grabs(grabs, deadline()).await;
+    let granted: Vec<usize> = (0..ids.len()).filter(|at| outcomes[*at].is_ok()).collect();
+    assert_eq!(granted, [0], "{outcomes:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

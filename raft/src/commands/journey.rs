@@ -38,18 +38,6 @@ impl Tried {
         });
         Tried::Answered(outcomes.collect())
     }
-
-    /// What it came to for the commands at these positions.
-    pub fn of_some(&self, positions: &[usize]) -> Tried {
-        match self {
-            Tried::Answered(outcomes) => {
-                Tried::Answered(positions.iter().map(|at| outcomes[*at].clone()).collect())
-            }
-            Tried::NotDone { leader } => Tried::NotDone { leader: *leader },
-            Tried::NotSent => Tried::NotSent,
-            Tried::Unknown => Tried::Unknown,
-        }
-    }
 }
 
 /// Whether none of the commands is to be tried again.

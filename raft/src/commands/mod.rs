@@ -2,6 +2,7 @@
 
 pub mod actor_task;
 pub mod board;
+mod by_shard;
 pub mod detour;
 pub mod early_refusal;
 pub mod forward;

@@ -3,7 +3,6 @@
 //!
 //! Invariant: what another node is to pass on goes from there to the leader, and no further.
 
-use std::iter::zip;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use qiang_engine::{Command, Place, Refusal, Rejection, ShardId, codec};
 use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
+use crate::commands::by_shard::ByShard;
 use crate::commands::detour::Detour;
 use crate::commands::early_refusal::EarlyRefusals;
 use crate::commands::forward::{ANY_SHARD, ForwardAnswer, Forwarded, PASS_ON};
@@ -22,7 +22,7 @@ use crate::commands::journey::{Journey, Tried, are_final};
 use crate::group::groups::Groups;
 use crate::log::group_id::SALES;
 use crate::log::types::TypeConfig;
-use crate::mailbox::question::{Each, Outcome, Question, own_shard, place_of, shard_of_grab};
+use crate::mailbox::question::{Each, Outcome, Question, place_of, shard_of_grab};
 use crate::peer::rpc::{self, Kind};
 use crate::peer::{CallError, Lane, Responder};
 use crate::world::spawn;
@@ -104,7 +104,7 @@ impl Router {
         let grabs = question.commands();
         match tried {
             Tried::Answered(outcomes) if are_final(grabs, &outcomes) => outcomes,
-            tried => self.try_grabs_again(grabs, way, &tried, deadline).await,
+            tried => Box::pin(self.try_again(ANY_SHARD, grabs, (way, tried), deadline)).await,
         }
     }
 
@@ -130,41 +130,14 @@ impl Router {
             let (grabs, home) = (grabs.to_vec(), router.groups.home.clone());
             let ask = async move {
                 let here = Some(Way::Leader(router.groups.node_id));
-                let tried = Tried::Answered(outcomes);
-                told(router.try_grabs_again(&grabs, here, &tried, deadline).await);
+                let tried = (here, Tried::Answered(outcomes));
+                told(router.try_again(ANY_SHARD, &grabs, tried, deadline).await);
             };
             home.host(|| spawn(ask));
         };
         let mailbox = &self.groups.shards.mailbox;
         mailbox.put(None, &Question::for_taker(grabs.into(), taker));
         mailbox.wake();
-    }
-
-    /// Asks anew for grabs that were tried together: those of each shard in their order, and of
-    /// that shard by name, as an older leader needs it.
-    async fn try_grabs_again(
-        &self,
-        grabs: &[Command],
-        way: Option<Way>,
-        tried: &Tried,
-        deadline: Instant,
-    ) -> Each<Outcome> {
-        let mut of_shards = vec![Vec::new(); usize::from(SHARDS)];
-        for (position, grab) in grabs.iter().enumerate() {
-            of_shards[usize::from(own_shard(grab).0)].push(position);
-        }
-        let again = zip(0.., &of_shards).map(|(shard, positions)| async move {
-            let grabs: Vec<Command> = positions.iter().map(|at| grabs[*at].clone()).collect();
-            let tried = (way, tried.of_some(positions));
-            self.try_again(ShardId(shard), &grabs, tried, deadline)
-                .await
-        });
-        let answered = join_all(again).await.into_iter().flatten();
-        let mut outcomes: Each<Outcome> = smallvec![Err(Refusal::OutcomeUnknown); grabs.len()];
-        for (position, outcome) in zip(of_shards.iter().flatten(), answered) {
-            outcomes[*position] = outcome;
-        }
-        outcomes
     }
 
     /// Asks anew, until the deadline, what the first attempt did not bring to its end.
@@ -370,10 +343,28 @@ impl Router {
         commands: &[Command],
         deadline: Instant,
     ) -> Tried {
-        if commands.len() <= FORWARDED_MAX {
-            return self.forward_piece(way, shard, commands, deadline).await;
+        let tried = if commands.len() <= FORWARDED_MAX {
+            self.forward_piece(way, shard, commands, deadline).await
+        } else {
+            let pieces = commands.chunks(FORWARDED_MAX).map(|piece| (shard, piece));
+            self.forward_pieces(way, pieces.collect(), deadline).await
+        };
+        if shard != ANY_SHARD || !matches!(tried, Tried::NotDone { leader: None }) {
+            return tried;
         }
-        let pieces = commands.chunks(FORWARDED_MAX).map(|piece| async move {
+        // So answers an older leader, too, who needs the shard named.
+        let grabs = ByShard::of(commands);
+        let pieces = grabs.pieces(FORWARDED_MAX);
+        grabs.in_order(self.forward_pieces(way, pieces, deadline).await)
+    }
+
+    async fn forward_pieces(
+        &self,
+        way: Way,
+        pieces: Vec<(ShardId, &[Command])>,
+        deadline: Instant,
+    ) -> Tried {
+        let pieces = pieces.into_iter().map(|(shard, piece)| async move {
             let tried = self.forward_piece(way, shard, piece, deadline).await;
             (piece.len(), tried)
         });

@@ -1,0 +1,99 @@
+//! Grabs of any shards, sorted for an older leader, who must be told the shard of each question.
+//!
+//! Invariant: the grabs of one shard keep their order, and each grab is given its own answer.
+
+use std::iter::zip;
+
+use qiang_engine::{Command, ShardId};
+
+use crate::commands::journey::Tried;
+use crate::mailbox::question::own_shard;
+
+/// Grabs, shard after shard.
+pub struct ByShard {
+    grabs: Vec<Command>,
+    /// Where each of them stood before.
+    positions: Vec<usize>,
+}
+
+impl ByShard {
+    pub fn of(grabs: &[Command]) -> Self {
+        let mut positions: Vec<usize> = (0..grabs.len()).collect();
+        positions.sort_by_cached_key(|at| own_shard(&grabs[*at]).0);
+        let grabs = positions.iter().map(|at| grabs[*at].clone()).collect();
+        ByShard { grabs, positions }
+    }
+
+    /// All of them, in pieces of one shard and at most so many grabs.
+    pub fn pieces(&self, grabs_max: usize) -> Vec<(ShardId, &[Command])> {
+        let of_shards = self.grabs.chunk_by(|a, b| own_shard(a) == own_shard(b));
+        let pieces = of_shards.flat_map(|grabs| grabs.chunks(grabs_max));
+        pieces.map(|piece| (own_shard(&piece[0]), piece)).collect()
+    }
+
+    /// What the pieces came to, in the order that the grabs had before.
+    pub fn in_order(&self, tried: Tried) -> Tried {
+        let Tried::Answered(outcomes) = tried else {
+            return tried;
+        };
+        let mut placed: Vec<_> = zip(&self.positions, outcomes).collect();
+        placed.sort_by_key(|(position, _)| **position);
+        Tried::Answered(placed.into_iter().map(|(_, outcome)| outcome).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use qiang_engine::command::{CallerLimits, Code, Grab};
+    use qiang_engine::order::{Item, Items};
+    use qiang_engine::promotion::Channel;
+    use qiang_engine::{OrderId, Pin, PromotionId, Refusal, Rejection};
+
+    use super::*;
+    use crate::mailbox::question::{Each, Outcome};
+
+    fn grab(number: usize) -> Command {
+        let item = Item {
+            promotion_id: PromotionId::new(&format!("P{number}")).expect("an id"),
+            quantity: 1,
+        };
+        Command::Grab(Grab {
+            order_id: OrderId::new("o-1").expect("an id"),
+            pin: Pin::new("alice").expect("an id"),
+            ip: [203, 0, 113, 9].into(),
+            channel: Channel::App,
+            items: Items::from_iter([item]),
+            within: CallerLimits::default(),
+        })
+    }
+
+    /// An answer that names the promotion of its grab.
+    fn answer(command: &Command) -> Outcome {
+        let Command::Grab(grab) = command else {
+            panic!("only grabs were given");
+        };
+        let promotion_id = Some(grab.items[0].promotion_id.clone());
+        Err(Refusal::Rejected(Rejection::new(
+            Code::PromotionNotFound,
+            promotion_id,
+        )))
+    }
+
+    #[test]
+    fn each_shard_is_asked_its_grabs_in_their_order_and_each_grab_gets_its_own_answer() {
+        let grabs: Vec<Command> = (0..100).map(grab).collect();
+        let sorted = ByShard::of(&grabs);
+        let pieces = sorted.pieces(3);
+        for (shard, piece) in &pieces {
+            assert!(piece.len() <= 3);
+            let asked = pieces.iter().filter(|(other, _)| other == shard);
+            let own = grabs.iter().filter(|grab| own_shard(grab) == *shard);
+            assert!(asked.flat_map(|(_, piece)| *piece).eq(own), "{shard:?}");
+        }
+        let outcomes = pieces.iter().flat_map(|(_, piece)| *piece).map(answer);
+        let Tried::Answered(outcomes) = sorted.in_order(Tried::Answered(outcomes.collect())) else {
+            panic!("all were answered");
+        };
+        assert_eq!(outcomes, grabs.iter().map(answer).collect::<Each<_>>());
+    }
+}
