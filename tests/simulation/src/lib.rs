@@ -100,6 +100,14 @@ pub fn run_slow_clock(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::slow_clock::play(seed))
 }
 
+/// Plays the schedule of `handed_over`: whether its leader was tempted.
+///
+/// # Errors
+/// What was violated.
+pub fn run_handed_over(seed: u64) -> Result<bool, String> {
+    simulated(seed, schedule::handed_over::play(seed))
+}
+
 /// Plays the schedule of `full_disk`: whether the leader sold when the disk became full.
 ///
 /// # Errors

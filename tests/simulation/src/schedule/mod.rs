@@ -6,6 +6,7 @@
 //! Invariant: what a leader tells after its successor has sold is not from before that sale.
 
 pub mod full_disk;
+pub mod handed_over;
 pub mod held_up;
 pub mod left_behind;
 pub mod lost_voter;
@@ -22,7 +23,7 @@ use qiang_engine::order::Item;
 use qiang_engine::promotion::Channel;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Command, Pin, PromotionId};
-use qiang_raft::GroupStatus;
+use qiang_raft::{ClusterChange, GroupStatus};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::buyers::order_id;
@@ -129,6 +130,17 @@ impl<'a> Leader<'a> {
             .then_some(())
             .ok_or("no successor came".to_owned())
     }
+}
+
+/// An operator asks of `process` that this node should lead.
+async fn ask_to_lead(process: &Process, node_id: u64) -> Result<(), String> {
+    let (node, change) = (process.node.clone(), ClusterChange::Lead { node_id });
+    let changing = process
+        .life
+        .spawn(async move { node.change_cluster(change).await });
+    let changed = changing.await.map_err(|error| error.to_string())?;
+    let refused = |why| format!("the leader was not moved: {why:?}");
+    changed.map(drop).map_err(refused)
 }
 
 /// The node but `not` that decides about a promotion.

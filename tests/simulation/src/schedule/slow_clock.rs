@@ -9,12 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_engine::PromotionId;
-use qiang_raft::ClusterChange;
 use qiang_raft::world::Random;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
-use super::{HEARD_WITHIN, Leader, SOLD_WITHIN, decider};
+use super::{HEARD_WITHIN, Leader, SOLD_WITHIN, ask_to_lead, decider};
 use crate::judge::Judge;
 use crate::machine::{FASTEST, SLOWEST};
 use crate::story::Stage;
@@ -63,13 +62,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
 /// Has the machine with the slow clock lead the promotion's group.
 async fn lead(stage: &Stage, promotion: &PromotionId) -> Result<(), String> {
     let process = stage.process(SLOW).ok_or("the slow one does not run")?;
-    let change = ClusterChange::Lead { node_id: SLOW };
-    let node = process.node.clone();
-    let changing = process
-        .life
-        .spawn(async move { node.change_cluster(change).await });
-    let changed = changing.await.map_err(|error| error.to_string())?;
-    changed.map_err(|why| format!("the leader was not moved: {why:?}"))?;
+    ask_to_lead(&process, SLOW).await?;
     let until = Instant::now() + SOLD_WITHIN;
     while decider(stage, promotion, None).is_none_or(|(id, _)| id != SLOW) {
         if Instant::now() >= until {

@@ -3,12 +3,14 @@
 //! left behind is elected by nobody whom its groups have left.
 
 use crate::{
-    run_full_disk, run_held_up, run_left_behind, run_lost_voter, run_slow_clock, run_wrong_clock,
+    run_full_disk, run_handed_over, run_held_up, run_left_behind, run_lost_voter, run_slow_clock,
+    run_wrong_clock,
 };
 
 /// Seeds: elections come at random times, so the leader is tempted in some, the slow one in few.
 const SEEDS_HELD_UP: u64 = 40;
 const SEEDS_SLOW_CLOCK: u64 = 200;
+const SEEDS_HANDED_OVER: u64 = 10;
 const SEEDS_FULL_DISK: u64 = 20;
 const SEEDS_LEFT_BEHIND: u64 = 10;
 const SEEDS_WRONG_CLOCK: u64 = 8;
@@ -37,6 +39,14 @@ fn a_leader_whose_clock_is_slow_tells_nothing_from_before_its_successors_sales()
     assert!(
         play(SEEDS_SLOW_CLOCK, run_slow_clock) > 0,
         "no successor came within the margin, so nothing was proved"
+    );
+}
+
+#[test]
+fn a_leader_that_has_handed_over_tells_nothing_from_before_its_heirs_sales() {
+    assert!(
+        play(SEEDS_HANDED_OVER, run_handed_over) > 0,
+        "no heir came within the lease, so nothing was proved"
     );
 }
 

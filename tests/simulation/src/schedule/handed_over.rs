@@ -1,0 +1,50 @@
+//! A leader hands over, and hears nothing from the moment that its heir stands for election. The
+//! heir does not wait for the lease to run out. Trusting that lease, the leader would go on telling
+//! what is in stock while its heir sells.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use qiang_raft::world::Random;
+use rand::RngExt;
+use tokio::time::{Instant, sleep};
+
+use super::{HEARD_WITHIN, Leader, SOLD_WITHIN, ask_to_lead, status};
+use crate::judge::Judge;
+use crate::machine::any_speed;
+use crate::story::Stage;
+
+/// Plays it: whether the heir came well within the lease, and the leader had not heard of it.
+pub async fn play(seed: u64) -> Result<bool, String> {
+    let schedule = async |stage: &Arc<Stage>| {
+        let promotion = &stage.offers[1].id;
+        let leader = Leader::of(stage, promotion).await?;
+        let followers = leader.followers(stage);
+        // So that the heir's call for votes is still on its way when the links are cut.
+        for (follower, _) in &followers {
+            stage.net.hold_up(*follower, leader.id, HEARD_WITHIN);
+        }
+        let (heir, process) = &followers[Random.random_range(0..followers.len())];
+        let (term, until) = (leader.status().term, Instant::now() + SOLD_WITHIN);
+        ask_to_lead(&leader.process, *heir).await?;
+        while status(process, promotion).term == term {
+            if Instant::now() >= until {
+                return Err(format!("node {heir} does not stand for election"));
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+        for (follower, _) in &followers {
+            stage.net.cut(*follower, leader.id);
+        }
+        let lease_lasts_until = Instant::now() + leader.process.timing.lease() / 4;
+        let (mut judge, mut tempted) = (Judge::default(), false);
+        let look = |succeeded| {
+            judge.look(stage);
+            let has_not_heard = leader.status().term == term;
+            tempted |= succeeded && has_not_heard && Instant::now() < lease_lasts_until;
+        };
+        leader.is_succeeded(stage, look).await?;
+        Ok(tempted)
+    };
+    super::play(seed, |_| any_speed(), schedule).await
+}
