@@ -11,13 +11,13 @@ use super::progress::{Progress, Stage};
 use super::wait::wait;
 use super::{Waiting, done, revision};
 
-/// Which shard is to be led by whom.
+/// Who is to lead the shards.
 #[derive(Debug, Args)]
 pub(crate) struct TransferArgs {
-    /// The shard; all others go along
+    /// Any shard, 0 to 15: all sixteen move together
     #[arg(value_name = "SHARD", value_parser = clap::value_parser!(u16).range(0..i64::from(qiang_engine::routing::SHARDS)))]
     shard: u16,
-    /// The node that is to lead it; it must vote
+    /// The node that is to lead them; it must vote
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     node: u64,
     #[command(flatten)]
@@ -53,27 +53,28 @@ pub(super) async fn transfer(
     let path = format!("/v1/cluster/shards/{shard}/leader");
     let answer = client.post(&path, Some(&json!({"node_id": node}))).await?;
     let revision = revision(&answer)?;
+    let title = format!("all shards go to node {node}");
     if args.waiting.no_wait {
-        return done(out, revision, &format!("shard {shard} goes to node {node}"));
+        return done(out, revision, &title);
     }
-    let progress = Progress::new(format!("shard {shard} goes to node {node}"), "shards");
+    let progress = Progress::new(title, "shards");
     wait(client, revision, progress, |view| {
         transferred(view, shard, node)
     })
     .await?;
-    done(out, revision, &format!("node {node} leads shard {shard}"))
+    done(out, revision, &format!("node {node} leads all shards"))
 }
 
-/// Whether a shard is led as was asked.
+/// How many shards are led as planned, while the plan is still that `node` leads `shard`.
 pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<Stage, Failure> {
     let group = view.shards.get(usize::from(shard));
     let group = group.ok_or_else(|| Failure::Server(format!("the node shows no shard {shard}")))?;
     if group.planned_leader != Some(node) {
-        return Err(Failure::Refused(format!(
-            "somebody else has changed the leader of shard {shard} meanwhile"
-        )));
+        return Err(Failure::Refused(
+            "somebody else has changed the leader of the shards meanwhile".to_owned(),
+        ));
     }
-    Ok(Stage::of(usize::from(group.leader == Some(node)), 1))
+    Ok(moved(view))
 }
 
 pub(super) async fn move_all(

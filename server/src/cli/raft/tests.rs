@@ -4,6 +4,7 @@ use clap::Parser;
 use serde_json::{Value, json};
 
 use super::super::{Cli, ClusterView};
+use super::progress::Stage;
 use super::{leaders, listed, nodes, recovery, status};
 
 fn node(id: u64, dc: &str, state: &str, leads: u64) -> Value {
@@ -41,6 +42,12 @@ fn told() -> Value {
         "meta": group(None, Some(1), &all),
         "something_newer": true
     })
+}
+
+fn set_for_shards(told: &mut Value, member: &str, value: &Value) {
+    for shard in told["shards"].as_array_mut().expect("shards") {
+        shard[member] = value.clone();
+    }
 }
 
 fn view(told: &Value) -> ClusterView {
@@ -185,13 +192,13 @@ fn a_node_is_drained_when_it_leads_nothing_not_even_the_meta_group() {
 }
 
 #[test]
-fn a_shard_is_transferred_when_its_new_leader_leads_it() {
+fn shards_are_transferred_when_their_new_leader_leads_them() {
     let mut told = told();
-    told["shards"][0]["planned_leader"] = json!(3);
-    let over = |told: &Value| leaders::transferred(&view(told), 0, 3).unwrap().is_over();
-    assert!(!over(&told));
-    told["shards"][0]["leader"] = json!(3);
-    assert!(over(&told));
+    let stage = |told: &Value| leaders::transferred(&view(told), 0, 3).unwrap();
+    set_for_shards(&mut told, "planned_leader", &json!(3));
+    assert_eq!(stage(&told), Stage::of(0, 2));
+    set_for_shards(&mut told, "leader", &json!(3));
+    assert_eq!(stage(&told), Stage::of(2, 2));
     told["shards"][0]["planned_leader"] = json!(4);
     assert!(leaders::transferred(&view(&told), 0, 3).is_err());
 }

@@ -431,8 +431,9 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
     demo.lead(4, &[(1, 0), (2, 0), (3, 16), (4, 0)]);
     demo.raft(1, &["move-leaders", "--dc", "nowhere"])
         .fails_naming(1, &["nowhere"]);
-    demo.raft(2, &["transfer-leader", "3", "1"]).ok();
-    // All are led together.
+    let moved = demo.raft(2, &["transfer-leader", "3", "1"]);
+    assert_eq!(moved.ok().trim(), "node 1 leads all shards");
+    assert!(moved.stderr.contains("16 of 16 shards"), "{moved}");
     demo.lead(4, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
     assert_eq!(demo.cluster(4)["shards"][3]["leader"], 1);
     demo.raft(2, &["transfer-leader", "3", "9"])
