@@ -14,9 +14,10 @@ pub const GROUPS: [GroupId; 2] = [SALES, META_GROUP];
 
 /// What operators call a group.
 pub fn name(group: GroupId) -> String {
-    if group == META_GROUP {
-        "meta".to_owned()
-    } else {
-        group.0.to_string()
+    match group {
+        META_GROUP => "meta".to_owned(),
+        SALES => "sales".to_owned(),
+        // One of the several logs of an old backup.
+        _ => group.0.to_string(),
     }
 }

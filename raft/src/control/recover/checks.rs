@@ -11,7 +11,7 @@ use super::RecoverError;
 use super::roll::{Roll, is_present};
 use crate::cluster::member::WITNESS_DC;
 use crate::group::status::GroupStatus;
-use crate::log::group_id::{GROUPS, name};
+use crate::log::group_id::{GROUPS, META_GROUP, SALES, name};
 use crate::node::Node;
 use crate::node::messages::{GroupEnd, SurvivorState};
 use crate::peer::{Out, rpc};
@@ -136,9 +136,11 @@ impl Node {
                     group.leader == Some(*id) && group.has_quorum && needs_lost(group)
                 });
             if let Some(led) = led {
+                // Each shard has a status of its own, and all are in one group.
+                let is_meta = led.group == name(META_GROUP);
                 return refused(format!(
                     "group {} has a quorum, led by node {number}: nothing is lost",
-                    led.group
+                    name(if is_meta { META_GROUP } else { SALES })
                 ));
             }
         }

@@ -2,6 +2,7 @@
 //! leads what, and where replicas are.
 
 use clap::Args;
+use qiang_engine::routing::SHARDS;
 use serde_json::{Value, json};
 
 use super::super::GroupView;
@@ -15,7 +16,7 @@ use super::{Waiting, done, revision};
 #[derive(Debug, Args)]
 pub(crate) struct TransferArgs {
     /// Any shard, 0 to 15: all sixteen move together
-    #[arg(value_name = "SHARD", value_parser = clap::value_parser!(u16).range(0..i64::from(qiang_engine::routing::SHARDS)))]
+    #[arg(value_name = "SHARD", value_parser = clap::value_parser!(u16).range(0..i64::from(SHARDS)))]
     shard: u16,
     /// The node that is to lead them; it must vote
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
@@ -162,6 +163,14 @@ pub(super) fn plan(moves: &[Value]) -> String {
             leader(&planned["lead"]),
         ]
     };
-    let rows: Vec<_> = moves.iter().map(row).collect();
-    table(&[">GROUP", "TO NODES", "FROM NODES", "LEADER"], &rows)
+    let mut rows: Vec<_> = moves.iter().map(row).collect();
+    // A node tells the move of the shards' one log once for each shard. An older one may have
+    // several logs, which move apart.
+    let shards = usize::from(SHARDS);
+    let alike = |rows: &[Vec<String>]| rows.iter().all(|row| row[1..] == rows[0][1..]);
+    if rows.get(..shards).is_some_and(alike) {
+        rows.drain(1..shards);
+        "sales".clone_into(&mut rows[0][0]);
+    }
+    table(&["GROUP", "TO NODES", "FROM NODES", "LEADER"], &rows)
 }

@@ -35,7 +35,8 @@ pub(crate) enum RaftCommand {
         after_help = "Example:\n  qiang raft status\n  qiang raft status --stale --server 127.0.0.1:7402\n  \
         qiang raft status -o json\n\n\
         COMMIT and LAG are summed over the groups that a node holds: entries it knows to be committed, and entries\n\
-        committed that it has not applied yet. ADDRESS is where the node serves HTTP. JSON also shows every group."
+        committed that it has not applied yet. ADDRESS is where the node serves HTTP. JSON also shows every shard.\n\
+        There are two groups: sales, the one log of all shards, and meta, the cluster's own state."
     )]
     Status(status::StatusArgs),
     /// Add a node that was started with `qiang serve --join`

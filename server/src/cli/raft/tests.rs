@@ -220,15 +220,16 @@ fn leaders_have_moved_when_every_shard_is_led_as_planned() {
 }
 
 #[test]
-fn a_plan_is_a_table_of_moves() {
-    let moves = [
-        json!({"group": "3", "add": [5], "remove": [1], "lead": {"from": 1, "to": 5}}),
-        json!({"group": "meta", "add": [], "remove": [], "lead": null}),
-    ];
+fn a_plan_has_a_row_for_each_group() {
+    let lead = json!({"from": 1, "to": 5});
+    let of_shard =
+        |shard: u16| json!({"group": shard.to_string(), "add": [5], "remove": [1], "lead": lead});
+    let meta = json!({"group": "meta", "add": [], "remove": [], "lead": null});
+    let moves: Vec<Value> = (0..16).map(of_shard).chain([meta]).collect();
     let expected = "\
 GROUP   TO NODES   FROM NODES   LEADER
-    3   5          1            1 -> 5
- meta   -          -            -";
+sales   5          1            1 -> 5
+meta    -          -            -";
     assert_eq!(leaders::plan(&moves), expected);
     assert_eq!(leaders::plan(&[]), "everything is where it should be");
 }

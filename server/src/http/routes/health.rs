@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use qiang_engine::routing::SHARDS;
 use qiang_raft::{GroupStatus, NodeReport};
 use qiang_storage::node_number;
 
@@ -63,15 +64,8 @@ pub(crate) fn readiness(status: &NodeReport) -> Result<(), Problem> {
     let shards: Vec<ShardProblem> = hosted()
         .filter_map(|group| shard_problem(status.node_id, group))
         .collect();
-    if let Some(first) = shards.first() {
-        let count = shards.len();
-        let detail = format!(
-            "{count} of {}, shards and meta, do not serve; {}: {}",
-            hosted().count(),
-            first.shard,
-            first.reason
-        );
-        return Err(Problem::not_ready(detail, shards));
+    if !shards.is_empty() {
+        return Err(Problem::not_ready(by_group(&shards), shards));
     }
     if status.draining {
         return Err(Problem::not_ready(
@@ -80,6 +74,28 @@ pub(crate) fn readiness(status: &NodeReport) -> Result<(), Problem> {
         ));
     }
     Ok(())
+}
+
+/// The problems in words, once for each of the two groups. A shard is named only where it differs
+/// from the others, as one that has stopped does.
+fn by_group(problems: &[ShardProblem]) -> String {
+    let (meta, shards): (Vec<_>, Vec<_>) =
+        problems.iter().partition(|problem| problem.shard == META);
+    let sales = shards.first().map(|first| {
+        let alike = shards.iter().filter(|other| other.reason == first.reason);
+        if alike.count() == usize::from(SHARDS) {
+            format!("sales: {}", first.reason)
+        } else {
+            format!("sales, shard {}: {}", first.shard, first.reason)
+        }
+    });
+    let meta = meta.first().map(|meta| format!("{META}: {}", meta.reason));
+    let groups: Vec<String> = sales.into_iter().chain(meta).collect();
+    format!(
+        "{} of 2 groups do not serve; {}",
+        groups.len(),
+        groups.join("; ")
+    )
 }
 
 /// A node that was removed goes on running, and nobody tells it anything any more.
@@ -220,5 +236,27 @@ mod tests {
             {"shard": "meta", "reason": "stopped: digest differs"},
         ]);
         assert_eq!(problem["shards"], reasons);
+    }
+
+    #[test]
+    fn the_shards_are_one_group_in_words_and_a_row_each_for_programs() {
+        let mut status = status();
+        let names = (0..SHARDS).map(|shard| shard.to_string());
+        let names = names.chain([META.to_owned()]);
+        status.groups = names.map(|name| group(&name)).collect();
+        status.groups[3].stopped = Some("digest differs".to_owned());
+        assert_eq!(
+            unready(&status)["detail"],
+            "1 of 2 groups do not serve; sales, shard 3: stopped: digest differs"
+        );
+        for group in &mut status.groups {
+            (group.stopped, group.has_quorum) = (None, false);
+        }
+        let problem = unready(&status);
+        assert_eq!(
+            problem["detail"],
+            "2 of 2 groups do not serve; sales: no quorum; meta: no quorum"
+        );
+        assert_eq!(problem["shards"].as_array().map(Vec::len), Some(17));
     }
 }
