@@ -14,9 +14,11 @@ use clap::{Args, Subcommand};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use qiang_engine::UnixMs;
+use qiang_engine::routing::SHARDS;
 use qiang_raft::NodeInfo;
 use qiang_raft::backup::{
-    BackupError, Contents, Header, RestoreError, RestoreOptions, Restored, inspect, restore, verify,
+    BackupError, Contents, GroupContents, Header, RestoreError, RestoreOptions, Restored, inspect,
+    restore, verify,
 };
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -57,7 +59,8 @@ pub(crate) enum SnapshotCommand {
     /// Verify a file to its last byte and show what is in it; exit code
     /// 6 if it is damaged or cut short
     #[command(after_help = "Example:\n  qiang raft snapshot status backup.qiang\n\n\
-        Offline: no node is asked.")]
+        Offline: no node is asked. BYTES is the size of a group's state; the file has a header and checksums besides.\n\
+        An order with items on several shards counts on each.")]
     Status(StatusArgs),
     /// Make the data directory of a new one-node cluster from a file
     #[command(
@@ -253,32 +256,34 @@ fn status(file: &Path, out: &mut Output) -> Result<(), Failure> {
         return out.json(&contents_json(&contents).to_string());
     }
     out.text(&whose(&contents.header))?;
-    out.table(&COLUMNS, &rows(&contents))
+    let logs = logs(&contents).map(|(name, log)| {
+        let numbers = [log.cut.index, log.cut.term, log.bytes].map(|number| number.to_string());
+        [name].into_iter().chain(numbers).collect()
+    });
+    let columns = ["GROUP", ">INDEX", ">TERM", ">BYTES"];
+    out.table(&columns, &logs.collect::<Vec<_>>())?;
+    out.text("")?;
+    let shards = contents.groups.iter().take(SHARDS.into()).map(|shard| {
+        let numbers = [shard.orders, shard.promotions].map(|number| number.to_string());
+        [shard.group.clone()].into_iter().chain(numbers).collect()
+    });
+    let columns = [">SHARD", ">ORDERS", ">PROMOTIONS"];
+    out.table(&columns, &shards.collect::<Vec<_>>())
 }
 
-const COLUMNS: [&str; 6] = [
-    ">GROUP",
-    ">INDEX",
-    ">TERM",
-    ">ORDERS",
-    ">PROMOTIONS",
-    ">BYTES",
-];
-
-fn rows(contents: &Contents) -> Vec<Vec<String>> {
-    let groups = contents.groups.iter();
-    groups
-        .map(|group| {
-            vec![
-                group.group.clone(),
-                group.cut.index.to_string(),
-                group.cut.term.to_string(),
-                group.orders.to_string(),
-                group.promotions.to_string(),
-                group.bytes.to_string(),
-            ]
-        })
-        .collect()
+/// Every log once, by its name, with the first of those who share it: their cut and bytes are the
+/// log's. The shards of an old backup may have several logs, which go by their numbers.
+fn logs(contents: &Contents) -> impl Iterator<Item = (String, &GroupContents)> {
+    let cuts = &contents.header.cuts;
+    cuts.iter().filter_map(|cut| {
+        let first = contents.groups.iter().find(|group| group.cut == *cut)?;
+        let name = match cut.group {
+            SHARDS => "meta".to_owned(),
+            _ if cuts.len() == 2 => "sales".to_owned(),
+            log => log.to_string(),
+        };
+        Some((name, first))
+    })
 }
 
 /// What a file is no use for is a failed check; that it cannot be read is this machine's error.
@@ -366,7 +371,7 @@ fn header_json(header: &Header) -> Value {
 }
 
 fn contents_json(contents: &Contents) -> Value {
-    let group = |group: &qiang_raft::backup::GroupContents| {
+    let group = |group: &GroupContents| {
         json!({
             "group": group.group,
             "index": group.cut.index,
@@ -379,6 +384,8 @@ fn contents_json(contents: &Contents) -> Value {
     let mut told = header_json(&contents.header);
     told["revision"] = json!(contents.meta.cluster.revision);
     told["groups"] = contents.groups.iter().map(group).collect();
+    let log = |(name, log): (String, &GroupContents)| json!({"group": name, "index": log.cut.index, "term": log.cut.term, "bytes": log.bytes});
+    told["logs"] = logs(contents).map(log).collect();
     told
 }
 

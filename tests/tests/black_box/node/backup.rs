@@ -116,6 +116,16 @@ fn what_was_granted_before_a_backup_is_there_after_a_restore() {
         (&groups[11]["orders"], &groups[11]["promotions"]),
         (&3.into(), &1.into())
     );
+    // Each log is shown once, so that the bytes add up to the file less its header and checksums.
+    let table = offline(&["raft", "snapshot", "status", shown(&file)]);
+    let rows = table.ok().lines().skip(2).take_while(|row| !row.is_empty());
+    let rows: Vec<Vec<&str>> = rows.map(|row| row.split_whitespace().collect()).collect();
+    let names: Vec<&str> = rows.iter().map(|row| row[0]).collect();
+    assert_eq!(names, ["sales", "meta"], "{table}");
+    let bytes = [0, 1].map(|log| rows[log][3].parse::<u64>().expect("bytes"));
+    let framing = told["bytes"].as_u64().expect("bytes") - bytes.iter().sum::<u64>();
+    assert!(framing < 300, "{table}");
+    assert_eq!(status["logs"][0]["bytes"], bytes[0]);
 
     let home = tempfile::tempdir().expect("a temporary directory");
     let data_dir = home.path().join("deep/new");
