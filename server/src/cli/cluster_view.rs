@@ -117,6 +117,15 @@ impl ClusterView {
         self.nodes.iter().find(|node| node.id == id)
     }
 
+    /// What holds up a move of the shards to node `id`, if that is in no state to take them.
+    pub(crate) fn absence_of_leader(&self, id: u64) -> Option<String> {
+        let node = self.node(id).filter(|node| node.is_away())?;
+        Some(format!(
+            "node {id} is {}, and leads only once it is back",
+            node.state
+        ))
+    }
+
     /// How many groups there are.
     pub(crate) fn groups_count(&self) -> usize {
         self.groups().count()
@@ -126,6 +135,16 @@ impl ClusterView {
     pub(crate) fn groups_as_planned(&self) -> usize {
         let planned = |group: &&GroupView| group.votes_as_planned() && group.is_led_as_planned();
         self.groups().filter(planned).count()
+    }
+}
+
+impl NodeView {
+    /// Whether it takes no part in any group.
+    pub(crate) fn is_away(&self) -> bool {
+        matches!(
+            self.state.as_str(),
+            "unreachable" | "faulted" | "fenced" | "removed"
+        )
     }
 }
 

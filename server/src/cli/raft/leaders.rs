@@ -6,7 +6,7 @@ use qiang_engine::routing::SHARDS;
 use serde_json::{Value, json};
 
 use super::super::GroupView;
-use super::super::output::{Output, cell, table};
+use super::super::output::{Output, cell, printable, table, tell};
 use super::super::{Client, ClusterView, Failure};
 use super::progress::{Progress, Stage};
 use super::wait::wait;
@@ -56,6 +56,11 @@ pub(super) async fn transfer(
     let revision = revision(&answer)?;
     let title = format!("all shards go to node {node}");
     if args.waiting.no_wait {
+        // The change is made, whatever becomes of this look.
+        let view = ClusterView::ask(client, false).await.ok();
+        if let Some(absence) = view.and_then(|view| view.absence_of_leader(node)) {
+            tell(absence);
+        }
         return done(out, revision, &title);
     }
     let progress = Progress::new(title, "shards");
@@ -112,7 +117,15 @@ pub(super) fn is_moved_on_paper(view: &ClusterView, dc: &str) -> bool {
 /// How many shards are led as they should be.
 pub(super) fn moved(view: &ClusterView) -> Stage {
     let moved = view.shards.iter().filter(|shard| shard.is_led_as_planned());
-    Stage::of(moved.count(), view.shards.len())
+    Stage {
+        held_up: absent_leader(view),
+        ..Stage::of(moved.count(), view.shards.len())
+    }
+}
+
+/// Says so if the node that is to lead the shards is away.
+fn absent_leader(view: &ClusterView) -> Option<String> {
+    view.absence_of_leader(view.shards.first()?.planned_leader?)
 }
 
 pub(super) async fn rebalance(
@@ -127,7 +140,8 @@ pub(super) async fn rebalance(
         if out.is_json() {
             return out.json(planned.text()?);
         }
-        return out.text(&plan(moves));
+        let view = ClusterView::ask(client, false).await?;
+        return out.text(&outlook(moves, &view));
     }
     let answer = client.post("/v1/cluster/rebalance", None).await?;
     let revision = revision(&answer)?;
@@ -136,7 +150,10 @@ pub(super) async fn rebalance(
     }
     let progress = Progress::new("replicas and leaders move".to_owned(), "groups");
     wait(client, revision, progress, |view| {
-        Ok(Stage::of(view.groups_as_planned(), view.groups_count()))
+        Ok(Stage {
+            held_up: absent_leader(view),
+            ..Stage::of(view.groups_as_planned(), view.groups_count())
+        })
     })
     .await?;
     done(
@@ -146,11 +163,39 @@ pub(super) async fn rebalance(
     )
 }
 
+/// What would be moved, and what is amiss besides. Moves follow from the cluster's document alone,
+/// which does not know who answers or leads.
+pub(super) fn outlook(moves: &[Value], view: &ClusterView) -> String {
+    let away = view.nodes.iter().filter(|node| node.is_away());
+    let away = away.map(|node| format!("node {} is {}", node.id, printable(&node.state)));
+    let groups = view.groups().filter_map(|group| {
+        let what = if group.has_quorum == Some(false) {
+            "has no leader with a quorum"
+        } else if !group.votes_as_planned() {
+            "does not have its planned voters yet"
+        } else if !group.is_led_as_planned() {
+            "does not have its planned leader yet"
+        } else {
+            return None;
+        };
+        Some(format!("group {} {what}", view.name_of(group)))
+    });
+    let amiss: Vec<String> = away.chain(groups).collect();
+    let planned = match (moves, &amiss[..]) {
+        ([], []) => return "everything is where it should be".to_owned(),
+        (_, []) => return plan(moves),
+        ([], _) => "a rebalance moves nothing".to_owned(),
+        _ => plan(moves),
+    };
+    format!(
+        "{planned}\nnot as it should be, as node {} sees it:\n  {}",
+        view.told_by,
+        amiss.join("\n  ")
+    )
+}
+
 /// What would be moved, as a table.
-pub(super) fn plan(moves: &[Value]) -> String {
-    if moves.is_empty() {
-        return "everything is where it should be".to_owned();
-    }
+fn plan(moves: &[Value]) -> String {
     let leader = |lead: &Value| match (&lead["from"], &lead["to"]) {
         (_, Value::Null) => "-".to_owned(),
         (from, to) => format!("{} -> {}", cell(from), cell(to)),

@@ -106,10 +106,10 @@ pub(super) fn joined(view: &ClusterView, node: u64, learner: bool) -> Result<Sta
     let hears_too = !own.iter().any(|group| group.is_meta());
     let hears = view.meta.learners.contains(&node) && replica(&view.meta).is_some();
     let applied = view.groups().filter_map(replica);
+    let done = in_own + usize::from(hears_too && hears);
     Ok(Stage {
-        done: in_own + usize::from(hears_too && hears),
-        total: own.len() + usize::from(hears_too),
         moved: applied.map(|replica| replica.applied_index).sum(),
+        ..Stage::of(done, own.len() + usize::from(hears_too))
     })
 }
 

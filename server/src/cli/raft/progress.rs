@@ -16,6 +16,8 @@ pub(super) struct Stage {
     pub(super) total: usize,
     /// Changes while a step is under way; for telling slow from stuck.
     pub(super) moved: u64,
+    /// Why it does not go on, where that is known.
+    pub(super) held_up: Option<String>,
 }
 
 impl Stage {
@@ -25,6 +27,7 @@ impl Stage {
             done,
             total,
             moved: 0,
+            held_up: None,
         }
     }
 
@@ -40,7 +43,7 @@ pub(super) struct Progress {
     /// What the steps are.
     steps: &'static str,
     bar: Option<ProgressBar>,
-    shown: Option<(usize, usize)>,
+    shown: Option<String>,
 }
 
 impl Progress {
@@ -58,6 +61,7 @@ impl Progress {
         if let Some(bar) = &self.bar {
             bar.set_length(stage.total as u64);
             bar.set_position(stage.done as u64);
+            bar.set_message(self.steps_of(stage));
             return;
         }
         if let Some(line) = self.line(stage) {
@@ -67,17 +71,28 @@ impl Progress {
 
     /// What there is to say of a stage that has not been said.
     fn line(&mut self, stage: &Stage) -> Option<String> {
-        let now = (stage.done, stage.total);
-        let is_new = self.shown.replace(now) != Some(now);
-        is_new.then(|| self.text(stage))
+        let text = self.text(stage);
+        let before = self.shown.replace(text.clone());
+        (before != self.shown).then_some(text)
     }
 
     /// The stage in words.
     pub(super) fn text(&self, stage: &Stage) -> String {
         format!(
             "{}: {} of {} {}",
-            self.title, stage.done, stage.total, self.steps
+            self.title,
+            stage.done,
+            stage.total,
+            self.steps_of(stage)
         )
+    }
+
+    /// What the steps are, and what holds them up.
+    fn steps_of(&self, stage: &Stage) -> String {
+        match &stage.held_up {
+            Some(why) => format!("{} ({why})", self.steps),
+            None => self.steps.to_owned(),
+        }
     }
 
     /// Takes the bar away.

@@ -4,7 +4,7 @@ use clap::Parser;
 use serde_json::{Value, json};
 
 use super::super::{Cli, ClusterView};
-use super::progress::Stage;
+use super::progress::{Progress, Stage};
 use super::{leaders, listed, nodes, recovery, status};
 
 fn node(id: u64, dc: &str, state: &str, leads: u64) -> Value {
@@ -230,8 +230,37 @@ fn a_plan_has_a_row_for_each_group() {
 GROUP   TO NODES   FROM NODES   LEADER
 sales   5          1            1 -> 5
 meta    -          -            -";
-    assert_eq!(leaders::plan(&moves), expected);
-    assert_eq!(leaders::plan(&[]), "everything is where it should be");
+    assert_eq!(leaders::outlook(&moves, &view(&told())), expected);
+}
+
+#[test]
+fn nothing_to_move_is_all_well_only_where_nodes_and_groups_are() {
+    let mut told = told();
+    let outlook = |told: &Value| leaders::outlook(&[], &view(told));
+    assert_eq!(outlook(&told), "everything is where it should be");
+    set_for_shards(&mut told, "leader", &json!(1));
+    set_for_shards(&mut told, "planned_leader", &json!(4));
+    told["nodes"][3]["state"] = json!("unreachable");
+    told["meta"]["has_quorum"] = json!(false);
+    let expected = "\
+a rebalance moves nothing
+not as it should be, as node 1 sees it:
+  node 4 is unreachable
+  group sales does not have its planned leader yet
+  group meta has no leader with a quorum";
+    assert_eq!(outlook(&told), expected);
+}
+
+#[test]
+fn a_wait_for_a_leader_that_is_away_says_so() {
+    let mut told = told();
+    set_for_shards(&mut told, "planned_leader", &json!(4));
+    told["nodes"][3]["state"] = json!("unreachable");
+    let stage = leaders::transferred(&view(&told), 0, 4).unwrap();
+    assert_eq!(
+        Progress::new("to node 4".to_owned(), "shards").text(&stage),
+        "to node 4: 0 of 2 shards (node 4 is unreachable, and leads only once it is back)"
+    );
 }
 
 #[test]

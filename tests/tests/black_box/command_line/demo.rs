@@ -452,6 +452,13 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
     let nothing = demo.raft(2, &["rebalance", "--dry-run", "-o", "json"]);
     assert_eq!(nothing.json()["moves"], json!([]));
     demo.client(1).grab("o-1", "alice").of("open", 1).granted();
+    demo.kill(4);
+    let to_the_dead = wait_until(FAILS_OVER_WITHIN, "the transfer is accepted", || {
+        demo.raft(2, &["transfer-leader", "0", "4", "--no-wait"])
+            .if_ok()
+    });
+    let says_why = to_the_dead.stderr.contains("node 4 is unreachable");
+    assert!(says_why, "{to_the_dead}");
     demo.stop();
 }
 
@@ -535,6 +542,8 @@ fn a_lost_data_centre_is_shown_and_recovered_from_the_command_line() {
         .lines()
         .filter(|line| line.contains("unreachable"));
     assert_eq!(silent.count(), 2, "{status}");
+    let planned = demo.raft(3, &["rebalance", "--dry-run"]);
+    assert!(planned.ok().contains("node 2 is unreachable"), "{planned}");
     demo.raft(3, &["recover", "--dc", "b"])
         .fails_naming(2, &["nodes 1 and 2", "--yes"]);
     let recovered = demo.raft(3, &["recover", "--dc", "b", "--yes", "-o", "json"]);
