@@ -36,6 +36,8 @@ pub(super) async fn begin(
         check_free(place.http)?;
         check_free(place.peer)?;
     }
+    // Any free port, so that a demo needs no ports but its nodes' to start beside a Redis or
+    // another demo.
     let first = Place {
         redis: Some(free_port()?),
         ..place(1)

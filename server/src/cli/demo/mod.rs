@@ -41,9 +41,11 @@ const WATCH_EVERY: Duration = Duration::from_millis(100);
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  qiang demo\n  qiang demo --nodes 1\n  qiang demo --base-port 8400 --data-dir demo-data -o json\n\n\
-    The first half of the nodes stands in data centre a, the rest in b. A node that dies, killed or not, does not end\n\
-    the demo as long as others are left. Ctrl-C stops everything. Without --data-dir the data is temporary and removed\n\
-    at the end."
+    The first half of the nodes stands in data centre a, the rest in b. A node that dies, killed or not, does not end \
+    the demo as long as others are left. Ctrl-C stops everything. Without --data-dir the data is temporary and removed \
+    at the end.\n\n\
+    Node 1 also serves Redis clients, on a free port of 127.0.0.1 that the system chooses at each start, whatever \
+    --base-port is. The demo prints it in a redis-cli command, and with -o json as the node's \"redis\"."
 )]
 pub(crate) struct DemoArgs {
     /// How many nodes
@@ -52,7 +54,7 @@ pub(crate) struct DemoArgs {
     /// Keep the data here and use it again next time; otherwise it is temporary
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
-    /// Public port of the first node, the others' follow; peer ports are 100 above
+    /// HTTP port of the first node, the others' follow; peer ports are 100 above
     #[arg(long, value_name = "PORT", default_value_t = 7400)]
     base_port: u16,
 }

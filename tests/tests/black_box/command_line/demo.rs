@@ -330,6 +330,8 @@ fn the_redis_command_that_a_demo_prints_is_granted_at_the_printed_port() {
         .unwrap_or_else(|| panic!("no line for redis-cli in {printed}"));
     let answer = Redis::connect(&format!("127.0.0.1:{port}")).ask(command);
     assert!(answer.contains(r#""outcome":"granted""#), "{answer}");
+    let help = run(Command::new(binary()).args(["demo", "--help"]));
+    assert!(help.ok().contains("Redis"), "{help}");
 }
 
 #[test]
