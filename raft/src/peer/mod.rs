@@ -27,8 +27,8 @@ use std::pin::Pin;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use frame::{FRAME_BYTES_MAX, fits};
-pub(crate) use hello::protocol_of;
 pub use hello::{Credentials, Identified, Out, PROTOCOLS};
+pub(crate) use hello::{protocol_of, removal_of};
 pub(crate) use link::time_on_way;
 pub use peers::{Call, CallError, Peers};
 pub(crate) use serve::tell_dropped;

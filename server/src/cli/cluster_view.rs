@@ -117,6 +117,21 @@ impl ClusterView {
         self.nodes.iter().find(|node| node.id == id)
     }
 
+    /// Why the node that told it knows nothing of how the cluster is, if so: others do not answer
+    /// it, however well they are.
+    pub(crate) fn told_from_outside(&self) -> Option<String> {
+        let own = self.node(self.told_by)?;
+        let why = match (own.state.as_str(), &own.duty) {
+            ("fenced" | "removed", _) => "is out of the cluster",
+            ("joining", None) => "waits to be added to the cluster",
+            _ => return None,
+        };
+        Some(format!(
+            "node {} {why}, and cannot tell how the others are: ask one of them with --server",
+            own.id
+        ))
+    }
+
     /// What holds up a move of the shards to node `id`, if that is in no state to take them.
     pub(crate) fn absence_of_leader(&self, id: u64) -> Option<String> {
         let node = self.node(id).filter(|node| node.is_away())?;

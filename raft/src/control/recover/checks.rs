@@ -14,7 +14,7 @@ use crate::group::status::GroupStatus;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES, name};
 use crate::node::Node;
 use crate::node::messages::{GroupEnd, SurvivorState};
-use crate::peer::{Out, rpc};
+use crate::peer::{Out, removal_of, rpc};
 
 impl Node {
     /// Makes sure that recovery is needed and can succeed.
@@ -28,16 +28,20 @@ impl Node {
         let in_dc = |id: &u64| roll.nodes.get(id).is_some_and(|info| info.dc == dc);
         let own = self.node_id();
         if roll.removed.contains(&own) {
-            return refused(format!(
-                "node {} was removed from the cluster: ask one that is in it",
-                node_number(own)
-            ));
+            let removal = removal_of(own, roll.nodes.keys());
+            return refused(format!("{removal}: ask one that is in it"));
         }
         for id in roll.nodes.keys() {
             if let Err(rpc::Error::Refused(why)) = &roll.answers[id] {
                 let number = node_number(*id);
                 return refused(format!("node {number} cannot say what it has: {why}"));
             }
+        }
+        if roll.answers[&own].is_ok() && roll.cluster.nodes.is_empty() {
+            return refused(format!(
+                "node {} waits to be added to the cluster: ask one that is in it",
+                node_number(own)
+            ));
         }
         if dc == WITNESS_DC || !roll.nodes.keys().any(in_dc) {
             return refused(format!(
@@ -70,7 +74,7 @@ impl Node {
                 (true, Err(_)) if lost.contains(&number) => {}
                 (true, Err(_)) => {
                     return refused(format!(
-                        "node {number} of data centre {dc:?} does not answer: recovery needs every node that is left, because each may have the longest log of a group. Start it, or name it with --lost-node if it is lost for good, too"
+                        "node {number} of data centre {dc:?} does not answer: recovery needs every node that is left, because each may have the longest log of a group. Start it, or name it with --lost-node if it is lost for good, too, as it is if its data directory was replaced"
                     ));
                 }
                 (false, answer) if is_present(answer) => {

@@ -300,16 +300,22 @@ impl Credentials {
                 );
             }
             if state.removed.contains(&hello.who.node_id) {
-                return no(
-                    format!(
-                        "node {} was removed from the cluster",
-                        node_number(hello.who.node_id)
-                    ),
-                    Some(Out::Removed),
-                );
+                let reason = removal_of(hello.who.node_id, &state.members);
+                return no(reason, Some(Out::Removed));
             }
             if_understood()
         })
+    }
+}
+
+/// That a node was removed, in words that hold where one of the `members` has its number.
+pub(crate) fn removal_of<'a>(node: u64, members: impl IntoIterator<Item = &'a u64>) -> String {
+    let number = node_number(node);
+    let succeeds = |other: &u64| *other != node && node_number(*other) == number;
+    if members.into_iter().any(succeeds) {
+        format!("this node {number} was replaced by another, and removed from the cluster")
+    } else {
+        format!("node {number} was removed from the cluster")
     }
 }
 

@@ -25,7 +25,7 @@ use super::frame::{FrameWriter, read_frame};
 use super::{Lane, Stream};
 
 pub use credentials::Credentials;
-pub(crate) use credentials::protocol_of;
+pub(crate) use credentials::{protocol_of, removal_of};
 
 /// The protocols between nodes that this program speaks.
 pub const PROTOCOLS: RangeInclusive<u16> = protocol::OLDEST..=protocol::NEWEST;

@@ -180,7 +180,10 @@ pub(super) fn outlook(moves: &[Value], view: &ClusterView) -> String {
         };
         Some(format!("group {} {what}", view.name_of(group)))
     });
-    let amiss: Vec<String> = away.chain(groups).collect();
+    let amiss: Vec<String> = match view.told_from_outside() {
+        Some(outside) => vec![outside],
+        None => away.chain(groups).collect(),
+    };
     let planned = match (moves, &amiss[..]) {
         ([], []) => return "everything is where it should be".to_owned(),
         (_, []) => return plan(moves),

@@ -69,8 +69,10 @@ pub(super) fn question(view: &ClusterView, args: &RecoverArgs) -> String {
     } else {
         ""
     };
+    let outside = view.told_from_outside();
+    let outside = outside.map_or_else(String::new, |outside| format!("Mind that {outside}. "));
     format!(
-        "Go on with data centre {dc} alone? What is not left (nodes {}) is out of the cluster for good: should such a \
+        "{outside}Go on with data centre {dc} alone? What is not left (nodes {}) is out of the cluster for good: should such a \
          node return, it is fenced, and it can only be wiped and added anew.{risk}",
         listed(&lost)
     )

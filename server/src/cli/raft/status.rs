@@ -53,6 +53,9 @@ pub(super) async fn run(
                 "this is what node {} knows by itself",
                 view.told_by
             ));
+            if let Some(outside) = view.told_from_outside() {
+                tell(outside);
+            }
         }
     }
     // A side that fences itself when it meets the other has no quorum either, for that reason.
@@ -126,6 +129,9 @@ pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
     let lost: Vec<String> = lost.map(|group| view.name_of(group)).collect();
     if lost.is_empty() {
         return Ok(());
+    }
+    if let Some(outside) = view.told_from_outside() {
+        return Err(Failure::Check(outside));
     }
     Err(Failure::Check(format!(
         "{} of {} groups have no leader with a quorum: {}. Bring the nodes back that do not \

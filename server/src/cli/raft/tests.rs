@@ -109,6 +109,30 @@ fn shards_on_one_log_are_one_group() {
 }
 
 #[test]
+fn a_node_outside_the_cluster_does_not_call_it_lost() {
+    let mut told = told();
+    told["meta"]["has_quorum"] = json!(false);
+    let args = recovery::RecoverArgs {
+        dc: "a".to_owned(),
+        lost_nodes: Vec::new(),
+        force: false,
+    };
+    for (state, duty, why) in [
+        ("fenced", json!("serves"), "node 1 is out of the cluster"),
+        ("removed", json!(null), "node 1 is out of the cluster"),
+        ("joining", json!(null), "node 1 waits to be added"),
+    ] {
+        told["nodes"][0]["state"] = json!(state);
+        told["nodes"][0]["duty"] = duty;
+        let failure = status::check_quorum(&view(&told)).unwrap_err();
+        assert_eq!(failure.exit_code(), 6);
+        assert!(failure.to_string().starts_with(why), "{failure}");
+        assert!(recovery::question(&view(&told), &args).contains(why));
+        assert!(leaders::outlook(&[], &view(&told)).contains(why));
+    }
+}
+
+#[test]
 fn the_reason_of_a_fault_is_told() {
     let mut told = told();
     told["nodes"][1]["fault"] = json!("no space left on device");

@@ -136,6 +136,8 @@ fn a_removal_that_would_lose_a_quorum_is_refused_and_who_was_removed_comes_back_
             .ok_or_else(|| ready.to_string())
     });
     assert_eq!(ready.status, 503, "{ready}");
+    old.cli(&["raft", "status"])
+        .fails_naming(6, &["node 3 is out of the cluster"]);
     old.kill();
     refused(
         &cluster,
@@ -145,6 +147,11 @@ fn a_removal_that_would_lose_a_quorum_is_refused_and_who_was_removed_comes_back_
     );
     let new = cluster.start_beside(Node::builder().number(3, "b"));
     waits_to_be_added(&new);
+    let recover = ["raft", "recover", "--dc", "b", "--yes"];
+    new.cli(&["raft", "status"])
+        .fails_naming(6, &["node 3 waits to be added"]);
+    new.cli(&recover)
+        .fails_naming(1, &["node 3 waits to be added"]);
     let own = new.peer_address();
     let add = ["raft", "add-node", "3", "--address", &own, "--dc", "b"];
     let added = qiang(&cluster, 1, &add);
@@ -153,6 +160,16 @@ fn a_removal_that_would_lose_a_quorum_is_refused_and_who_was_removed_comes_back_
     cluster.settle();
     let shown = cluster.any().get("/v1/cluster").expect(200);
     assert_eq!(shown["removed"], json!([]), "{shown}");
+
+    // The former node 3 does not speak as if there were none.
+    old.launch(false);
+    wait_until(STARTS_WITHIN, "it knows that it was replaced", || {
+        let ready = old.try_get("/readyz").map_err(|error| error.to_string())?;
+        let knows = ready.text.contains("replaced by another");
+        knows.then_some(()).ok_or_else(|| ready.to_string())
+    });
+    old.cli(&recover).fails_naming(1, &["replaced by another"]);
+    old.kill();
     cluster.node_mut(1).kill();
     cluster.decides();
     cluster.node(3).grab("o-1", "alice").of("A", 1).replayed();
