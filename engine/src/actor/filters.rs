@@ -1,4 +1,4 @@
-//! Keeps the [filters](crate::seen) in proportion to the orders there are. Nothing can be taken out
+//! Keeps the [filters](crate::key_filter) in proportion to the orders there are. Nothing can be taken out
 //! of a filter: once most of its keys are of forgotten orders, another is made beside it, bite by
 //! bite. Every replica does so by itself.
 //!

@@ -1,4 +1,4 @@
-//! Tells the [filters](crate::seen) of a shard's orders and buyers.
+//! Tells the [filters](crate::key_filter) of a shard's orders and buyers.
 //!
 //! Invariant: the filters in use know every order of the shard. The next ones know every order that
 //! came in since they were begun, and those in the slots that they were told of.
