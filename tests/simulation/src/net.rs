@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, duplex, split}
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::programs::{OLDER, check_frame};
+use crate::programs::{OLDER, receive_frame};
 use crate::trace::Trace;
 
 /// Bytes that a connection holds on either side.
@@ -224,9 +224,9 @@ async fn carry<T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 'static>
     let (sender, frames) = mpsc::unbounded_channel();
     tokio::spawn(deliver(net.clone(), way, frames, write));
     let mut last = Instant::now();
-    while let Ok(frame) = read_frame(&mut read).await {
+    while let Ok(mut frame) = read_frame(&mut read).await {
         if way.is_to_older
-            && let Err(what) = check_frame(&frame)
+            && let Err(what) = receive_frame(&mut frame)
         {
             let Way { from, to, .. } = way;
             let trace = net.lock().trace.clone();

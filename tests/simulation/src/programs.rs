@@ -21,8 +21,9 @@ const LAST_KIND: u8 = 13;
 const LAST_QUESTION: u8 = 6;
 const LAST_RECORD: u8 = 13;
 
-/// The kinds of message that hold log entries, and a question to a replica.
+/// The kinds of message that hold log entries, clients' commands, and a question to a replica.
 const APPEND: u8 = 1;
+const FORWARD: u8 = 7;
 const QUESTION: u8 = 11;
 
 const SALES: GroupId = GroupId(0);
@@ -60,16 +61,32 @@ impl Programs {
     }
 }
 
-/// Makes sure that the older program can read a frame.
-pub fn check_frame(frame: &[u8]) -> Result<(), String> {
-    let mut rest = &frame[FRAME_HEAD_BYTES..];
-    while let Some((head, after)) = rest.split_first_chunk::<MESSAGE_HEAD_BYTES>() {
+/// Makes sure that the older program can read a frame, and has it read as that would.
+pub fn receive_frame(frame: &mut [u8]) -> Result<(), String> {
+    let (frame_head, body) = frame.split_at_mut(FRAME_HEAD_BYTES);
+    let mut rest = &mut *body;
+    while let Some((head, after)) = rest.split_first_chunk_mut::<MESSAGE_HEAD_BYTES>() {
         let [.., kind, a, b, c, d] = *head;
-        let (payload, after) = after.split_at(u32::from_le_bytes([a, b, c, d]) as usize);
+        let (payload, after) = after.split_at_mut(u32::from_le_bytes([a, b, c, d]) as usize);
         check_message(kind, payload)?;
+        if kind == FORWARD {
+            forget_any_shard(payload);
+        }
         rest = after;
     }
+    frame_head[4..].copy_from_slice(&crc32c::crc32c(body).to_le_bytes());
     Ok(())
+}
+
+/// The older program does not know the number that stands for any shard, 0x4000. In its place goes
+/// one that no program knows, so that grabs have to be sent again shard by shard.
+fn forget_any_shard(forwarded: &mut [u8]) {
+    // A version, the mark of a number of two bytes, and these, the lower first.
+    if let [_, 251, low, high, ..] = forwarded
+        && *high & 0x40 != 0
+    {
+        *low = 1;
+    }
 }
 
 fn check_message(kind: u8, payload: &[u8]) -> Result<(), String> {
