@@ -705,6 +705,7 @@ pub async fn join(
     stage.start(id, false).await;
     let until = Instant::now() + SETTLE_WITHIN;
     while let Err(why) = add(stage, first, id, dc).await {
+        stage.trace.note(format_args!("{id} is added -> {why}"));
         // It may have been added without an answer.
         if stage.members().iter().any(|(member, _)| *member == id) {
             break;
@@ -724,7 +725,8 @@ async fn add(stage: &Arc<Stage>, first: u64, id: u64, dc: &'static str) -> Resul
     let adding = process
         .life
         .spawn(async move { node.add_node(number, &Net::address(id), dc, false).await });
-    let added = adding.await.map_err(|error| error.to_string())?;
+    // The error would number tasks over all runs of this process.
+    let added = adding.await.map_err(|_| format!("node {first} is gone"))?;
     added.map(drop).map_err(|answer| format!("{answer:?}"))
 }
 

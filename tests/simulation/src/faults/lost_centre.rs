@@ -44,6 +44,11 @@ const JOINS_WITHIN_MS: u64 = 3_000;
 /// most: long enough for that to elect, with a witness.
 const BEFORE_MS: u64 = 1_500;
 
+/// When somebody has waited amid faults for so long, nothing goes wrong for a while: a node is
+/// replaced only when those who ran all the time have not heard it for ten seconds.
+const LULL_AFTER: Duration = Duration::from_secs(30);
+const LULL: Duration = Duration::from_secs(20);
+
 /// How long the operator may take until what is left goes on.
 const RECOVERED_WITHIN: Duration = Duration::from_mins(2);
 
@@ -212,8 +217,15 @@ impl Faults {
         doing: impl Future<Output = Result<T, String>> + Send + 'static,
     ) -> Result<T, String> {
         let doing = tokio::spawn(doing);
+        let mut lull = Instant::now() + LULL_AFTER;
         while !doing.is_finished() && stage.trace.violation().is_none() {
-            self.rage(stage, judge, SPELL).await;
+            if Instant::now() < lull {
+                self.rage(stage, judge, SPELL).await;
+            } else if Instant::now() < lull + LULL {
+                self.calm(stage, judge).await;
+            } else {
+                lull = Instant::now() + LULL_AFTER;
+            }
         }
         let panicked = |error| format!("an operator panicked: {error}");
         doing.await.map_err(panicked)?
