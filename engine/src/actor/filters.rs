@@ -1,6 +1,6 @@
-//! Keeps the [filters](crate::key_filter) in proportion to the orders there are. Nothing can be taken out
-//! of a filter: once most of its keys are of forgotten orders, another is made beside it, bite by
-//! bite. Every replica does so by itself.
+//! Keeps the [filters](crate::key_filter) in proportion to the orders there are. Nothing can be
+//! taken out of a filter: once most of its keys are of forgotten orders, another is made beside
+//! it, bite by bite. Every replica does so by itself.
 //!
 //! Invariant: the filters in use know every order that is committed or pending.
 

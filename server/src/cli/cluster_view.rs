@@ -126,8 +126,13 @@ impl ClusterView {
             ("joining", None) => "waits to be added to the cluster",
             _ => return None,
         };
+        let or_recover = if own.state == "fenced" {
+            ". Recover here only if a recovery was interrupted, or they are lost too"
+        } else {
+            ""
+        };
         Some(format!(
-            "node {} {why}, and cannot tell how the others are: ask one of them with --server",
+            "node {} {why}, and cannot tell how the others are: ask one of them with --server{or_recover}",
             own.id
         ))
     }

@@ -54,7 +54,7 @@ pub(super) async fn transfer(
     let path = format!("/v1/cluster/shards/{shard}/leader");
     let answer = client.post(&path, Some(&json!({"node_id": node}))).await?;
     let revision = revision(&answer)?;
-    let title = format!("all shards go to node {node}");
+    let title = format!("the shards go to node {node}");
     if args.waiting.no_wait {
         // The change is made, whatever becomes of this look.
         let view = ClusterView::ask(client, false).await.ok();
@@ -64,14 +64,17 @@ pub(super) async fn transfer(
         return done(out, revision, &title);
     }
     let progress = Progress::new(title, "shards");
-    wait(client, revision, progress, |view| {
-        transferred(view, shard, node)
-    })
-    .await?;
-    done(out, revision, &format!("node {node} leads all shards"))
+    let judge = |view: &ClusterView| transferred(view, shard, node);
+    let view = wait(client, revision, progress, judge).await?;
+    let led = match judge(&view)?.total {
+        all if all == view.shards.len() => "all".to_owned(),
+        some => format!("{some} of the"),
+    };
+    done(out, revision, &format!("node {node} leads {led} shards"))
 }
 
-/// How many shards are led as planned, while the plan is still that `node` leads `shard`.
+/// How many of its shards `node` leads, while the plan is still that it leads `shard`. These are
+/// all shards, but in an older cluster with several logs.
 pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<Stage, Failure> {
     let group = view.shards.get(usize::from(shard));
     let group = group.ok_or_else(|| Failure::Server(format!("the node shows no shard {shard}")))?;
@@ -80,7 +83,13 @@ pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<S
             "somebody else has changed the leader of the shards meanwhile".to_owned(),
         ));
     }
-    Ok(moved(view))
+    let shards = view.shards.iter();
+    let own = shards.filter(|group| group.planned_leader == Some(node));
+    let led = own.clone().filter(|group| group.is_led_as_planned());
+    Ok(Stage {
+        held_up: view.absence_of_leader(node),
+        ..Stage::of(led.count(), own.count())
+    })
 }
 
 pub(super) async fn move_all(

@@ -223,6 +223,9 @@ fn shards_are_transferred_when_their_new_leader_leads_them() {
     assert_eq!(stage(&told), Stage::of(0, 2));
     set_for_shards(&mut told, "leader", &json!(3));
     assert_eq!(stage(&told), Stage::of(2, 2));
+    // The other log of an older cluster is not waited for.
+    told["shards"][1]["planned_leader"] = json!(4);
+    assert_eq!(stage(&told), Stage::of(1, 1));
     told["shards"][0]["planned_leader"] = json!(4);
     assert!(leaders::transferred(&view(&told), 0, 3).is_err());
 }

@@ -77,10 +77,12 @@ impl Patience {
     }
 
     fn saw(&mut self, stage: Stage, now: Instant) {
-        if self.last.as_ref() != Some(&stage) {
+        // Another reason to stand still is no step.
+        let reached = |stage: &Stage| (stage.done, stage.total, stage.moved);
+        if self.last.as_ref().map(reached) != Some(reached(&stage)) {
             self.moved_at = now;
-            self.last = Some(stage);
         }
+        self.last = Some(stage);
     }
 
     fn is_over(&self, now: Instant) -> bool {
@@ -104,7 +106,11 @@ mod tests {
         };
         patience.saw(moved.clone(), later);
         assert!(!patience.is_over(start + STUCK_AFTER));
-        patience.saw(moved, start + STUCK_AFTER);
+        let held_up = Stage {
+            held_up: Some("node 4 is unreachable".to_owned()),
+            ..moved
+        };
+        patience.saw(held_up, start + STUCK_AFTER);
         assert!(patience.is_over(later + STUCK_AFTER));
     }
 
