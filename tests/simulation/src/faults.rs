@@ -244,7 +244,8 @@ impl Faults {
     }
 
     fn crash_for(&mut self, stage: &Arc<Stage>, id: u64, ms: u64) {
-        if self.down.contains_key(&id) {
+        // A machine that has yet to join may be taken for down, and be started by its operator.
+        if self.down.contains_key(&id) && stage.process(id).is_none() {
             return;
         }
         stage.trace.note(format_args!("{id} crashes for {ms} ms"));
