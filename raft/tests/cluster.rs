@@ -593,6 +593,26 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn who_waits_to_be_added_while_the_cluster_recovers_is_not_added_to_its_next_life() {
+    let mut cluster = Cluster::of(4).await;
+    let by = cluster.addresses[&1].clone();
+    cluster.start(7, Begin::Join(by)).await;
+    for id in [1, 2] {
+        cluster.stop(id).await;
+    }
+    let node = &cluster.nodes[&3];
+    let adding = node.add_node(7, &cluster.addresses[&7], dc(7), false);
+    let recovering = until("recovery is taken up", async || {
+        let recovered = node.recover("b", &[], false).await;
+        recovered.map_err(|error| error.to_string())
+    });
+    let (added, recovered) = tokio::join!(adding, recovering);
+    // Its addition may have got into a log in time.
+    let has_recovered = recovered.survivors.contains(&7);
+    assert_eq!(node.cluster().find(7).is_ok(), has_recovered, "{added:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_last_node_of_all_goes_on_alone_by_force() {
     let mut cluster = Cluster::of(4).await;
     cluster.create(1, "A", 100).await;

@@ -1,5 +1,8 @@
 //! What operators ask of the cluster, from any node: changes of its document and of its
 //! configuration, which the leader of the meta group makes, and the state of every node.
+//!
+//! Invariant: a change is made in the incarnation in which it was asked for, or not at all. A node
+//! that waited to be added while the cluster recovered would stay behind in the past for ever.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -81,7 +84,16 @@ impl Node {
 
     /// Changes the cluster; the revision that did.
     pub async fn change_cluster(&self, change: ClusterChange) -> Result<u64, MetaAnswer> {
-        match self.ask_meta(MetaRequest::Change(change)).await {
+        self.change_cluster_in(self.incarnation(), change).await
+    }
+
+    async fn change_cluster_in(
+        &self,
+        incarnation: u64,
+        change: ClusterChange,
+    ) -> Result<u64, MetaAnswer> {
+        let request = MetaRequest::Change(change);
+        match self.ask_meta_in(incarnation, request).await {
             MetaAnswer::Done(revision) => Ok(revision),
             answer => Err(answer),
         }
@@ -169,12 +181,12 @@ impl Node {
             peer_address: address.to_owned(),
             ..introduction.info
         };
-        self.change_cluster(ClusterChange::Add {
+        let change = ClusterChange::Add {
             node_id,
             info,
             learner,
-        })
-        .await
+        };
+        self.change_cluster_in(who.incarnation, change).await
     }
 
     /// Whether a node that is not known yet answers at an address.
@@ -242,9 +254,17 @@ impl Node {
 
     /// Has the leader of the meta group answer, wherever it is.
     pub(super) async fn ask_meta(&self, request: MetaRequest) -> MetaAnswer {
+        self.ask_meta_in(self.incarnation(), request).await
+    }
+
+    /// The same, for as long as the cluster lives in this incarnation.
+    async fn ask_meta_in(&self, incarnation: u64, request: MetaRequest) -> MetaAnswer {
         let until = Instant::now() + META_TIMEOUT;
         let mut hint = None;
         loop {
+            if self.incarnation() != incarnation {
+                return MetaAnswer::Elsewhere { leader: None };
+            }
             let known = || {
                 self.groups()
                     .raft(META_GROUP)?
@@ -323,6 +343,7 @@ impl Node {
                 .meta_is_elsewhere()
                 .unwrap_or_else(|| MetaAnswer::Done(self.number_here(&address))),
             MetaRequest::Change(change) => {
+                let incarnation = self.incarnation();
                 let alive = match &change {
                     ClusterChange::Add { .. }
                     | ClusterChange::Remove { .. }
@@ -349,6 +370,9 @@ impl Node {
                     {
                         return MetaAnswer::Refused(why);
                     }
+                    if self.incarnation() != incarnation {
+                        return MetaAnswer::Elsewhere { leader: None };
+                    }
                     match self.propose_meta(&MetaCommand::PutCluster { next }).await {
                         // Another change came first: what it has done is looked at anew.
                         MetaAnswer::Conflict(_) => sleep(LOOK_AGAIN).await,
@@ -357,6 +381,10 @@ impl Node {
                 }
             }
         }
+    }
+
+    fn incarnation(&self) -> u64 {
+        self.groups().peers.credentials().who().incarnation
     }
 
     /// Whether a quorum agrees that this node leads the meta group.
