@@ -607,6 +607,11 @@ async fn who_waits_to_be_added_while_the_cluster_recovers_is_not_added_to_its_ne
         recovered.map_err(|error| error.to_string())
     });
     let (added, recovered) = tokio::join!(adding, recovering);
+    until("node 3 has the document of the recovery", async || {
+        let lost = node.cluster().find(1).ok();
+        lost.map_or(Ok(()), |lost| Err(format!("it still has {lost}")))
+    })
+    .await;
     // Its addition may have got into a log in time.
     let has_recovered = recovered.survivors.contains(&7);
     assert_eq!(node.cluster().find(7).is_ok(), has_recovered, "{added:?}");

@@ -116,6 +116,18 @@ impl Peers {
         Self::new(self.credentials().behind(), self.0.dial.clone())
     }
 
+    /// Begins the cluster's next life. What was asked in the last one, and waits for a connection,
+    /// is not sent: it would be taken for a question of this one.
+    pub fn begin_incarnation(&self, incarnation: u64) {
+        self.credentials().set_incarnation(incarnation);
+        let links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);
+        for ((_, lane), link) in links.iter() {
+            if *lane != Lane::Recovery {
+                link.drop_waiting("the cluster recovers".into());
+            }
+        }
+    }
+
     /// Says where a node is found; the next connection goes there.
     pub fn set_address(&self, node: u64, address: &str) {
         let mut addresses = self

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use qiang_engine::protocol;
 use qiang_storage::{FIRST_START_FORMAT, FORMAT_VERSION};
-use tokio::io::duplex;
+use tokio::io::{AsyncReadExt, copy, duplex, split};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, advance, sleep};
@@ -184,6 +184,42 @@ async fn what_was_sent_is_broken_with_its_connection_and_the_next_one_goes_on() 
         .1
         .answer(b"yes");
     assert_eq!(call.within(SOON).await, Ok(Bytes::from_static(b"yes")));
+}
+
+#[tokio::test]
+async fn what_waits_for_a_connection_is_not_asked_in_the_next_incarnation() {
+    let (peers, dialer) = links();
+    let [past, recovery] = [Lane::Control, Lane::Recovery].map(|lane| peers.call(2, lane, 7, b"q"));
+    dialer.credentials.set_incarnation(2);
+    peers.begin_incarnation(2);
+    answer_all(dialer.node.take(1).await, b"yes");
+    assert!(is_not_sent(&past.within(SOON).await));
+    assert_eq!(recovery.within(SOON).await, Ok(Bytes::from_static(b"yes")));
+}
+
+#[tokio::test]
+async fn who_was_let_in_just_before_the_next_incarnation_is_not_heard() {
+    let (node, credentials) = (Arc::new(Keeping::default()), Credentials::new("c", 1, 2));
+    let ((mut here, near), (far, there)) = (duplex(1 << 20), duplex(1));
+    let serving = tokio::spawn(serve(Box::new(there), credentials.clone(), node.clone()));
+    let ((mut questions, mut back), (mut answers, mut on)) = (split(near), split(far));
+    tokio::spawn(async move { copy(&mut questions, &mut on).await });
+    tokio::spawn(async move {
+        // Its welcome is decided, and half said.
+        let first = answers.read_u8().await?;
+        credentials.set_incarnation(2);
+        back.write_u8(first).await?;
+        copy(&mut answers, &mut back).await
+    });
+    let past = Credentials::new("c", 1, 1);
+    let introduced = introduce(&mut here, &past, Some(2), Lane::Control).await;
+    introduced.expect("it is let in");
+    let mut frame = FrameWriter::default();
+    frame.push(1, 7, b"q");
+    here.write_all(&frame.finish()).await.expect("it is sent");
+    let ended = timeout(SOON, serving).await;
+    assert_eq!(node.count(), 0, "a question of the past was heard");
+    assert!(ended.is_ok(), "its connection stays");
 }
 
 #[tokio::test]

@@ -193,7 +193,12 @@ async fn serve_connection(
         is_member: !hello.who.cluster_id.is_empty(),
         lane: hello.lane,
     };
-    let incarnation = credentials.who().incarnation;
+    // That of the handshake: a recovery may have begun the next one since.
+    let incarnation = if incoming.is_member {
+        hello.who.incarnation
+    } else {
+        credentials.who().incarnation
+    };
     let (reader, writer) = split(stream);
     let line = Arc::new(Answering::default());
     let is_current = || !hello.is_of_a_link() || credentials.spoken_protocol() <= hello.protocol;

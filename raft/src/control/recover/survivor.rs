@@ -74,7 +74,7 @@ impl Node {
             .store
             .set_incarnation(incarnation, history)
             .map_err(|error| error.to_string())?;
-        groups.peers.credentials().set_incarnation(incarnation);
+        groups.peers.begin_incarnation(incarnation);
         tracing::warn!(
             incarnation,
             "recovery: every group stops, the cluster's next incarnation begins"
