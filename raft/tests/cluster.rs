@@ -615,6 +615,11 @@ async fn who_waits_to_be_added_while_the_cluster_recovers_is_not_added_to_its_ne
     // Its addition may have got into a log in time.
     let has_recovered = recovered.survivors.contains(&7);
     assert_eq!(node.cluster().find(7).is_ok(), has_recovered, "{added:?}");
+    if !has_recovered {
+        let again = node.add_node(7, &cluster.addresses[&7], dc(7), false).await;
+        let told = format!("{again:?}");
+        assert!(told.contains("empty its data directory"), "{told}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,6 +5,7 @@
 //! that waited to be added while the cluster recovered would stay behind in the past for ever.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -135,6 +136,11 @@ impl Node {
             .await;
         let (who, introduction) = match asked {
             Ok(answer) => answer,
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                return refused(format!(
+                    "the node at {address} turns this one away: {error}. If it was started before a recovery, or for another cluster: stop it, empty its data directory, and start it with --join"
+                ));
+            }
             Err(error) => {
                 return refused(format!(
                     "no node answers at {address}: {error}. Start it first, with --join and the peer address of a node of this cluster; if it runs already, on an empty data directory"
