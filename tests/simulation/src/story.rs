@@ -825,10 +825,16 @@ fn switch_outsiders_off(stage: &Stage) {
 }
 
 async fn resolve_one(stage: &Arc<Stage>, order: &str) -> Result<(), String> {
-    let until = Instant::now() + SETTLE_WITHIN;
+    let mut until = Instant::now() + SETTLE_WITHIN;
+    let mut meets_outsiders = stage.machines().len() > stage.members().len();
     while !buyers::grab(stage, order).await {
         if Instant::now() >= until {
-            return Err(format!("order {order} gets no answer though all is well"));
+            // Chance may have sent it to one of them every time.
+            if !std::mem::take(&mut meets_outsiders) {
+                return Err(format!("order {order} gets no answer though all is well"));
+            }
+            switch_outsiders_off(stage);
+            until = Instant::now() + SETTLE_WITHIN;
         }
         sleep(Duration::from_millis(100)).await;
     }
