@@ -19,8 +19,9 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::commands::forward::ForwardAnswer;
-use crate::group::keeper::ROOM_FOR_THE_LOG;
-use crate::group::messages::{Append, Beat, SnapshotChunk, SnapshotInstall};
+use crate::flows::keeper::ROOM_FOR_THE_LOG;
+use crate::group::messages::{Append, SnapshotChunk, SnapshotInstall};
+use crate::lease::liveness::Beat;
 use crate::log::types::TypeConfig;
 use crate::node::Node;
 use crate::node::messages::{Introduction, MetaAnswer, MetaRequest, RecoverRequest, ShardRequest};

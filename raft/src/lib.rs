@@ -9,12 +9,16 @@
 mod across_nodes;
 mod answers;
 pub mod backup;
+mod clock;
 mod cluster;
 mod commands;
 mod control;
+mod flows;
 #[cfg(test)]
 mod golden_tests;
 mod group;
+mod lease;
+mod legacy;
 mod log;
 mod mailbox;
 mod node;
@@ -28,6 +32,7 @@ mod testing;
 pub mod world;
 
 pub use across_nodes::timeline::Stretch;
+pub use clock::agreed_time::JUMP_BELIEVED_AFTER;
 pub use cluster::document::{Cluster, ClusterChange, ClusterRefusal};
 pub use cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
 pub use cluster::placement::{Move, Placement};
@@ -35,9 +40,8 @@ pub use cluster::state::{ConfigRefusal, ConfigVersion, MetaState};
 pub use commands::board::Board;
 pub use control::operate::Stale;
 pub use control::recover::{RecoverError, Recovered};
-pub use group::agreed_time::JUMP_BELIEVED_AFTER;
-pub use group::flow_reader::{Flow, FlowError, FlowQuery};
-pub use group::keeper::ROOM_FOR_THE_LOG;
+pub use flows::keeper::ROOM_FOR_THE_LOG;
+pub use flows::reader::{Flow, FlowError, FlowQuery};
 pub use group::status::GroupStatus;
 pub use mailbox::question::{Each, Outcome, Question, only_outcome, shard_of_grab};
 pub use node::Node;

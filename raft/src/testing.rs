@@ -9,8 +9,8 @@ use tempfile::TempDir;
 
 use crate::cluster::member::NodeInfo;
 use crate::group::groups::Groups;
-use crate::group::liveness::Lease;
 use crate::group::shard_group::ShardGroup;
+use crate::lease::liveness::Lease;
 use crate::log::types::LogId;
 use crate::mailbox::Mailbox;
 use crate::options::Timing;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::cluster::document::Cluster;
 use crate::cluster::member::Duty;
-use crate::group::old_logs::{flow_groups, gaps_of};
+use crate::legacy::old_logs::{flow_groups, gaps_of};
 use crate::log::group_id::{META_GROUP, name};
 use crate::node::Node;
 use crate::node::messages::ShardRequest;

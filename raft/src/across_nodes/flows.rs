@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::group::flow_reader::{FIRST_ENTRY, Flow, FlowError, FlowQuery, Page, before};
+use crate::flows::reader::{FIRST_ENTRY, Flow, FlowError, FlowQuery, Page, before};
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
 use crate::peer::rpc::Kind;

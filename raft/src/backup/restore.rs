@@ -24,7 +24,7 @@ use crate::cluster::document::Cluster;
 use crate::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC, check_dc};
 use crate::cluster::placement::{Placement, plan};
 use crate::cluster::state::MetaState;
-use crate::group::old_logs::joined;
+use crate::legacy::old_logs::joined;
 use crate::log::group_id::{META_GROUP, name};
 use crate::log::log_store::encode_log_id;
 use crate::log::types::{Entry, LogId, StoredMembership, encode_entry};

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::format::{Cut, Header, Writer};
 use super::source::Source;
-use crate::group::keeper::make_snapshot;
+use crate::flows::keeper::make_snapshot;
 use crate::group::status::GroupStatus;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES};
 use crate::log::types::LogId;

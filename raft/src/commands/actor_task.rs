@@ -16,13 +16,13 @@ use qiang_engine::{Refusal, Replica};
 use rand::RngExt;
 use tokio::time::Instant;
 
+use crate::clock::agreed_time::AgreedTime;
+use crate::clock::steady_time::SteadyTime;
 use crate::commands::board::Board;
 use crate::commands::proposal::Proposal;
-use crate::group::agreed_time::AgreedTime;
-use crate::group::liveness::Lease;
 use crate::group::shard_group::ShardGroup;
 use crate::group::status::{members, raft_status};
-use crate::group::steady_time::SteadyTime;
+use crate::lease::liveness::Lease;
 use crate::log::types::LogId;
 use crate::mailbox::LogEvent;
 use crate::mailbox::question::{Asked, Reply};

@@ -14,10 +14,10 @@ use qiang_engine::command::Grab;
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Place, Rejection, UnixMs, early};
 
+use crate::clock::agreed_time::AgreedTime;
 use crate::commands::board::Board;
-use crate::group::agreed_time::AgreedTime;
-use crate::group::liveness::Lease;
 use crate::group::shard_group::ShardGroup;
+use crate::lease::liveness::Lease;
 use crate::options::PolicyCell;
 
 /// What early refusals rest on.

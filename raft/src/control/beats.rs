@@ -7,7 +7,7 @@ use qiang_engine::{UnixMs, codec};
 use tokio::time::Instant;
 
 use crate::control::witness::Leaderless;
-use crate::group::messages::Beat;
+use crate::lease::liveness::Beat;
 use crate::node::Node;
 use crate::peer::Lane;
 use crate::peer::rpc::{self, Kind};

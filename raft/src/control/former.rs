@@ -8,7 +8,7 @@ use futures::future::join_all;
 use qiang_storage::node_number;
 
 use super::operate::REPORT_TIMEOUT;
-use crate::group::liveness::Watch;
+use crate::lease::liveness::Watch;
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
 use crate::peer::rpc::Kind;

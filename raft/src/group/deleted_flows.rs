@@ -13,7 +13,7 @@ use qiang_engine::routing::SHARDS;
 use qiang_engine::{Batch, ShardId};
 use qiang_storage::{GroupLog, Store};
 
-use crate::group::steady_time::replace_file;
+use crate::clock::steady_time::replace_file;
 use crate::log::types::batch_in;
 
 /// Where it is kept in the data directory: one line of words, which are the format, the history,

@@ -47,13 +47,6 @@ impl Append {
     }
 }
 
-/// A node is there.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Beat {
-    /// How long its leaders would trust a quorum, in milliseconds; as a follower it trusts longer.
-    pub lease_ms: u64,
-}
-
 /// A piece of a snapshot's file; the first, at offset 0, begins a new transfer.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SnapshotChunk {

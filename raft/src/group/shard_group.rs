@@ -12,12 +12,12 @@ use qiang_engine::key_filter::Met;
 use qiang_engine::protocol;
 use qiang_engine::routing::SHARDS;
 
-use crate::group::contacts::Contacts;
 use crate::group::deleted_flows::DeletedFlows;
 use crate::group::flow_news::FlowNews;
-use crate::group::leadership::Leadership;
 use crate::group::raft::GroupRaft;
 use crate::group::status::{GroupStatus, raft_status};
+use crate::lease::contacts::Contacts;
+use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
 use crate::mailbox::question::Reply;
 use crate::mailbox::{LogEvent, Mailbox};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::RaftMetrics;
 
-use crate::group::leadership::Leadership;
+use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
 
 /// One shard, or the meta group, as operators see it; what is of its log and its actor is the

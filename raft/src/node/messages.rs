@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::document::{Cluster, ClusterChange};
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::ConfigVersion;
-use crate::group::flow_reader::FlowQuery;
+use crate::flows::reader::FlowQuery;
 use crate::group::status::GroupStatus;
 use crate::log::types::LogId;
 use crate::peer::Out;
@@ -80,7 +80,7 @@ pub enum ShardRequest {
     },
     /// The states of all promotions, as this replica shows them.
     States,
-    /// When was this node last heard? Answered with a [`crate::group::liveness::Watch`].
+    /// When was this node last heard? Answered with a [`crate::lease::liveness::Watch`].
     Watch {
         /// The node.
         node: u64,

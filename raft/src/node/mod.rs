@@ -15,13 +15,13 @@ use qiang_storage::{GroupId, Store, node_number};
 use tokio::task::JoinHandle as Task;
 use tokio::time::Instant;
 
+use crate::clock::agreed_time::AgreedTime;
 use crate::cluster::document::Cluster;
 use crate::cluster::newcomers::Newcomers;
 use crate::cluster::state::MetaState;
 use crate::commands::board::Board;
 use crate::commands::router::Router;
-use crate::group::agreed_time::AgreedTime;
-use crate::group::flow_reader::{FlowError, FlowReader};
+use crate::flows::reader::{FlowError, FlowReader};
 use crate::group::groups::Groups;
 use crate::mailbox::question::{Each, Outcome, Question, only_outcome};
 use crate::node::messages::SecondLife;

@@ -7,9 +7,9 @@ use qiang_engine::routing::SHARDS;
 use qiang_storage::GroupId;
 
 use super::Node;
-use crate::group::leadership::Leadership;
-use crate::group::old_logs::gaps_of;
 use crate::group::status::{GroupStatus, members, raft_status};
+use crate::lease::leadership::Leadership;
+use crate::legacy::old_logs::gaps_of;
 use crate::log::group_id::{META_GROUP, SALES};
 use crate::node::messages::{Introduction, Members, NodeReport};
 

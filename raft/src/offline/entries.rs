@@ -10,7 +10,7 @@ use qiang_engine::ShardId;
 use qiang_storage::{GroupLog, ReadError};
 
 use super::OfflineError;
-use crate::group::flow_reader::{FIRST_ENTRY, cursors_of};
+use crate::flows::reader::{FIRST_ENTRY, cursors_of};
 
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 4 << 20;

@@ -15,7 +15,7 @@ use qiang_storage::{GroupId, SnapshotReader};
 
 use super::entries::{Entries, Missing};
 use super::{Offline, OfflineError, fold_error};
-use crate::group::old_logs::OldPart;
+use crate::legacy::old_logs::OldPart;
 use crate::log::group_id::SALES;
 use crate::log::types::batch_in;
 use crate::snapshot::in_file;

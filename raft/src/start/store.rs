@@ -8,7 +8,7 @@ use super::join::join;
 use crate::answers::INCOMING;
 use crate::cluster::state::MetaState;
 use crate::group::groups::group_error;
-use crate::group::old_logs;
+use crate::legacy::old_logs;
 use crate::log::group_id::{META_GROUP, name};
 use crate::options::{Begin, NodeOptions, StartError, World};
 use crate::peer::protocol_of;

@@ -16,8 +16,8 @@ use qiang_engine::codec;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Connection, answer, rpc_error, unreachable};
-use crate::group::contacts::Contacts;
 use crate::group::messages::Append;
+use crate::lease::contacts::Contacts;
 use crate::log::types::TypeConfig;
 use crate::peer::rpc::{Kind, Scoped};
 use crate::peer::{Call, CallError, time_on_way};

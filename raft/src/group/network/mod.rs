@@ -32,7 +32,7 @@ use tokio::time::timeout;
 
 use self::appends::{Appending, UnderWay, carrying_commits};
 use crate::cluster::member::NodeInfo;
-use crate::group::contacts::Contacts;
+use crate::lease::contacts::Contacts;
 use crate::log::types::TypeConfig;
 use crate::peer::rpc::{self, Kind, Scoped};
 use crate::peer::{Call, CallError, Lane, Peers};

@@ -20,9 +20,9 @@ use qiang_storage::{GroupLog, node_number};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::group::old_logs::OldPart;
+use crate::clock::steady_time::EARLIEST;
 use crate::group::shard_group::ShardGroup;
-use crate::group::steady_time::EARLIEST;
+use crate::legacy::old_logs::OldPart;
 use crate::log::types::batch_in;
 use crate::peer::FRAME_BYTES_MAX;
 use crate::world::{blocking, room};
@@ -453,5 +453,5 @@ pub fn flows_of(shard: ShardId, index: u64, records: Vec<Record>) -> impl Iterat
 }
 
 #[cfg(test)]
-#[path = "flow_reader_tests.rs"]
+#[path = "reader_tests.rs"]
 mod tests;

@@ -146,7 +146,7 @@ impl Timekeeper {
 }
 
 /// Writes a small file so that a crash leaves this or what was there before.
-pub(super) fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
+pub fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let next = dir.join(format!("{name}.next"));
     let mut file = File::create(&next)?;
     file.write_all(text.as_bytes())?;

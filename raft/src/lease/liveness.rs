@@ -11,8 +11,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::group::messages::Beat;
 use crate::options::Timing;
+
+/// A node is there.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Beat {
+    /// How long its leaders would trust a quorum, in milliseconds; as a follower it trusts longer.
+    pub lease_ms: u64,
+}
 
 /// How long a leader trusts the answers of a quorum: as its own settings say, and no longer than
 /// any node does that this one has heard. While settings are changed node by node they differ, and

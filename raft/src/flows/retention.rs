@@ -10,7 +10,7 @@ use std::ops::Range;
 use qiang_engine::UnixMs;
 use qiang_storage::{GroupId, GroupLog};
 
-use crate::group::flow_reader::OldFlows;
+use crate::flows::reader::OldFlows;
 use crate::group::groups::Groups;
 use crate::log::group_id::SALES;
 

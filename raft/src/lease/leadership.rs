@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::{Instant, RaftMetrics};
 
-use crate::group::contacts::Contacts;
+use crate::lease::contacts::Contacts;
 use crate::log::types::TypeConfig;
 
 /// This node's leadership of a group, as the group's Raft shows it at one moment.

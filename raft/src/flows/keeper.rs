@@ -14,13 +14,13 @@ use std::time::Duration;
 use qiang_storage::{GroupId, SnapshotDir, SnapshotInfo, Store};
 use tokio::time::Instant;
 
-use crate::group::agreed_time::AgreedTime;
-use crate::group::flow_retention::{Age, FlowRetention};
+use crate::clock::agreed_time::AgreedTime;
+use crate::clock::steady_time::Timekeeper;
+use crate::flows::retention::{Age, FlowRetention};
 use crate::group::groups::Groups;
-use crate::group::leadership::Leadership;
-use crate::group::old_logs::flow_groups;
 use crate::group::raft::GroupRaft;
-use crate::group::steady_time::Timekeeper;
+use crate::lease::leadership::Leadership;
+use crate::legacy::old_logs::flow_groups;
 use crate::log::group_id::{GROUPS, SALES};
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, TypeConfig};
