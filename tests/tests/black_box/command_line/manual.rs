@@ -1,8 +1,8 @@
-//! The examples of docs/api.md and docs/operations.md work as printed.
+//! The shell examples of the manual work as printed.
 //!
-//! Every `sh` block of docs/api.md is run, in order, against one node; no request may be refused. A
-//! block right below it is what it prints, with the placeholders of `readme.rs`; a line that begins
-//! with a blank continues the one above.
+//! The `sh` blocks of an API page run in order against a new node, and every request must succeed.
+//! A block directly below an `sh` block is the expected output, with the placeholders of
+//! `readme.rs`. In that output, a line that starts with a space continues the previous line.
 
 use qiang_tests::{Authority, Node, Run, binary, matches_printed, not_tested, run, wait_until};
 use std::fs;
@@ -54,52 +54,104 @@ impl Example {
     }
 }
 
+/// The environment in which the examples of one page run.
+struct Sandbox {
+    /// Addresses that the page prints, each with the address that replaces it.
+    addresses: Vec<(&'static str, String)>,
+    /// The working directory, which contains `authority.pem`.
+    authority: Authority,
+    node: Node,
+}
+
+impl Sandbox {
+    fn new() -> Self {
+        let node = Node::start();
+        Self {
+            addresses: vec![("127.0.0.1:7400", node.http_address())],
+            authority: Authority::new(),
+            node,
+        }
+    }
+
+    fn read(&self, page: &str) -> String {
+        let text = fs::read_to_string(root().join("docs").join(page)).expect("the page");
+        let addresses = self.addresses.iter();
+        addresses.fold(text, |text, (printed, real)| text.replace(printed, real))
+    }
+
+    /// Runs every `sh` block of a page in order, and compares the output.
+    #[track_caller]
+    fn run_examples(&self, page: &str) {
+        let examples = examples(&self.read(page));
+        assert!(!examples.is_empty(), "{page} has no examples");
+        for example in examples {
+            // The event stream never ends, so curl times out and exits with 28.
+            let streams = example.commands.contains("/v1/events");
+            let (seconds, code) = if streams { (1, 28) } else { (60, 0) };
+            let curl = format!("curl() {{ command curl --fail-with-body -m {seconds} \"$@\"; }}");
+            let attempt = || {
+                let mut shell = Command::new("bash");
+                shell.args(["-ec", &format!("{curl}\n{}", example.commands)]);
+                shell
+                    .current_dir(self.authority.file(""))
+                    .env("TOKEN", TOKEN)
+                    .env("no_proxy", "*");
+                example.compare(&run(&mut shell), code)
+            };
+            // These two examples only read, and may run before the node is ready for them.
+            if streams || example.commands.contains("https://") {
+                wait_until(WITHIN, "the example works", attempt);
+            } else if let Err(why) = attempt() {
+                panic!("{page}: {why}");
+            }
+        }
+    }
+}
+
 #[test]
-fn every_example_of_the_api_works_as_printed() {
-    let node = Node::start();
-    let mut fifth = Node::builder()
-        .number(5, "a")
-        .join(&node.peer_address())
-        .prepare();
-    fifth.launch(false);
-    let authority = Authority::new();
+fn the_api_examples_work_as_printed() {
+    for page in [
+        "reference/grabs.md",
+        "reference/orders.md",
+        "reference/promotions.md",
+        "reference/spreadsheets.md",
+        "reference/changes.md",
+        "reference/timeline.md",
+        "guides/idempotency-and-retries.md",
+    ] {
+        Sandbox::new().run_examples(page);
+    }
+}
+
+#[test]
+fn the_authentication_example_works_as_printed() {
+    let mut sandbox = Sandbox::new();
+    let authority = &sandbox.authority;
     let mut secured = Node::builder()
         .env("QIANG_HTTP__TLS_CERTIFICATE", &authority.file("node.pem"))
         .env("QIANG_HTTP__TLS_KEY", &authority.file("node.key"))
         .env("QIANG_HTTP__ADMIN_TOKENS", TOKEN)
         .prepare();
     secured.launch(true);
+    let address = ("node-1.example:7400", secured.http_address());
+    sandbox.addresses.push(address);
+    sandbox.run_examples("reference/conventions.md");
+}
+
+#[test]
+fn the_cluster_api_examples_work_as_printed() {
+    let mut sandbox = Sandbox::new();
+    let mut fifth = Node::builder()
+        .number(5, "a")
+        .join(&sandbox.node.peer_address())
+        .prepare();
+    fifth.launch(false);
     wait_until(WITHIN, "node 5 runs", || {
         fifth.cli(&["health", "--live"]).if_ok()
     });
-    let text = fs::read_to_string(root().join("docs/api.md"))
-        .expect("the page")
-        .replace("127.0.0.1:7400", &node.http_address())
-        .replace("127.0.0.1:7504", &fifth.peer_address())
-        .replace("node-1.example:7400", &secured.http_address());
-    let examples = examples(&text);
-    assert!(examples.len() >= 15, "only {} examples", examples.len());
-    for example in examples {
-        // Events have no end: curl leaves after a while, with 28.
-        let listens = example.commands.contains("/v1/events");
-        let (seconds, code) = if listens { (1, 28) } else { (60, 0) };
-        let curl = format!("curl() {{ command curl --fail-with-body -m {seconds} \"$@\"; }}");
-        let attempt = || {
-            let mut shell = Command::new("bash");
-            shell.args(["-ec", &format!("{curl}\n{}", example.commands)]);
-            shell
-                .current_dir(authority.file(""))
-                .env("TOKEN", TOKEN)
-                .env("no_proxy", "*");
-            example.compare(&run(&mut shell), code)
-        };
-        // What only reads may come too early.
-        if listens || example.commands.contains("https://") {
-            wait_until(WITHIN, "the example works", attempt);
-        } else if let Err(why) = attempt() {
-            panic!("{why}");
-        }
-    }
+    let address = ("127.0.0.1:7504", fifth.peer_address());
+    sandbox.addresses.push(address);
+    sandbox.run_examples("reference/cluster.md");
 }
 
 /// The sections that set a node up are run as root, on what `clean_machine.sh` makes of this one.

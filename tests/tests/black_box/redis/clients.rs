@@ -1,4 +1,4 @@
-//! The clients that shops use, as they are: the examples of docs/redis.md are run as they stand
+//! The clients that shops use, as they are: the examples of docs/guides/from-redis.md are run as they stand
 //! there, with clients from PyPI and npm. Of Jedis, which is in neither, a recorded conversation is
 //! repeated.
 
@@ -32,7 +32,7 @@ fn selling() -> (Node, String) {
 
 /// The examples in a language, each with what it prints, line by line: its comments say so.
 fn examples(language: &str, comment: &str) -> Vec<(String, String)> {
-    let manual = fs::read_to_string(root().join("docs/redis.md")).expect("the manual");
+    let manual = fs::read_to_string(root().join("docs/guides/from-redis.md")).expect("the manual");
     let begins = format!("```{language}\n");
     let blocks = manual.split(&begins).skip(1);
     let code = blocks.map(|block| block.split("```").next().unwrap_or_default());
