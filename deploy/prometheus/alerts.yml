@@ -1,4 +1,4 @@
-# Alerts of qiang. What to do about each is in docs/sale_night.md, "When".
+# Alert rules for qiang. docs/operations/monitoring.md says what to do about each alert.
 # critical: buyers are affected, or about to be. warning: the cluster sells, but needs somebody.
 # All shards are in one log, so shard 0 stands for all where the log is meant.
 

@@ -1,4 +1,5 @@
-//! The rehearsal of docs/sale_night.md works as printed, on one node and for a second each.
+//! The rehearsal in docs/operations/sale-night.md works as printed, shortened to one node and one
+//! second per run.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +8,7 @@ use super::node::{Node, qiang};
 
 #[test]
 fn the_rehearsal_works_as_printed_and_leaves_nothing_on_sale() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/sale_night.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations/sale-night.md");
     let page = std::fs::read_to_string(page).expect("the page");
     let (_, section) = page.split_once("## Rehearse\n").expect("the section");
     let block = section.split("```").nth(1).expect("a block");

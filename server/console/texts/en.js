@@ -371,7 +371,7 @@ export const en = {
   "quorum.recover":
     "Only if data centre {dc} is lost for good: make sure that it is off and stays off, for no node can tell that from a broken network. Then run this, and never on both sides:",
   "quorum.recover_with_care":
-    "If they are lost for good, read “Lose a data centre” in docs/cluster.md before you run qiang raft recover.",
+    "If they are lost for good, read docs/operations/disaster-recovery.md before you run qiang raft recover.",
   "plan.title": "Leaders and replicas",
   "plan.leadership_goes": "the leadership goes from node {leader} to node {planned}",
   "plan.stands_in": "node {leader} leads while node {planned} is away",

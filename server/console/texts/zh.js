@@ -368,7 +368,7 @@ export const zh = {
   "quorum.recover":
     "仅当机房 {dc} 确定无法恢复时：先确认它已停机且不会再启动（节点分不清宕机和断网），再执行以下命令。切勿在两个机房都执行：",
   "quorum.recover_with_care":
-    "如果这些节点无法恢复，请先阅读 docs/cluster.md 的“Lose a data centre”一节，再执行 qiang raft recover。",
+    "如果这些节点无法恢复，请先阅读 docs/operations/disaster-recovery.md，再执行 qiang raft recover。",
   "plan.title": "主节点与副本",
   "plan.leadership_goes": "正在从节点 {leader} 切主到节点 {planned}",
   "plan.stands_in": "节点 {planned} 不可用，暂由节点 {leader} 担任主节点",

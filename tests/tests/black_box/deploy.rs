@@ -122,7 +122,10 @@ fn promtool_accepts_the_rules_and_each_fires_when_its_cases_say() {
 #[test]
 fn every_alert_has_a_case_and_says_what_to_do() {
     let rules = read("deploy/prometheus/alerts.yml");
-    for file in ["deploy/prometheus/alerts_test.yml", "docs/sale_night.md"] {
+    for file in [
+        "deploy/prometheus/alerts_test.yml",
+        "docs/operations/monitoring.md",
+    ] {
         let text = read(file);
         let [alerts, named] =
             [&rules, &text].map(|text| names(text, "Qiang").collect::<BTreeSet<_>>());

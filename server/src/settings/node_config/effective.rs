@@ -165,8 +165,8 @@ impl Effective {
     pub fn to_toml(&self) -> String {
         let table = self.config.to_table();
         let mut out = String::from(
-            "# Settings of one node. A flag wins over an environment variable (QIANG_SECTION__KEY, such as\n\
-             # QIANG_HTTP__LISTEN), that over this file, that over the default. Unknown keys are errors.\n",
+            "# Settings of one node. Flags override environment variables (QIANG_SECTION__KEY, such as\n\
+             # QIANG_HTTP__LISTEN), which override this file. Unknown keys are errors.\n",
         );
         for (section, docs) in &SECTIONS {
             out.push('\n');

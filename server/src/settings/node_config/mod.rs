@@ -57,105 +57,107 @@ struct Docs {
 }
 
 section! {
-    /// Who this node is.
+    /// The identity of this node.
     NodeSection {
-        /// Number of this node in its cluster, from 1. It never changes once the data directory
-        /// exists. Left out: that of the directory, or for a node that joins a free one.
+        /// The node's id in its cluster, starting at 1. It cannot change once the data directory
+        /// exists. If omitted, it is read from the directory, or a joining node gets a free id.
         id: u64 = 1,
-        /// The data centre this node stands in.
+        /// The name of the node's data centre.
         dc: String = "a".to_owned(),
-        /// What people call this node; empty: "node-" and its number.
+        /// A display name for the node. If empty, it is "node-" followed by the id.
         name: String = String::new(),
-        /// Where this node keeps its log and snapshots; it belongs to this node alone.
+        /// The directory for the node's log and snapshots. No other node may use it.
         data_dir: PathBuf = PathBuf::from("qiang-data"),
     }
 }
 
 section! {
-    /// The public interface.
+    /// The HTTP interface for clients.
     HttpSection {
-        /// Address of the public HTTP interface. Without tokens only a loopback address.
+        /// The address to listen on. Without tokens, it must be a loopback address.
         listen: SocketAddr = loopback(7400),
-        /// Tokens of callers that may grab, handle orders and read: one, or several in a list, of
-        /// 32 to 128 characters each. "@" and a path stand for the tokens in that file, one a
-        /// line. SIGHUP has it read again.
+        /// Tokens that may grab, handle orders and read. Give one token or a list; each has 32
+        /// to 128 characters. "@" followed by a path reads the tokens from that file, one per
+        /// line. SIGHUP reloads the file.
         client_tokens: TokenList = TokenList::default(),
-        /// Tokens of callers that may do everything, in the same way.
+        /// Tokens that may do everything, in the same format as `client_tokens`.
         admin_tokens: TokenList = TokenList::default(),
-        /// TLS for clients, both or none: this node's certificate with those between it and the
-        /// authority, a PEM file. SIGHUP has both read again.
+        /// A PEM file with the node's certificate and any intermediate certificates. Set it
+        /// together with `tls_key` to enable TLS for clients. SIGHUP reloads both files.
         tls_certificate: PathBuf = PathBuf::new(),
-        /// The certificate's private key, a PEM file.
+        /// A PEM file with the certificate's private key.
         tls_key: PathBuf = PathBuf::new(),
-        /// Connections served at a time; further ones are closed at once.
+        /// The maximum number of open connections. Further connections are closed immediately.
         connections_max: usize = 16_384,
-        /// Milliseconds a client may take to send a request's head; then its connection is closed.
+        /// How long a client may take to send the request headers before its connection is closed.
         header_timeout_ms: u64 = 10_000,
-        /// Milliseconds a request may wait for its outcome; then it is answered 504
-        /// `outcome_unknown`. Its body must come within the same time.
+        /// How long a request may wait for its outcome before it fails with 504
+        /// `outcome_unknown`. The request body must arrive within the same time.
         request_timeout_ms: u64 = 5_000,
-        /// Milliseconds that requests in flight are given when the node is told to stop.
+        /// How long requests in flight may take to finish during a graceful shutdown.
         drain_timeout_ms: u64 = 10_000,
     }
 }
 
 section! {
-    /// Redis's protocol, for programs that speak it. Tokens, TLS and bounds are those of HTTP.
+    /// The Redis protocol interface. It uses the tokens, TLS settings and limits of HTTP.
     RedisSection {
-        /// Address on which Redis clients are served, such as 127.0.0.1:6379; empty: none. Without
-        /// tokens only a loopback address.
+        /// The address to listen on, such as 127.0.0.1:6379. If empty, the interface is off.
+        /// Without tokens, it must be a loopback address.
         listen: MaybeAddress = MaybeAddress(None),
     }
 }
 
 section! {
-    /// The interface for other nodes of the cluster.
+    /// The interface for the other nodes of the cluster.
     PeerSection {
-        /// Address on which this node listens for its peers.
+        /// The address to listen on for connections from other nodes.
         listen: SocketAddr = loopback(7500),
-        /// Address at which peers find this node, host:port; empty: the one it listens on.
+        /// The host:port at which other nodes reach this node. If empty, it is `listen`.
         advertise: String = String::new(),
-        /// Milliseconds without a word from a leader after which the first follower may stand for
-        /// election; the last does after half as much again. Heartbeats come about three times as
-        /// often. At least ten round trips between data centres.
+        /// How long followers wait without hearing from the leader before they start an election.
+        /// Each follower waits between 1 and 1.5 times this long. About three heartbeats are sent
+        /// in this time. Set it to at least ten round trips between the data centres.
         election_timeout_ms: u64 = 200,
-        /// TLS between nodes, all three or none: this node's certificate with those between
-        /// it and the authority, a PEM file. It must be good for the host of `advertise`,
-        /// as a server's and as a client's.
+        /// A PEM file with the node's certificate and any intermediate certificates. Set it
+        /// together with `tls_key` and `tls_authority` to enable mutual TLS between nodes. It must
+        /// be valid for the host in `advertise`, both as a server and as a client certificate.
         tls_certificate: PathBuf = PathBuf::new(),
-        /// The certificate's private key, a PEM file.
+        /// A PEM file with the certificate's private key.
         tls_key: PathBuf = PathBuf::new(),
-        /// Certificates of the authorities whose nodes are let in, a PEM file.
+        /// A PEM file with the certificate authorities (CAs) that sign the nodes' certificates.
         tls_authority: PathBuf = PathBuf::new(),
     }
 }
 
 section! {
-    /// The log on disk.
+    /// The Raft log on disk.
     StorageSection {
-        /// Accepted and without effect: 0, 1, 2, 4, 8 or 16. All shards share one log.
+        /// Has no effect, because all shards share one log. The values 0, 1, 2, 4, 8 and 16 are
+        /// accepted for compatibility.
         logs: u16 = 0,
-        /// Bytes of one memtable, and so about the size of one write-ahead file; up to
-        /// four exist while the disk lags.
+        /// The size of one RocksDB memtable, and so roughly of one write-ahead log file. Up to
+        /// four memtables exist when the disk falls behind.
         memtable_bytes: usize = qiang_storage::Options::default().memtable_bytes,
-        /// Write-ahead files kept for overwriting: syncing a file that does not
-        /// grow is several times cheaper.
+        /// The number of write-ahead log files kept for reuse. Overwriting a file makes a sync
+        /// several times cheaper than appending to it.
         recycled_wals: usize = qiang_storage::Options::default().recycled_wals,
-        /// Bytes written ahead into the first write-ahead files at each start; best
-        /// equal to `memtable_bytes`, 0: none.
+        /// How many bytes of the first write-ahead log files are pre-written at each start. It
+        /// should equal `memtable_bytes`. 0 turns this off.
         wal_warm_bytes: usize = qiang_storage::Options::default().wal_warm_bytes,
-        /// Bytes of newest entries kept in memory per log, so that
-        /// applying and replicating read no disk.
+        /// The size of each log's in-memory cache of its newest entries. It lets the node apply
+        /// and replicate entries without reading from disk.
         tail_bytes_per_group: usize = qiang_storage::Options::default().tail_bytes_per_group,
-        /// Writes that may wait for the disk; past it the shards wait, and then refuse.
+        /// The maximum number of writes queued for the disk. Beyond it, new commands first wait
+        /// and are then refused.
         queue_operations_max: usize = qiang_storage::Options::default().queue_operations_max,
-        /// Bytes after which a batch of writes is synced, so that one
-        /// batch does not delay everybody.
+        /// The size at which a batch of writes is synced. It keeps one large batch from delaying
+        /// all requests.
         batch_bytes_max: usize = qiang_storage::Options::default().batch_bytes_max,
-        /// Entries of a log after which its next snapshot is built, if
-        /// it did not grow enough before.
+        /// The number of log entries after which the next snapshot is built, unless the log's
+        /// growth in bytes triggers one earlier.
         snapshot_entries: u64 = 100_000,
-        /// Bytes of the cache for readers of old flows.
+        /// The size of the cache for reading old flows from disk.
         block_cache_bytes: usize = qiang_storage::Options::default().block_cache_bytes,
     }
 }
@@ -163,20 +165,20 @@ section! {
 section! {
     /// Threads.
     RuntimeSection {
-        /// Threads that serve requests, each its own connections; 0: one for each core.
-        /// As many read single grabs, and one decides and speaks with peers. With 1, one
-        /// thread reads grabs and one does everything else.
+        /// The number of threads that serve connections; 0 means one per core. The node starts as
+        /// many fast-path threads for single grabs, and one thread for the sequencer and Raft.
+        /// With 1, there is one fast-path thread, and one other thread does everything else.
         threads: usize = 0,
     }
 }
 
 section! {
-    /// The log for people, on standard error; not to be confused with the flows.
+    /// Log messages, which are written to standard error. This is not the Raft log.
     LogSection {
-        /// Least level told: error, warn, info, debug, trace or off; MODULE=LEVEL for one module.
-        /// Raft tells every vote at info.
+        /// The minimum level: error, warn, info, debug, trace or off. MODULE=LEVEL sets the level
+        /// of one module. The default hides openraft's info messages, which report every vote.
         level: String = "info,openraft=error".to_owned(),
-        /// "text", or "json" with one object a line.
+        /// "text", or "json" for one JSON object per line.
         format: LogFormat = LogFormat::Text,
     }
 }

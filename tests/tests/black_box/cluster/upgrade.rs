@@ -48,7 +48,7 @@ fn logs(node: &Node, text: &str) {
     });
 }
 
-/// Restarts nodes one after another with a program, as docs/cluster.md says.
+/// Restarts nodes one after another with a binary, as docs/operations/upgrade.md describes.
 #[track_caller]
 fn roll(cluster: &mut Cluster, buyers: &Buyers, program: &Path, nodes: &[u64]) {
     for id in nodes {

@@ -1,4 +1,4 @@
-# Runs the commands of docs/operations.md as the first process of new namespaces, in which nothing
+# Runs the commands of docs/operations/ as the first process of new namespaces, in which nothing
 # that they change is kept, and looks at what they leave.
 commands=$1 binary=$2 repository=$3 home=$4
 PATH=/usr/sbin:/usr/bin:/sbin:/bin

@@ -157,18 +157,20 @@ fn the_cluster_api_examples_work_as_printed() {
 /// The sections that set a node up are run as root, on what `clean_machine.sh` makes of this one.
 #[test]
 fn a_node_is_set_up_on_a_clean_machine_as_operations_says() {
-    let text = fs::read_to_string(root().join("docs/operations.md")).expect("the page");
-    let section = |heading: &str| {
+    let section = |(page, heading): (&str, &str)| {
+        let text = fs::read_to_string(root().join("docs").join(page)).expect("the page");
         let (_, rest) = text
             .split_once(&format!("# {heading}\n"))
             .expect("the section");
         examples(rest.split("\n##").next().unwrap_or(rest))
     };
     let sections = [
-        "Other systems",
-        "Tokens and certificates",
-        "Of the whole cluster",
-        "Backups",
+        ("operations/install.md", "Other systems"),
+        ("operations/security.md", "Create a certificate"),
+        ("operations/security.md", "Open a node to the network"),
+        ("operations/security.md", "Connect the command line"),
+        ("reference/settings.md", "Cluster configuration"),
+        ("operations/backup.md", "Back up and restore"),
     ];
     let commands: String = sections
         .into_iter()

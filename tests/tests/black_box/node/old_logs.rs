@@ -7,7 +7,7 @@
 //! released program's backup of the first. Whatever was acknowledged is there.
 //!
 //! `tests/data/shrunk` is node 1 of four with four logs, after the released program (aee7833) has
-//! removed the others, taken a backup and stopped, as `docs/cluster.md` tells operators to do. It
+//! removed the others, taken a backup and stopped, as `docs/operations/upgrade.md` describes. It
 //! keeps orders and flows for ten years, so that the test does not grow old.
 
 use std::fs;
