@@ -117,6 +117,7 @@ fn the_api_examples_work_as_printed() {
         "reference/spreadsheets.md",
         "reference/changes.md",
         "reference/timeline.md",
+        "guides/checkout.md",
         "guides/idempotency-and-retries.md",
     ] {
         Sandbox::new().run_examples(page);

@@ -3,5 +3,6 @@
 mod commands;
 mod demo;
 mod import;
+mod links;
 mod manual;
 mod readme;

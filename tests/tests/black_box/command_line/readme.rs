@@ -1,26 +1,19 @@
-//! Walks the README as a reader would: every console block is run, and what it prints is compared.
+//! Runs the `console` blocks of the README and the tutorial, and compares their output.
 //!
-//! The convention for README.md, from the repository's root:
+//! The pages follow these conventions:
 //!
-//! - A fenced block with the info string `console` is walked: a line that starts with `$ ` is a
-//!   command (a line that ends with `\` goes on in the next one), the lines after it, up to the
-//!   next command or the end of the block, are what it prints on stdout and stderr together. Blocks
-//!   with another info string (`sh`, `toml`, …) are not walked.
-//! - A block ` ```console serving ` holds one command that goes on running; what it
-//!   prints must come within a minute, and may be followed by more. It is interrupted
-//!   (Ctrl-C) at the end of the walk.
-//! - `…` inside a line stands for any text, `…` alone on a line for any lines. Any RFC
-//!   3339 time stands for any other, and a run of spaces for any other. Everything
-//!   else must be printed as it stands.
-//! - Commands run one after the other in the repository's root, with the binary under test
-//!   first in `PATH` as `qiang`. `./dev demo` stands for `qiang demo` of that binary, since
-//!   the test has no need to build it once more. Where a command or its output says port 7400
-//!   (7401 …), the walk uses free ports of this machine, and data goes to a temporary
-//!   directory unless the command names one.
-//! - A command must exit with 0, unless a line `# exits with 1` (or another number)
-//!   stands at the end of what it prints.
-//!
-//! Invariant: the README's only truth is what the binary does today.
+//! - Only fenced blocks marked `console` run. A line that starts with `$ ` is a command, and a
+//!   trailing `\` continues it on the next line. The lines up to the next command are its expected
+//!   output, stdout and stderr together.
+//! - A block marked `console serving` has one command that keeps running. Its expected output must
+//!   appear within a minute, and more output may follow. The test interrupts it (Ctrl-C) at the end.
+//! - `…` within a line matches any text, and `…` on its own line matches any number of lines. An
+//!   RFC 3339 time matches any other time, and a run of spaces matches any other run of spaces.
+//!   Everything else must match exactly.
+//! - Commands run in order in the repository's root, with the binary under test first in `PATH`.
+//!   `./dev demo` is replaced by `qiang demo` to avoid another build. Port 7400 and the ports after
+//!   it are replaced by free ports. Data goes to a temporary directory unless the command names one.
+//! - A command must exit with 0, unless its output ends with a line such as `# exits with 1`.
 
 use qiang_tests::{
     Block, Place, Step, Walk, binary, comes_true, free_neighbours, matches_printed, run, wait_until,
@@ -33,9 +26,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The first of the ports the README names; the walk moves this port and those right after it.
+/// The first port that the pages use. The test replaces it and the ports that follow it.
 const README_PORT: u16 = 7400;
-/// Ports after the first that a demo may use: four nodes, public and peers.
+/// The number of consecutive ports to replace: an HTTP port and a peer port for each of four nodes.
 const PORTS: u16 = 8;
 const COMES_UP_WITHIN: Duration = Duration::from_mins(1);
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
@@ -47,37 +40,65 @@ fn root() -> PathBuf {
         .to_owned()
 }
 
-#[test]
-fn the_readme_works_as_printed() {
-    let text = fs::read_to_string(root().join("README.md")).expect("README.md in the root");
-    let walk = Walk::parse(&text);
+fn read(page: &str) -> String {
+    fs::read_to_string(root().join(page)).expect("the page")
+}
+
+#[track_caller]
+fn walk_page(page: &'static str) {
+    let walk = Walk::parse(&read(page));
     assert!(
         walk.blocks.iter().any(|block| block.serving),
-        "no `console serving` block: nothing starts a demo"
+        "{page} has no `console serving` block that starts a demo"
     );
     let steps: usize = walk.blocks.iter().map(|block| block.steps.len()).sum();
-    assert!(steps >= 5, "only {steps} commands: that is no walk");
-    let mut reader = Reader::new();
+    assert!(steps >= 5, "{page} has only {steps} commands");
+    let mut reader = Reader::new(page);
     for block in &walk.blocks {
         reader.walk(block);
     }
 }
 
 #[test]
-fn the_chinese_readme_shows_only_what_is_walked() {
-    let read = |name| fs::read_to_string(root().join(name)).expect("a README in the root");
-    let (english, chinese) = (read("README.md"), read("README.zh-CN.md"));
-    let blocks = chinese
-        .split("```")
-        .filter(|block| block.starts_with("console"));
-    assert!(blocks.clone().count() >= 5);
-    for block in blocks {
-        assert!(english.contains(block), "README.md does not have {block}");
+fn the_readme_works_as_printed() {
+    walk_page("README.md");
+}
+
+#[test]
+fn getting_started_works_as_printed() {
+    walk_page("docs/getting-started.md");
+}
+
+#[test]
+fn the_chinese_pages_show_only_tested_examples() {
+    let translations: [(&str, &str, &[&str]); 3] = [
+        ("README.zh-CN.md", "README.md", &["console"]),
+        (
+            "docs/zh-CN/getting-started.md",
+            "docs/getting-started.md",
+            &["console"],
+        ),
+        (
+            "docs/zh-CN/checkout.md",
+            "docs/guides/checkout.md",
+            &["sh", "json"],
+        ),
+    ];
+    for (translation, original, tested) in translations {
+        let (chinese, english) = (read(translation), read(original));
+        let blocks = chinese
+            .split("```")
+            .filter(|block| tested.iter().any(|info| block.starts_with(info)));
+        assert!(blocks.clone().count() >= 5, "{translation}");
+        for block in blocks {
+            assert!(english.contains(block), "{original} does not have {block}");
+        }
     }
 }
 
-/// Someone who follows the README, with a shell.
+/// Runs the commands of one page in a shell, as a reader would.
 struct Reader {
+    page: &'static str,
     home: TempDir,
     base_port: u16,
     serving: Vec<Child>,
@@ -85,8 +106,9 @@ struct Reader {
 }
 
 impl Reader {
-    fn new() -> Self {
+    fn new(page: &'static str) -> Self {
         Self {
+            page,
             home: tempfile::tempdir().expect("a temporary directory"),
             base_port: free_neighbours(PORTS),
             serving: Vec::new(),
@@ -97,7 +119,7 @@ impl Reader {
     #[track_caller]
     fn walk(&mut self, block: &Block) {
         for step in &block.steps {
-            eprintln!("README.md:{}: $ {}", step.line, step.command);
+            eprintln!("{}:{}: $ {}", self.page, step.line, step.command);
             if block.serving {
                 assert_eq!(
                     block.steps.len(),
@@ -116,21 +138,21 @@ impl Reader {
     fn step(&self, step: &Step) {
         let (expected, code) = expectation(&step.printed);
         let printed: Vec<String> = expected.iter().map(|line| self.on_my_ports(line)).collect();
+        let page = self.page;
         let walk = || {
             let run = run(&mut self.shell(&format!("{{ {}\n}} 2>&1", step.command)));
             let (line, command, printed_now) = (step.line, &step.command, &run.stdout);
             if run.code != Some(code) {
-                return Err(format!("README.md:{line}: {run}"));
+                return Err(format!("{page}:{line}: {run}"));
             }
             matches_printed(&printed, printed_now)
                 .then_some(())
                 .ok_or_else(|| {
                     let printed = printed.join("\n");
-                    format!("README.md:{line}: `{command}` should print\n{printed}\nbut printed\n{printed_now}")
+                    format!("{page}:{line}: `{command}` should print\n{printed}\nbut printed\n{printed_now}")
                 })
         };
-        // Who leads what, a pause of the machine may change for a
-        // moment. Nothing else is asked twice.
+        // A stall of the machine can move the leadership briefly, so only this command is retried.
         if step.command.starts_with("qiang raft status") {
             wait_until(COMES_UP_WITHIN, "the cluster is as the README says", walk);
         } else if let Err(why) = walk() {
@@ -157,7 +179,7 @@ impl Reader {
         printed.push("…".to_owned());
         wait_until(
             COMES_UP_WITHIN,
-            &format!("what README.md:{} says that it prints", step.line),
+            &format!("the output at {}:{}", self.page, step.line),
             || {
                 let seen = fs::read_to_string(&log).expect("its output");
                 matches_printed(&printed, &seen)
@@ -182,14 +204,14 @@ impl Reader {
             .env("PATH", format!("{folder}:{path}"))
             .env("QIANG_SERVER", format!("127.0.0.1:{}", self.base_port))
             .env("NO_COLOR", "1")
-            // However many threads this machine has, and whatever stands before its network.
+            // Make the run independent of this machine's core count and proxy settings.
             .env("QIANG_STORAGE__LOGS", "1")
             .env("no_proxy", "*")
             .env("TMPDIR", self.home.path());
         shell
     }
 
-    /// The command with the walk's demo, data and ports.
+    /// Rewrites a command to use the test's binary, data directory and ports.
     fn on_my_machine(&self, command: &str) -> String {
         let mut command = command.replace("./dev demo", "qiang demo");
         if let Some((before, after)) = command.clone().split_once("qiang demo") {
@@ -209,7 +231,6 @@ impl Reader {
     }
 
     fn on_my_ports(&self, text: &str) -> String {
-        // From the last to the first, so that no port that was just written is read again.
         (0..PORTS).fold(text.to_owned(), |text, step| {
             text.replace(
                 &(README_PORT + step).to_string(),
@@ -240,7 +261,7 @@ impl Drop for Reader {
     }
 }
 
-/// What is printed, without the note about the exit code, and that code.
+/// Splits the lines below a command into the expected output and the expected exit code.
 fn expectation(printed: &[String]) -> (Vec<String>, i32) {
     let mut code = 0;
     let mut lines = Vec::new();
