@@ -63,7 +63,7 @@ mod tests {
         let at = |name: &str| home.path().join(name);
         fs::create_dir_all(at("data/db")).unwrap();
         if chown(at("data"), Some(OWNER), Some(OWNER)).is_err() {
-            eprintln!("not tested: only root may give files away");
+            qiang_testkit::skip("changing the owner of a file needs root");
             return;
         }
         fs::create_dir(at("elsewhere")).unwrap();

@@ -3,7 +3,7 @@
 //! Invariant: things are found by the words that a person sees, and each step waits until they are
 //! there. An exception in the page fails the test.
 
-use crate::{Node, comes_true, not_tested, wait_until};
+use crate::{Node, comes_true, skip_missing, wait_until};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -47,8 +47,8 @@ impl Browser {
     /// One that prefers this language. Without Chromium there is none, and "not tested" is said.
     pub fn speaking(language: &str) -> Option<Self> {
         let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Err(error) = Command::new("chromium").arg("--version").output() {
-            not_tested(&format!("chromium cannot be run: {error}"));
+        if Command::new("chromium").arg("--version").output().is_err() {
+            skip_missing("chromium");
             return None;
         }
         let home = tempfile::tempdir().expect("a temporary directory");

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a server never outlives the test that started it.
 
-use crate::{Authority, SmallDisk, binary, free_port, not_tested, run, wait_until};
+use crate::{Authority, SmallDisk, binary, free_port, run, skip_missing, wait_until};
 use rustix::process::{Pid, Signal, getuid, kill_process};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -107,13 +107,13 @@ impl Database {
 
     #[track_caller]
     fn start_in(kind: Kind, home: TempDir, data: PathBuf) -> Option<Self> {
-        let (server, name) = match kind {
-            Kind::MariaDb => (find("mariadbd"), "MariaDB"),
-            Kind::MySql => (find_mysql("mysqld"), "MySQL"),
-            Kind::Postgres => (find("initdb"), "PostgreSQL"),
+        let (server, package) = match kind {
+            Kind::MariaDb => (find("mariadbd"), "mariadb-server"),
+            Kind::MySql => (find_mysql("mysqld"), "mysql-server"),
+            Kind::Postgres => (find("initdb"), "postgresql"),
         };
         if server.is_none() {
-            not_tested(&format!("{name}: it is not on this machine"));
+            skip_missing(package);
             return None;
         }
         give_away(home.path());

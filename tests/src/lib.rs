@@ -48,8 +48,6 @@ mod wait;
 mod walk;
 mod wrong_clock;
 
-use std::io::Write;
-
 pub use audit::{Audit, audit};
 pub use authority::Authority;
 pub use browser::Browser;
@@ -71,6 +69,7 @@ pub use network::{Host, Network};
 pub use node::{Builder, Node, binary, free_neighbours, free_port};
 pub use partition::PeerProxy;
 pub use place::Place;
+pub use qiang_testkit::{skip, skip_missing};
 pub use random::Random;
 pub use raw::{Raw, RawAnswer};
 pub use redis::{Redis, RedisServer};
@@ -78,9 +77,3 @@ pub use story::{GrabDraft, OrderHandle, PromotionDraft, PromotionHandle, in_url}
 pub use wait::{comes_true, time_stood_still, wait_until, wait_until_by};
 pub use walk::{Block, Step, Walk, matches_printed};
 pub use wrong_clock::WrongClock;
-
-/// Says that a test does not test on this machine, where the test runner's reader sees it: what a
-/// test that passes has printed is not shown.
-pub fn not_tested(why: &str) {
-    let _ = writeln!(std::io::stderr(), "\nnot tested: {why}");
-}

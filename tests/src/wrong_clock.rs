@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use tempfile::TempDir;
 
-use crate::{Builder, not_tested};
+use crate::{Builder, skip_missing};
 
 /// The wall clock of the nodes that were given it.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ impl WrongClock {
         let folders = fs::read_dir("/usr/lib").into_iter().flatten().flatten();
         let mut places = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
         let Some(library) = places.find(|place| place.exists()) else {
-            not_tested("wrong clocks: libfaketime is not on this machine");
+            skip_missing("libfaketime");
             return None;
         };
         let home = TempDir::with_prefix("qiang-clock-").expect("a temporary directory");

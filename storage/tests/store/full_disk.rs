@@ -26,7 +26,7 @@ impl SmallDisk {
         if mounted.is_ok_and(|ran| ran.status.success()) {
             return Some(Self(dir));
         }
-        eprintln!("skipped: mounting a tmpfs needs root and mount(8)");
+        qiang_testkit::skip("mounting a tmpfs needs root and mount(8)");
         None
     }
 

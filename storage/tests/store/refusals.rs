@@ -234,7 +234,7 @@ fn a_directory_that_cannot_be_written() {
     };
     let path = dir.path().to_str().unwrap();
     if !bind(&["--bind", path, path]) {
-        eprintln!("skipped: mounting a directory read-only needs root and mount(8)");
+        qiang_testkit::skip("mounting a directory read-only needs root and mount(8)");
         return;
     }
     let read_only = bind(&["-o", "remount,ro,bind", path]);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use qiang_tests::{Node, free_port, in_url, not_tested, run, wait_until};
+use qiang_tests::{Node, free_port, in_url, run, skip_missing, wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -20,10 +20,10 @@ fn read(name: &str) -> String {
     fs::read_to_string(path(name)).expect(name)
 }
 
+/// Whether this program of the `prometheus` package exists. If not, marks the test as skipped.
 fn is_installed(program: &str) -> bool {
-    let tried = Command::new(program).arg("--version").output();
-    let tried = tried.inspect_err(|error| not_tested(&format!("{program} cannot be run: {error}")));
-    tried.is_ok()
+    let output = Command::new(program).arg("--version").output();
+    output.inspect_err(|_| skip_missing("prometheus")).is_ok()
 }
 
 /// The names in a text that begin so.

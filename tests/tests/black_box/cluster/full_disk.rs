@@ -1,9 +1,7 @@
 //! A disk that fills up under one of four nodes.
 
 use super::{FAILS_OVER_WITHIN, QUANTITY, groups, qiang};
-use qiang_tests::{
-    Cluster, Node, Run, SHARDS, Sale, SmallDisk, id_on_shard, not_tested, wait_until,
-};
+use qiang_tests::{Cluster, Node, Run, SHARDS, Sale, SmallDisk, id_on_shard, skip, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::time::{Duration, Instant};
@@ -65,7 +63,7 @@ fn says_why(text: &str) -> bool {
 fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
     let disk = match SmallDisk::mount(160) {
         Ok(disk) => disk,
-        Err(why) => return not_tested(&why),
+        Err(why) => return skip(&why),
     };
     let mut cluster = Cluster::of_one(Node::builder());
     // Small files, so that the space taken before lasts for seconds and not for minutes.

@@ -2,11 +2,12 @@
 
 use super::{FAILS_OVER_WITHIN, buyers, groups, others_lead};
 use qiang_tests::{
-    Answer, Callers, Client, Cluster, Network, Node, Random, STEPS_MAX, check, id_on_shard,
-    not_tested, wait_until,
+    Answer, Callers, Client, Cluster, Network, Node, Random, STEPS_MAX, check, id_on_shard, skip,
+    skip_missing, wait_until,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -22,10 +23,14 @@ const READERS_EACH: usize = 2;
 
 /// Four nodes whose network can be cut, or why there are none.
 fn four_hosts() -> Option<Cluster> {
+    if Command::new("ip").arg("-V").output().is_err() {
+        skip_missing("iproute2");
+        return None;
+    }
     match Cluster::of_four_hosts(&ENVIRONMENT) {
         Ok(cluster) => Some(cluster),
         Err(why) => {
-            not_tested(&why);
+            skip(&why);
             None
         }
     }

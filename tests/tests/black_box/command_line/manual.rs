@@ -4,7 +4,7 @@
 //! A block directly below an `sh` block is the expected output, with the placeholders of
 //! `readme.rs`. In that output, a line that starts with a space continues the previous line.
 
-use qiang_tests::{Authority, Node, Run, binary, matches_printed, not_tested, run, wait_until};
+use qiang_tests::{Authority, Node, Run, binary, matches_printed, run, skip, wait_until};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -189,7 +189,7 @@ fn a_node_is_set_up_on_a_clean_machine_as_operations_says() {
         ])
         .args([&binary(), root(), home.path()]));
     if !set_up.stdout.contains("the machine is clean") {
-        return not_tested(&format!(
+        return skip(&format!(
             "a clean machine needs root, namespaces and overlays: {}",
             set_up.stderr
         ));

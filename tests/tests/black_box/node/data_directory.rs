@@ -3,9 +3,7 @@
 //!
 //! Invariant: a refused start changes nothing in the directory.
 
-use qiang_tests::{
-    Flow, Kind, Node, Random, Run, audit, binary, not_tested, run, shard_of, wait_until,
-};
+use qiang_tests::{Flow, Kind, Node, Random, Run, audit, binary, run, shard_of, skip, wait_until};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -176,7 +174,7 @@ fn a_directory_with_something_else_in_it_is_not_taken_over() {
 fn a_directory_that_cannot_be_written_is_refused() {
     let blocked = Path::new("/proc/qiang-data");
     if !Path::new("/proc/self").exists() {
-        not_tested("this needs /proc, a place where not even root may create a directory");
+        skip("this test needs /proc, where not even root can create a directory");
         return;
     }
     let node = Node::builder().data_dir(blocked).prepare();
@@ -362,7 +360,7 @@ fn what_root_does_offline_leaves_the_directory_to_its_owner() {
     let restored = home.path().join("restored");
     fs::create_dir(&restored).expect("a directory");
     if chown(&restored, Some(OWNER), Some(OWNER)).is_err() {
-        not_tested("only root may give files away");
+        skip("changing the owner of a file needs root");
         return;
     }
     let mut node = Node::start();

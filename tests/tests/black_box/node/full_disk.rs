@@ -3,7 +3,7 @@
 //! Invariant: once nothing can be written nothing is granted, and after space is made and a restart
 //! nothing acknowledged is missing.
 
-use qiang_tests::{Node, SmallDisk, audit, not_tested, wait_until};
+use qiang_tests::{Node, SmallDisk, audit, skip, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::time::Duration;
@@ -34,7 +34,7 @@ fn a_full_disk_refuses_grabs_says_why_and_loses_nothing() {
     let disk = match SmallDisk::mount(256) {
         Ok(disk) => disk,
         Err(why) => {
-            not_tested(&why);
+            skip(&why);
             return;
         }
     };
@@ -111,7 +111,7 @@ fn a_start_on_a_full_disk_is_refused_with_the_reason() {
     let disk = match SmallDisk::mount(2) {
         Ok(disk) => disk,
         Err(why) => {
-            not_tested(&why);
+            skip(&why);
             return;
         }
     };
@@ -130,7 +130,7 @@ fn a_start_on_a_full_disk_is_refused_with_the_reason() {
 fn a_snapshot_that_finds_no_room_costs_nothing_but_the_snapshot() {
     let disk = match SmallDisk::mount(160) {
         Ok(disk) => disk,
-        Err(why) => return not_tested(&why),
+        Err(why) => return skip(&why),
     };
     let node = Node::builder()
         .data_dir(&disk.path().join("data"))

@@ -3,7 +3,7 @@
 //! repeated.
 
 use super::serving;
-use qiang_tests::{Authority, Node, Redis, Run, free_port, not_tested, run, wait_until};
+use qiang_tests::{Authority, Node, Redis, Run, free_port, run, skip, skip_missing, wait_until};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -60,16 +60,24 @@ fn try_examples(language: &str, comment: &str, run_code: impl Fn(&str) -> Run) {
     }
 }
 
-/// Whether a command did its work; where not, the test says that it does not test.
-fn is_done(command: &mut Command, what: &str) -> bool {
-    let done = match command.output() {
-        Ok(done) if done.status.success() => return true,
-        Ok(done) => String::from_utf8_lossy(&done.stderr).trim().to_owned(),
-        Err(error) => error.to_string(),
-    };
-    let why = done.lines().last().unwrap_or_default();
-    not_tested(&format!("{what}: {why}"));
-    false
+/// Whether `probe` succeeds. If not, marks the test as skipped because `package` is missing.
+fn is_installed(probe: &mut Command, package: &str) -> bool {
+    let succeeded = probe.output().is_ok_and(|output| output.status.success());
+    if !succeeded {
+        skip_missing(package);
+    }
+    succeeded
+}
+
+/// Downloads client libraries. If that fails, as it does offline, marks the test as skipped.
+fn download(install: &mut Command, libraries: &str) -> bool {
+    let output = install.output().expect("the package manager starts");
+    if !output.status.success() {
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let reason = errors.trim().lines().last().unwrap_or("no error message");
+        skip(&format!("cannot download {libraries}: {reason}"));
+    }
+    output.status.success()
 }
 
 #[test]
@@ -79,8 +87,8 @@ fn the_examples_in_python_work_as_printed() {
     let mut create = Command::new("python3");
     let mut install = Command::new(&python);
     install.args(["-m", "pip", "install", "--quiet", REDIS_PY]);
-    if !is_done(create.args(["-m", "venv"]).arg(home.path()), "redis-py")
-        || !is_done(&mut install, "redis-py")
+    if !is_installed(create.args(["-m", "venv"]).arg(home.path()), "python3-venv")
+        || !download(&mut install, "redis-py")
     {
         return;
     }
@@ -94,10 +102,12 @@ fn the_examples_for_node_work_as_printed() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let mut install = Command::new("npm");
     install.args(["install", "--silent", "--no-audit", "--no-fund", "--prefix"]);
-    if !is_done(
-        install.arg(home.path()).args(NODE_CLIENTS),
-        "node-redis and ioredis",
-    ) {
+    if !is_installed(Command::new("npm").arg("--version"), "npm")
+        || !download(
+            install.arg(home.path()).args(NODE_CLIENTS),
+            "node-redis and ioredis",
+        )
+    {
         return;
     }
     try_examples("js", "// ", |code| {
@@ -111,7 +121,7 @@ fn the_examples_for_node_work_as_printed() {
 fn redis_cli_and_redis_benchmark_work() {
     let (node, address) = selling();
     let (_, port) = address.split_once(':').expect("host:port");
-    if !is_done(Command::new("redis-cli").arg("--version"), "redis-cli") {
+    if !is_installed(Command::new("redis-cli").arg("--version"), "redis-tools") {
         return;
     }
     let cli = |words: &[&str]| run(Command::new("redis-cli").args(["-p", port]).args(words));
@@ -134,10 +144,7 @@ fn redis_cli_and_redis_benchmark_work() {
 
 #[test]
 fn with_a_certificate_tls_is_spoken_here_too() {
-    if !is_done(
-        Command::new("redis-cli").arg("--version"),
-        "redis-cli with TLS",
-    ) {
+    if !is_installed(Command::new("redis-cli").arg("--version"), "redis-tools") {
         return;
     }
     let authority = Authority::new();

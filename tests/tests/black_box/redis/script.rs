@@ -1,7 +1,7 @@
 //! The published script: a real Redis that runs it and a node that knows it answer the same.
 
 use super::serving;
-use qiang_tests::{Node, Random, Redis, RedisServer, not_tested};
+use qiang_tests::{Node, Random, Redis, RedisServer, skip_missing};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -25,7 +25,7 @@ fn load(redis: &mut Redis, name: &str) -> String {
 #[test]
 fn redis_and_a_node_answer_the_same_calls_with_the_same_numbers() {
     let Some(server) = RedisServer::start() else {
-        return not_tested("the script on a real Redis: there is no redis-server on this machine");
+        return skip_missing("redis-server");
     };
     let (node, address) = serving(Node::builder());
     node.promotion("A").quantity(40).create();

@@ -3,7 +3,7 @@
 
 use qiang_tests::{
     Authority, Database, DatabaseKind, Load, Node, Random, SHARDS, SmallDisk, binary, id_on_shard,
-    not_tested, run, wait_until,
+    run, skip, wait_until,
 };
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -439,7 +439,7 @@ fn flows_come_to_postgresql_over_tls() {
 fn outlasts_a_full_disk(kind: DatabaseKind) {
     let disk = match SmallDisk::mount(256) {
         Ok(disk) => disk,
-        Err(why) => return not_tested(&format!("a full disk of {kind:?}: {why}")),
+        Err(why) => return skip(&format!("a full disk of {kind:?}: {why}")),
     };
     let Some(database) = Database::start_on(kind, &disk) else {
         return;
