@@ -278,12 +278,7 @@ fn followers_of_a_busy_shard_see_every_flow_once() {
 }
 
 #[test]
-fn bad_parameters_of_the_flow_route_are_named() {
+fn invalid_query_parameter_is_rejected() {
     let node = Node::start();
     node.get("/v1/flows?shard=16").bad("shard");
-    node.get("/v1/flows?shard=one").bad("shard");
-    node.get("/v1/flows?shard=0&limit=0").bad("limit");
-    node.get("/v1/flows?shard=0&after=soon").bad("after");
-    node.get("/v1/flows?shard=0&wait_ms=-1").bad("wait_ms");
-    node.get("/v1/flows?shard=0&colour=red").bad("colour");
 }

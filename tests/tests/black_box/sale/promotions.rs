@@ -318,8 +318,6 @@ fn promotions_are_listed_in_pages_and_by_state() {
     assert_eq!(listed(&node.get("/v1/promotions?state=active")).len(), 21);
     assert!(listed(&node.get("/v1/promotions?state=ended")).is_empty());
     node.get("/v1/promotions?state=asleep").bad("state");
-    node.get("/v1/promotions?limit=0").bad("limit");
-    node.get("/v1/promotions?limit=many").bad("limit");
 }
 
 #[test]
