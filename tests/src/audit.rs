@@ -1,39 +1,40 @@
-//! The naive audit: fold the flows with plain maps, and compare with what the routes say.
+//! An independent stock audit: replays all flows into plain maps and compares the result with the
+//! counters that the API reports.
 //!
-//! Invariant: at every prefix of the flows no promotion is oversold, no limit is passed, and no
-//! order takes units twice; at the end the counters of every promotion equal the fold.
+//! Invariant: after every flow, no promotion is oversold, no limit is exceeded, and no order has
+//! taken units twice. At the end, every promotion's counters equal the replayed ones.
 
 use crate::{Client, Flow, Kind, shard_of};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long changes may go on that nobody asks for.
+/// How long the audit retries while background changes still produce new flows.
 const QUIET_WITHIN: Duration = Duration::from_mins(1);
 
-/// What an order holds on one shard, by the flows.
+/// The part of an order on one shard, according to the flows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Held {
-    /// Promotions and units.
+    /// The promotion id and quantity of each item.
     pub items: Vec<(String, i64)>,
-    /// The buyer.
+    /// The buyer's account id.
     pub pin: String,
-    /// The buyer's address.
+    /// The buyer's IP address.
     pub ip: String,
     /// `held`, `confirmed` or `returned`.
     pub state: &'static str,
 }
 
-/// A promotion's counters and limits, by the flows.
+/// A promotion's counters and limits, according to the flows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Units offered at creation.
     pub original: i64,
-    /// Units added since.
+    /// Units added after creation.
     pub added: i64,
-    /// Units ever taken and not undone.
+    /// Total units granted, excluding undone attempts.
     pub granted: i64,
-    /// Units ever given back.
+    /// Total units released.
     pub returned: i64,
     /// Units in orders that were paid.
     pub confirmed: i64,
@@ -44,26 +45,26 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Units still to be grabbed.
+    /// Units that are still available.
     pub fn remaining(&self) -> i64 {
         self.original + self.added - self.granted + self.returned
     }
 }
 
-/// The outcome of folding every flow.
+/// The state that results from replaying every flow.
 #[derive(Debug, Clone, Default)]
 pub struct Audit {
-    /// Orders by shard and id: a cart over several shards has a part on each.
+    /// Orders by shard and id. A cart that spans shards has one part on each.
     pub orders: BTreeMap<(u64, String), Held>,
     /// Promotions by id.
     pub promotions: BTreeMap<String, Tally>,
 }
 
-/// Folds all flows of the node and compares with the promotions' counters; a panic
-/// names the first contradiction.
+/// Replays all flows of the node and compares the result with the promotions' counters. Panics at
+/// the first mismatch.
 ///
-/// To be called when nobody asks for anything. What comes by itself between flows and counters,
-/// such as the end of a cart that a crash has interrupted, is read and compared again.
+/// Call it when no requests are in flight. If a background change (such as the resolution of a cart
+/// after a crash) happens between reading the flows and the counters, the audit retries.
 #[track_caller]
 pub fn audit(client: &Client) -> Audit {
     let until = Instant::now() + QUIET_WITHIN;
@@ -104,7 +105,7 @@ fn compare(id: &str, tally: &Tally, view: &Value) -> Result<(), String> {
 }
 
 impl Audit {
-    /// Whether the promotions' counters are what was folded, or the first that is not.
+    /// Compares each promotion's counters with the replayed ones, and returns the first mismatch.
     fn compare(&self, client: &Client) -> Result<(), String> {
         for (id, tally) in &self.promotions {
             compare(id, tally, &client.offered(id).view())?;
@@ -221,7 +222,7 @@ impl Audit {
     fn give_back(&mut self, shard: u64, flow: &Flow, state: &'static str) {
         let order = order_of(flow);
         if !self.orders.contains_key(&(shard, order.clone())) {
-            // A cancel before its grab: a tombstone that moves no units.
+            // A cancel that arrived before its grab leaves a tombstone and moves no units.
             let tombstone = Held {
                 items: Vec::new(),
                 pin: String::new(),
@@ -238,8 +239,8 @@ impl Audit {
 
     #[track_caller]
     fn undo(&mut self, shard: u64, flow: &Flow) {
-        // An attempt that was refused here, or never came, is undone without
-        // naming an order: it took nothing.
+        // An attempt that this shard rejected or never received took no units, so its `undone` flow
+        // has no order id.
         let Some(order) = flow.order_id() else { return };
         let held = self.orders.remove(&(shard, order.to_owned()));
         let held = held.unwrap_or_else(|| panic!("undone, but never tried: {}", flow.json));
@@ -251,7 +252,7 @@ impl Audit {
         }
     }
 
-    /// An order that goes on gives units back, or somebody else has it.
+    /// Applies an order change: some units are released, or the order moves to another buyer.
     #[track_caller]
     fn change_order(&mut self, shard: u64, flow: &Flow) {
         let mut held = self.live(shard, flow);
@@ -306,7 +307,7 @@ impl Audit {
             .unwrap_or_else(|| panic!("a flow of {id} before its creation"))
     }
 
-    /// The part of an order on the shard of its promotion `first`.
+    /// The part of `order` that is on the shard of the promotion `first`.
     pub fn order(&self, first: &str, order: &str) -> Option<&Held> {
         self.orders.get(&(shard_of(first), order.to_owned()))
     }

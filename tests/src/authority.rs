@@ -1,6 +1,6 @@
-//! An authority of a test's own, and the certificate that it gives to nodes.
+//! A certificate authority (CA) for one test, and a node certificate signed by it.
 //!
-//! Invariant: its files are gone with it, and no two authorities vouch for each other's nodes.
+//! Invariant: its files are deleted on drop, and no CA trusts another CA's certificates.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
@@ -8,25 +8,25 @@ use rcgen::{
 use std::fs;
 use tempfile::TempDir;
 
-/// An authority with three files: `authority.pem`, its own certificate; `node.pem` and `node.key`,
-/// those of whatever runs at 127.0.0.1.
+/// A CA with three files. `authority.pem` is its own certificate. `node.pem` and `node.key` are the
+/// certificate and key of a server.
 #[derive(Debug)]
 pub struct Authority(TempDir);
 
 impl Authority {
-    /// A new one.
+    /// Creates a CA whose node certificate is valid for 127.0.0.1.
     pub fn new() -> Self {
         Self::issuing("127.0.0.1", 4000)
     }
 
-    /// One whose certificate is for another host, or expires at the start of this year.
+    /// Creates a CA whose node certificate is for `host` and expires on 1 January of `until_year`.
     pub fn issuing(host: &str, until_year: i32) -> Self {
         let home = TempDir::with_prefix("qiang-test-").expect("a temporary directory");
         let key = || KeyPair::generate().expect("a key");
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        // OpenSSL takes a certificate whose issuer has its own name for one that vouches for
-        // itself.
+        // OpenSSL treats a certificate as self-signed if its issuer has the same name, so the CA
+        // needs a name of its own.
         let name = &mut params.distinguished_name;
         name.push(DnType::CommonName, "an authority of tests");
         let authority = CertifiedIssuer::self_signed(params, key()).expect("an authority");
@@ -43,7 +43,7 @@ impl Authority {
         Authority(home)
     }
 
-    /// The path of one of its files.
+    /// The path of one of the three files.
     #[track_caller]
     pub fn file(&self, name: &str) -> String {
         let path = self.0.path().join(name);

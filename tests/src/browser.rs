@@ -1,7 +1,7 @@
-//! Somebody at the web console: headless Chromium, driven by its own protocol over a pipe.
+//! Drives the web console in headless Chromium, using the DevTools protocol over a pipe.
 //!
-//! Invariant: things are found by the words that a person sees, and each step waits until they are
-//! there. An exception in the page fails the test.
+//! Invariant: elements are found by their visible text, and each step waits until its element
+//! exists. A JavaScript exception in the page fails the test.
 
 use crate::{Node, comes_true, skip_missing, wait_until};
 use serde_json::{Value, json};
@@ -13,26 +13,28 @@ use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Ample for a browser that starts on a busy machine.
+/// Long enough for a browser to start on a busy machine.
 const WITHIN: Duration = Duration::from_mins(2);
 
-/// Chromium reads commands from descriptor 3 and answers on 4. As root it has no sandbox.
+/// Chromium reads commands from file descriptor 3 and responds on 4. Its sandbox does not work as
+/// root.
 const START: &str = r#"[ "$(id -u)" = 0 ] && set -- --no-sandbox "$@"
     exec chromium --headless --remote-debugging-pipe --disable-gpu --disable-dev-shm-usage \
     --no-first-run --disable-background-networking --disable-extensions --no-proxy-server \
     --host-resolver-rules='MAP * ~NOTFOUND, EXCLUDE 127.*' --window-size=1280,900 \
     "$@" about:blank 3<&0 4>&1 </dev/null >&2"#;
 
-/// What a step can use: `front` is the open dialog or else the page, and `find` looks in it.
+/// JavaScript helpers for each step. `front` is the topmost open dialog, or else the page. `find`
+/// and `field` search within it.
 const FINDERS: &str = "const front = [document.body, ...document.querySelectorAll('dialog[open]')].at(-1);
     const find = (kinds, words) => [...front.querySelectorAll(kinds)].find((one) =>
         !one.disabled && [one.ariaLabel, ...[...one.childNodes].map((part) => part.nodeValue)].includes(words));
     const field = (label) => find('label', label)?.control ?? find('input, select', label);";
 
-/// Several browsers at once would starve the tests beside them.
+/// Allows one browser at a time, because several would starve other tests of CPU.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// A browser with one tab, in Shanghai. It ends when it is dropped.
+/// A browser with one tab, in the time zone Asia/Shanghai. It exits on drop.
 #[derive(Debug)]
 pub struct Browser {
     process: Child,
@@ -44,7 +46,8 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// One that prefers this language. Without Chromium there is none, and "not tested" is said.
+    /// Starts a browser that prefers `language`. If Chromium is not installed, marks the test as
+    /// skipped and returns `None`.
     pub fn speaking(language: &str) -> Option<Self> {
         let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         if Command::new("chromium").arg("--version").output().is_err() {
@@ -88,14 +91,14 @@ impl Browser {
         Some(browser)
     }
 
-    /// Goes to a place of a node's console, such as `orders?pin=alice`.
+    /// Opens a view of a node's console, such as `orders?pin=alice`.
     pub fn open(&self, node: &Node, place: &str) -> &Self {
         let url = format!("http://{}/console#{place}", node.http_address());
         self.call("Page.navigate", &json!({"url": url}));
         self
     }
 
-    /// Loads the page anew, which forgets whatever it had in memory.
+    /// Reloads the page, which clears its in-memory state.
     #[track_caller]
     pub fn reload(&self) -> &Self {
         self.until("return window.isOld = true");
@@ -104,7 +107,7 @@ impl Browser {
         self
     }
 
-    /// Waits until these words are shown; any gap between two of them is one blank.
+    /// Waits until this text is visible. Each run of whitespace in the page counts as one space.
     #[track_caller]
     pub fn sees(&self, words: &str) -> &Self {
         let words = json!(words);
@@ -114,7 +117,7 @@ impl Browser {
         self
     }
 
-    /// These words are not shown at this moment.
+    /// Asserts that this text is not visible right now.
     #[track_caller]
     pub fn does_not_see(&self, words: &str) -> &Self {
         let shown = self.until("return front.innerText");
@@ -122,7 +125,7 @@ impl Browser {
         self
     }
 
-    /// Presses a button, a link or a box to tick.
+    /// Clicks a button, a link or a checkbox.
     #[track_caller]
     pub fn press(&self, words: &str) -> &Self {
         let words = json!(words);
@@ -132,7 +135,7 @@ impl Browser {
         self
     }
 
-    /// Fills in the field of this label.
+    /// Fills in the field with this label.
     #[track_caller]
     pub fn fill(&self, label: &str, value: &str) -> &Self {
         let (label, value) = (json!(label), json!(value));
@@ -143,7 +146,7 @@ impl Browser {
         self
     }
 
-    /// Chooses a file with these bytes.
+    /// Selects a file with this content in the file input.
     #[track_caller]
     pub fn upload(&self, name: &str, bytes: &[u8]) -> &Self {
         let (name, bytes) = (json!(name), json!(bytes));
@@ -155,7 +158,7 @@ impl Browser {
         self
     }
 
-    /// Takes the CSV file that was downloaded.
+    /// Waits for a downloaded CSV file, deletes it and returns its content.
     #[track_caller]
     pub fn downloaded(&self) -> String {
         wait_until(WITHIN, "a download", || {
@@ -178,7 +181,8 @@ impl Browser {
         })
     }
 
-    /// Runs the body of a function in the page until it returns something true, and gives that.
+    /// Runs a JavaScript function body in the page until it returns a truthy value. Returns that
+    /// value as a string.
     #[track_caller]
     pub fn until(&self, script: &str) -> String {
         let expression = format!(
@@ -208,7 +212,7 @@ impl Browser {
             command["sessionId"] = session.clone();
         }
         let mut input = self.process.stdin.as_ref().expect("it was piped");
-        // If the browser is gone, its log is shown below.
+        // If the browser has exited, the loop below panics with its log.
         let _ = input.write_all(format!("{command}\0").as_bytes());
         loop {
             let Ok(message) = self.messages.recv_timeout(WITHIN) else {
@@ -225,7 +229,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // It ends with its pipe.
+        // Chromium exits when its pipe is closed.
         drop(self.process.stdin.take());
         comes_true(Duration::from_secs(10), || {
             !matches!(self.process.try_wait(), Ok(None))

@@ -1,8 +1,8 @@
-//! Buyers of a cluster: each asks any node, goes on to the next when one does not answer, and
-//! repeats an order until it knows what became of it, as a well-made order service does.
+//! Background load for a cluster. Like a well-written order service, each buyer fails over to the
+//! next node and retries an order until it gets a definite result.
 //!
-//! Invariant: an order counts as acknowledged only after its `200` was read to
-//! the end, with the moment of that.
+//! Invariant: an order counts as acknowledged, and is timestamped, only after its `200` response
+//! has been read completely.
 
 use crate::{Client, Random, wait_until};
 use serde_json::{Value, json};
@@ -11,24 +11,24 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How long one order is repeated before its buyer says that it failed.
+/// How long a buyer retries one order before reporting it as failed.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(30);
 
 /// One acknowledged order.
 #[derive(Debug, Clone)]
 pub struct Sale {
-    /// What was sent.
+    /// The request body.
     pub body: Value,
-    /// When the answer was read.
+    /// When the response was read.
     pub at: Instant,
 }
 
-/// The longest time without an acknowledgement.
+/// A period without any acknowledged order.
 #[derive(Debug, Clone, Copy)]
 pub struct Gap {
-    /// How long.
+    /// Its duration.
     pub length: Duration,
-    /// When it began.
+    /// Its start.
     pub from: Instant,
 }
 
@@ -39,7 +39,7 @@ struct Shared {
     failed: Mutex<Vec<String>>,
 }
 
-/// Buyers at work.
+/// A running set of buyers.
 #[derive(Debug)]
 pub struct Buyers {
     shared: Arc<Shared>,
@@ -49,9 +49,9 @@ pub struct Buyers {
 const LOCK: &str = "no holder of this lock panics";
 
 impl Buyers {
-    /// Starts `count` buyers of one unit each time, from `promotions`, asking the nodes
-    /// at `addresses`. Order ids begin with `name`, which must be fresh. Each pauses
-    /// for `pause` between two orders.
+    /// Starts `count` buyers that send orders to the nodes at `addresses`. Each order is for one
+    /// unit of one of `promotions`. Order ids start with `name`, which must be unused. Each buyer
+    /// sleeps for `pause` between orders.
     pub fn start(
         addresses: &[String],
         name: &str,
@@ -65,7 +65,7 @@ impl Buyers {
             .map(|number| {
                 let mut buyer = Buyer {
                     addresses: addresses.to_vec(),
-                    // Whom each asks first is spread.
+                    // Spread the buyers over the nodes.
                     next: usize::try_from(number).expect("few buyers"),
                     client: None,
                     name: format!("{name}-{number}"),
@@ -79,12 +79,12 @@ impl Buyers {
         Self { shared, threads }
     }
 
-    /// Orders acknowledged so far.
+    /// The number of orders acknowledged so far.
     pub fn count(&self) -> usize {
         self.shared.sales.lock().expect(LOCK).len()
     }
 
-    /// Waits for so many further acknowledged orders.
+    /// Waits until `more` additional orders have been acknowledged.
     #[track_caller]
     pub fn sell(&self, more: usize) {
         let wanted = self.count() + more;
@@ -96,7 +96,8 @@ impl Buyers {
         });
     }
 
-    /// Ends the load: every acknowledged order, and the orders that got no answer in all that time.
+    /// Stops the load. Returns the acknowledged orders, and an error message for each order that
+    /// timed out.
     pub fn stop(self) -> (Vec<Sale>, Vec<String>) {
         self.shared.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
@@ -110,8 +111,8 @@ impl Buyers {
 }
 
 impl Gap {
-    /// The longest pause between two sales of `sales`, which are in the order of their times, for
-    /// the worst of the promotions when `of` tells them apart.
+    /// Groups `sales` by the key that `of` returns, and finds the longest pause between two sales
+    /// of one group. `sales` must be sorted by time.
     pub fn longest(sales: &[Sale], of: impl Fn(&Sale) -> String) -> Self {
         let mut last: std::collections::BTreeMap<String, Instant> =
             std::collections::BTreeMap::new();
@@ -167,12 +168,12 @@ impl Buyer {
                 Ok(false) => {}
                 Err(why) => self.shared.failed.lock().expect(LOCK).push(why),
             }
-            // Not a synchronisation: the pace of the load.
+            // This sleep only limits the request rate.
             std::thread::sleep(pause);
         }
     }
 
-    /// Sends an order until there is a definite answer: whether it was granted.
+    /// Retries an order until the result is definite. Returns whether it was granted.
     fn order(&mut self, body: &Value) -> Result<bool, String> {
         let until = Instant::now() + GIVES_UP_AFTER;
         loop {
@@ -180,7 +181,7 @@ impl Buyer {
             let client = self.client.get_or_insert_with(|| Client::new(&address));
             let why = match client.try_post("/v1/grabs", body) {
                 Ok(answer) if answer.status == 200 => return Ok(true),
-                // A rule of the shop: sold out, a limit.
+                // A business rejection, such as sold out or a limit.
                 Ok(answer) if answer.status == 409 || answer.status == 422 => return Ok(false),
                 Ok(answer) => answer.to_string(),
                 Err(error) => error.to_string(),
@@ -190,7 +191,7 @@ impl Buyer {
             }
             self.next += 1;
             self.client = None;
-            // As above: a polite caller does not hammer.
+            // Back off briefly before the retry.
             std::thread::sleep(Duration::from_millis(2));
         }
     }

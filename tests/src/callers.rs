@@ -1,7 +1,6 @@
-//! Clients whose every call is recorded, for the checker in [`crate::linearizable`].
+//! Clients that record every call for the linearizability checker, [`crate::check`].
 //!
-//! Invariant: a caller asks one node only, so that one which waits for a node that is cut
-//! off keeps nobody else waiting.
+//! Invariant: each client uses only one node, so a partitioned node blocks only its own clients.
 
 use crate::{Call, Client, Random, Recorder, wait_until};
 use std::sync::Arc;
@@ -9,11 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Between two calls of one caller: a history of some minutes' drills is to
-/// stay one that can be searched.
+/// The pause between one client's calls. It keeps a history of several minutes small enough to
+/// check.
 const PACE: Duration = Duration::from_millis(25);
 
-/// Callers at work.
+/// A running set of recording clients.
 #[derive(Debug)]
 pub struct Callers {
     recorder: Arc<Recorder>,
@@ -23,8 +22,8 @@ pub struct Callers {
 }
 
 impl Callers {
-    /// Starts so many callers of each node at `addresses`: they grab one unit at a time of
-    /// `promotions`, repeat and cancel grabs of theirs, and read.
+    /// Starts `each` clients for every node in `addresses`. They grab single units of `promotions`,
+    /// retry and cancel their own grabs, and read the promotions.
     pub fn start(addresses: &[String], each: u64, promotions: &[String], random: &Random) -> Self {
         let (recorder, stop, made) = (Arc::default(), Arc::default(), Arc::default());
         let asked = addresses.iter().cycle();
@@ -50,7 +49,7 @@ impl Callers {
         }
     }
 
-    /// Waits for so many further calls.
+    /// Waits until `more` additional calls have been made.
     #[track_caller]
     pub fn make(&self, more: u64) {
         let wanted = self.made.load(Ordering::Relaxed) + more;
@@ -62,7 +61,7 @@ impl Callers {
         });
     }
 
-    /// Ends the load: every call that was made.
+    /// Stops the load and returns all recorded calls.
     pub fn stop(self) -> Vec<Call> {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
@@ -78,7 +77,7 @@ struct Caller {
     promotions: Vec<String>,
     random: Random,
     recorder: Arc<Recorder>,
-    /// Promotions and orders grabbed so far.
+    /// The promotion and order id of each grab sent so far.
     orders: Vec<(String, String)>,
 }
 
@@ -90,13 +89,13 @@ impl Caller {
             }
             self.call(turn);
             made.fetch_add(1, Ordering::Relaxed);
-            // Not a synchronisation: the pace of the load.
+            // This sleep only limits the request rate.
             std::thread::sleep(PACE);
         }
     }
 
     fn call(&mut self, turn: u64) {
-        // A connection of its own each time: what became of the last one is not this call's affair.
+        // Use a new connection, so that a broken earlier connection cannot affect this call.
         let node = Client::new(&self.address);
         let (recorder, number) = (&self.recorder, self.number);
         match self.random.below(10) {

@@ -1,6 +1,6 @@
-//! Running the command line as a user does, with its exit code and both outputs kept apart.
+//! Runs commands and captures their exit code, stdout and stderr separately.
 //!
-//! Invariant: a command that hangs is killed and fails the test; it never blocks the suite.
+//! Invariant: a command that hangs is killed and fails the test. It never blocks the suite.
 
 use crate::{Node, binary, wait_until_by};
 use serde_json::Value;
@@ -9,29 +9,29 @@ use std::io::{Read, Seek};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// No command of the contract runs longer than this on the data of a test.
+/// The default timeout. No command takes this long on a test's data.
 const COMMAND_WITHIN: Duration = Duration::from_mins(2);
 
-/// What a finished command left.
+/// The result of a finished command.
 #[derive(Debug, Clone)]
 pub struct Run {
     /// The command line, for messages.
     pub command: String,
-    /// The exit code; `None` when a signal ended it.
+    /// The exit code, or `None` if a signal ended the process.
     pub code: Option<i32>,
-    /// Data.
+    /// The captured stdout.
     pub stdout: String,
-    /// Diagnostics.
+    /// The captured stderr.
     pub stderr: String,
 }
 
-/// Runs `command` to its end and keeps its outputs.
+/// Runs `command` to completion and captures its output.
 #[track_caller]
 pub fn run(command: &mut Command) -> Run {
     run_within(command, COMMAND_WITHIN)
 }
 
-/// As [`run`], with a deadline of the caller's.
+/// Like [`run`], with a custom timeout.
 #[track_caller]
 pub fn run_within(command: &mut Command, within: Duration) -> Run {
     let out = tempfile::tempfile().expect("a temporary file");
@@ -39,7 +39,7 @@ pub fn run_within(command: &mut Command, within: Duration) -> Run {
     run_to(stdout.into(), out, command, within)
 }
 
-/// As [`run`], but whoever read stdout has left, as `head` does: what is printed is lost.
+/// Like [`run`], but stdout is a pipe whose reader has exited, as after `| head`.
 #[track_caller]
 pub fn run_unread(command: &mut Command) -> Run {
     let (reader, writer) = std::io::pipe().expect("a pipe");
@@ -48,7 +48,7 @@ pub fn run_unread(command: &mut Command) -> Run {
     run_to(writer.into(), nothing, command, COMMAND_WITHIN)
 }
 
-/// Runs `command` with this `stdout`; what it printed is in `out` then.
+/// Runs `command` with the given `stdout`, then reads the captured output from `out`.
 #[track_caller]
 fn run_to(stdout: Stdio, mut out: File, command: &mut Command, within: Duration) -> Run {
     let mut err = tempfile::tempfile().expect("a temporary file");
@@ -96,10 +96,10 @@ fn slurp(file: &mut File) -> String {
 }
 
 impl Run {
-    /// The run, if it ended well; otherwise what came of it, for waiting until it does.
+    /// Converts the exit code to a `Result`, for retrying with `wait_until`.
     ///
     /// # Errors
-    /// The run as text.
+    /// The command and its output, if the exit code is not 0.
     pub fn if_ok(self) -> Result<Run, String> {
         if self.code == Some(0) {
             Ok(self)
@@ -108,20 +108,20 @@ impl Run {
         }
     }
 
-    /// The output of a command that must have succeeded.
+    /// Asserts exit code 0 and returns stdout.
     #[track_caller]
     pub fn ok(&self) -> &str {
         self.exits(0)
     }
 
-    /// The output of a command that must have ended with `code`.
+    /// Asserts exit code `code` and returns stdout.
     #[track_caller]
     pub fn exits(&self, code: i32) -> &str {
         assert_eq!(self.code, Some(code), "expected exit code {code}: {self}");
         &self.stdout
     }
 
-    /// The failed command's diagnostics, which must name each of `parts`; data stays off stdout.
+    /// Asserts exit code `code`, and that stderr contains each of `parts` and no panic.
     #[track_caller]
     pub fn fails_naming(&self, code: i32, parts: &[&str]) {
         self.exits(code);
@@ -137,7 +137,7 @@ impl Run {
         );
     }
 
-    /// The output as JSON.
+    /// Parses stdout as JSON.
     #[track_caller]
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.stdout)
@@ -161,19 +161,19 @@ impl std::fmt::Display for Run {
 }
 
 impl Node {
-    /// `qiang ARGUMENTS` against this node.
+    /// Runs `qiang ARGUMENTS` against this node.
     #[track_caller]
     pub fn cli(&self, arguments: &[&str]) -> Run {
         run(&mut self.command(arguments))
     }
 
-    /// The same, but whoever read its stdout has left.
+    /// Like [`Self::cli`], but stdout is a pipe whose reader has exited.
     #[track_caller]
     pub fn cli_unread(&self, arguments: &[&str]) -> Run {
         run_unread(&mut self.command(arguments))
     }
 
-    /// `qiang ARGUMENTS` with a token in the environment.
+    /// Like [`Self::cli`], with a token in `QIANG_TOKEN`.
     #[track_caller]
     pub fn cli_showing(&self, token: &str, arguments: &[&str]) -> Run {
         run(self.command(arguments).env("QIANG_TOKEN", token))

@@ -1,7 +1,6 @@
-//! Times as the contract writes them: RFC 3339 in UTC with milliseconds.
+//! Formats and parses the API's timestamps: RFC 3339 in UTC with milliseconds.
 //!
-//! Invariant: independent of the product's own formatting, so that a
-//! wrong date there is noticed here.
+//! Invariant: this code is independent of the product's, so it detects the product's date bugs.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -15,7 +14,7 @@ pub fn millis_since_epoch(time: SystemTime) -> i64 {
     i64::try_from(since.as_millis()).expect("tests run before the year 292,000,000")
 }
 
-/// `2026-06-18T00:20:00.000Z` for the present moment moved by `offset_ms`.
+/// The current time plus `offset_ms`, formatted like `2026-06-18T00:20:00.000Z`.
 pub fn rfc3339(offset_ms: i64) -> String {
     format_ms(millis_since_epoch(SystemTime::now()) + offset_ms)
 }
@@ -32,8 +31,7 @@ fn format_ms(ms: i64) -> String {
     )
 }
 
-/// Milliseconds since the Unix epoch of a time as the product prints it; a panic
-/// where it is not RFC 3339 in UTC.
+/// Parses an RFC 3339 time in UTC into milliseconds since the Unix epoch. Panics on other input.
 #[track_caller]
 pub fn parse_rfc3339_ms(text: &str) -> i64 {
     try_parse(text).unwrap_or_else(|| panic!("not an RFC 3339 time in UTC: {text:?}"))
@@ -57,8 +55,8 @@ fn try_parse(text: &str) -> Option<i64> {
     )
 }
 
-/// Days to a date of the Gregorian calendar and back: the algorithms of Howard Hinnant's
-/// "chrono-compatible low-level date algorithms".
+/// Converts a Gregorian date to days since the epoch. This function and its inverse follow Howard
+/// Hinnant's "chrono-compatible low-level date algorithms".
 fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);
@@ -84,10 +82,10 @@ fn civil_from_days(days: i64) -> (i64, i64, i64) {
     (year, month, day_of_year - (153 * shifted_month + 2) / 5 + 1)
 }
 
-/// The moment of this process's monotonic clock that stands for `ms` since the epoch;
-/// the present one when it is past.
+/// Converts milliseconds since the epoch to an `Instant`. A time in the past becomes the current
+/// instant.
 pub fn instant_at(ms: i64) -> Instant {
-    // In this order and to the nanosecond, so that it is never later than the moment itself.
+    // Read the monotonic clock first and keep nanoseconds, so that the result is never too late.
     let now = Instant::now();
     let at = UNIX_EPOCH + Duration::from_millis(u64::try_from(ms).unwrap_or(0));
     now + at.duration_since(SystemTime::now()).unwrap_or_default()

@@ -1,30 +1,30 @@
-//! A cluster of real nodes, each a process, in two data centres.
+//! A cluster of real node processes in two data centres.
 //!
-//! Invariant: what a verb asks for has come about when it returns, as far
-//! as the cluster says so itself.
+//! Invariant: a method that changes the cluster returns only after the cluster has confirmed the
+//! change.
 
 use crate::{Builder, Network, Node, Place, Sale, audit, id_on_shard, wait_until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Elections and catching up on a machine that is busy with something else.
+/// Long enough for elections and log catch-up on a busy machine.
 const SETTLES_WITHIN: Duration = Duration::from_mins(1);
 
-/// Of the sales that must be there, as many are asked for again at most: a few seconds' work.
+/// The maximum number of sales that a check sends again. This many take a few seconds.
 const ASKED_AGAIN_MAX: usize = 1000;
 
 /// A running cluster.
 #[derive(Debug)]
 pub struct Cluster {
-    // Dropped first: processes before the network they are on.
+    // Declared first, so that the processes are dropped before their network.
     nodes: BTreeMap<u64, Node>,
     network: Option<Network>,
     _place: Place,
 }
 
 impl Cluster {
-    /// Nodes 1 and 2 in data centre `a`, 3 and 4 in `b`.
+    /// Starts nodes 1 and 2 in data centre `a`, and nodes 3 and 4 in `b`.
     #[track_caller]
     pub fn of_four() -> Self {
         let mut cluster = Self::of_one(Node::builder());
@@ -32,8 +32,9 @@ impl Cluster {
         cluster
     }
 
-    /// The same, each on a host of its own, so that the network between them can be cut;
-    /// `environment` is that of all. `Err` says why there can be no hosts here.
+    /// Like [`Self::of_four`], but each node has its own network namespace, so that the network can
+    /// be partitioned. `environment` applies to all nodes. Returns an error if namespaces are
+    /// unavailable.
     #[track_caller]
     pub fn of_four_hosts(environment: &[(&str, &str)]) -> Result<Self, String> {
         let mut network = Network::lay()?;
@@ -50,7 +51,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// A cluster that begins with one node.
+    /// Starts a single-node cluster.
     #[track_caller]
     pub fn of_one(first: Builder) -> Self {
         let place = Place::take();
@@ -61,7 +62,7 @@ impl Cluster {
         }
     }
 
-    /// The cluster that a running node is by itself.
+    /// Wraps a running node as a single-node cluster.
     pub fn around(node: Node) -> Self {
         Self {
             nodes: BTreeMap::from([(node.id(), node)]),
@@ -78,19 +79,19 @@ impl Cluster {
         self.settle();
     }
 
-    /// The network between its nodes.
+    /// The virtual network between the nodes.
     #[track_caller]
     pub fn network(&self) -> &Network {
         self.network.as_ref().expect("a cluster of hosts")
     }
 
-    /// Starts a node and adds it, without waiting until it has everything.
+    /// Starts a node and adds it to the cluster, without waiting for it to catch up.
     #[track_caller]
     pub fn add(&mut self, id: u64, dc: &str) {
         self.add_built(Node::builder().number(id, dc));
     }
 
-    /// As [`Self::add`], with settings of its own.
+    /// Like [`Self::add`], with custom settings.
     #[track_caller]
     pub fn add_built(&mut self, node: Builder) {
         let node = self.start_beside(node);
@@ -105,7 +106,7 @@ impl Cluster {
         self.nodes.insert(id, node);
     }
 
-    /// Starts a node that waits to be added.
+    /// Starts a node with `--join`, but does not add it to the cluster.
     #[track_caller]
     pub fn start_beside(&self, node: Builder) -> Node {
         let mut node = node.join(&self.any().peer_address()).prepare();
@@ -113,18 +114,18 @@ impl Cluster {
         node
     }
 
-    /// Takes in a node that was started beside it and has been added since.
+    /// Takes ownership of a node from [`Self::start_joining`] that the test has added itself.
     pub fn take_in(&mut self, node: Node) {
         self.nodes.insert(node.id(), node);
     }
 
-    /// Gives up a node that has been removed.
+    /// Hands a node over to the caller without changing the cluster's membership.
     #[track_caller]
     pub fn give_up(&mut self, id: u64) -> Node {
         self.nodes.remove(&id).expect("a node of the cluster")
     }
 
-    /// Asks the cluster to let a node go, and stops it when it has gone.
+    /// Removes a node from the cluster, waits for the removal, and kills the node.
     #[track_caller]
     pub fn remove(&mut self, id: u64) {
         let mut node = self.nodes.remove(&id).expect("a node of the cluster");
@@ -146,27 +147,27 @@ impl Cluster {
         node.kill();
     }
 
-    /// A node by its number.
+    /// The node with this id.
     #[track_caller]
     pub fn node(&self, id: u64) -> &Node {
         &self.nodes[&id]
     }
 
-    /// A node by its number, to kill or restart it.
+    /// The node with this id, for killing or restarting it.
     #[track_caller]
     pub fn node_mut(&mut self, id: u64) -> &mut Node {
         self.nodes.get_mut(&id).expect("a node of the cluster")
     }
 
-    /// The first node that runs.
+    /// The running node with the lowest id.
     #[track_caller]
     pub fn any(&self) -> &Node {
         let mut running = self.nodes.values().filter(|node| node.is_running());
         running.next().expect("a node that runs")
     }
 
-    /// Creates a promotion on every second shard or so, with more than any test sells, so that each
-    /// node that leads, leads some; and names them.
+    /// Creates eight promotions on different shards, each with more stock than any test sells.
+    /// Returns their ids.
     #[track_caller]
     pub fn promotions(&self) -> Vec<String> {
         let ids: Vec<String> = (0..8)
@@ -178,17 +179,17 @@ impl Cluster {
         ids
     }
 
-    /// All nodes that run.
+    /// All running nodes.
     pub fn running(&self) -> impl Iterator<Item = &Node> + Clone {
         self.nodes.values().filter(|node| node.is_running())
     }
 
-    /// The public addresses of all nodes, also of those that are down.
+    /// The HTTP addresses of all nodes, including stopped ones.
     pub fn addresses(&self) -> Vec<String> {
         self.nodes.values().map(Node::http_address).collect()
     }
 
-    /// The node that leads the shard of a promotion, by the word of any node.
+    /// The id of the shard's leader, as reported by any node.
     #[track_caller]
     pub fn leader_of(&self, shard: u64) -> u64 {
         wait_until(SETTLES_WITHIN, "the shard has a leader", || {
@@ -198,7 +199,8 @@ impl Cluster {
         })
     }
 
-    /// Waits until every group has the voters and the leader it should have, all of them caught up.
+    /// Waits until every Raft group has its planned voters and leader, and all voters have caught
+    /// up.
     #[track_caller]
     pub fn settle(&self) {
         wait_until(SETTLES_WITHIN, "every group is where it should be", || {
@@ -217,7 +219,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until every group has a leader that decides, wherever it is.
+    /// Waits until every shard has a leader that accepts writes. It need not be the planned leader.
     #[track_caller]
     pub fn decides(&self) {
         wait_until(
@@ -236,13 +238,14 @@ impl Cluster {
         );
     }
 
-    /// Every sale is there, once, whoever is asked; nothing is oversold and the books balance.
+    /// Asserts that every sale exists exactly once, that nothing is oversold, and that the counters
+    /// match the flows.
     ///
-    /// To be called when nothing is in flight.
+    /// Call it when no requests are in flight.
     #[track_caller]
     pub fn has_all(&self, sales: &[Sale]) {
-        // Each is in the flows, as is seen below; some are asked for too, to
-        // see that the shards know them.
+        // The audit below finds every sale in the flows. Also resend a sample through all nodes, to
+        // check that the shards' state has them too.
         let step = sales.len().div_ceil(ASKED_AGAIN_MAX).max(1);
         let nodes = self.running().cycle();
         for (sale, node) in sales.iter().step_by(step).zip(nodes) {

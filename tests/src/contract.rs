@@ -1,23 +1,24 @@
-//! Every answer that any test gets beside the OpenAPI document: its status, its media
-//! type, its code and its members.
+//! Validates every HTTP response of every test against the OpenAPI document: status, media type,
+//! error code and fields.
 //!
-//! Invariant: what the document does not have is a failure, whatever the test was about. A word of
-//! JSON Schema that is not understood here is a failure, too, so that nothing is passed over.
+//! Invariant: anything that the document does not describe fails the test. So does a JSON Schema
+//! keyword that this validator does not know, so that no rule is silently skipped.
 
 use crate::Answer;
 use serde_json::Value;
 use std::sync::LazyLock;
 
-/// The document that the released binary serves.
+/// The document that the binary serves.
 static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
     let text = include_str!("../../server/openapi.json");
     serde_json::from_str(text).expect("the OpenAPI document is JSON")
 });
 
-/// Lines of an answer that are looked at: a page of flows is long, and its lines are alike.
+/// How many lines of an NDJSON response are validated. A page of flows is long, and its lines are
+/// similar.
 const LINES_MAX: usize = 64;
 
-/// Looks at an answer to `method` on `path`.
+/// Validates the response to `method` on `path`.
 #[track_caller]
 pub(crate) fn check(method: &str, path: &str, answer: &Answer) {
     if let Err(why) = compared(method, path, answer) {
@@ -25,7 +26,7 @@ pub(crate) fn check(method: &str, path: &str, answer: &Answer) {
     }
 }
 
-/// Looks at the data of a message of `GET /v1/events`.
+/// Validates the data of one event from `GET /v1/events`.
 #[track_caller]
 pub(crate) fn check_event(data: &Value) {
     let schema = &DOCUMENT["components"]["schemas"]["PromotionEvent"];
@@ -37,7 +38,7 @@ pub(crate) fn check_event(data: &Value) {
 fn compared(method: &str, path: &str, answer: &Answer) -> Result<(), String> {
     let path = path.split('?').next().unwrap_or_default();
     if path == "/" || path.starts_with("/console") {
-        // Files for browsers, of which clients know nothing.
+        // The console's static files are not part of the API.
         return Ok(());
     }
     let Some(operation) = operation(method, path) else {
@@ -63,7 +64,7 @@ fn compared(method: &str, path: &str, answer: &Answer) -> Result<(), String> {
     }
 }
 
-/// The operation, by the path without names in it before those with.
+/// Finds the operation for a request. A literal path takes precedence over one with parameters.
 fn operation(method: &str, path: &str) -> Option<&'static Value> {
     let paths = DOCUMENT["paths"].as_object()?;
     let method = method.to_lowercase();
@@ -92,7 +93,7 @@ fn resolved(value: &'static Value) -> &'static Value {
     }
 }
 
-/// Whether `value` is as `schema` says; otherwise what is wrong, by its path.
+/// Validates `value` against `schema`. The error gives the path of the invalid field.
 fn fits(schema: &'static Value, value: &Value) -> Result<(), String> {
     let words = schema.as_object().into_iter().flatten();
     for (word, said) in words {
@@ -152,7 +153,8 @@ fn fits(schema: &'static Value, value: &Value) -> Result<(), String> {
                 }
                 true
             }
-            // Of members that are not named; and what people read, or requests alone have.
+            // `validate_fields` handles `additionalProperties`. The other keywords are
+            // documentation, or apply only to requests.
             "additionalProperties"
             | "description"
             | "format"
@@ -172,7 +174,8 @@ fn fits(schema: &'static Value, value: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// Members are as their schemas say; a whole object has no others.
+/// Validates each field of an object. Unknown fields are errors, unless the schema is partial or
+/// allows them.
 fn members_fit(schema: &'static Value, value: &Value) -> Result<(), String> {
     let named = &schema["properties"];
     let is_whole = schema["type"] == "object" && schema["additionalProperties"] != true;

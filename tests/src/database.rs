@@ -1,5 +1,4 @@
-//! Real database servers, each with a port and a folder of its own: MariaDB, MySQL and PostgreSQL,
-//! where this machine has them.
+//! Runs real MariaDB, MySQL and PostgreSQL servers, each with its own port and folder.
 //!
 //! Invariant: a server never outlives the test that started it.
 
@@ -16,16 +15,16 @@ use tempfile::TempDir;
 /// Long enough for a start on a loaded machine, also after a kill.
 const START_WITHIN: Duration = Duration::from_mins(1);
 
-/// Who runs a server where the tests are run by root, which these servers refuse.
+/// The user id for the servers when the tests run as root. These servers refuse to run as root.
 const NOBODY: u32 = 65534;
 
 /// The sink's password.
 pub const PASSWORD: &str = "quite secret";
 
-/// Folders of Debian's that are not in everybody's PATH.
+/// Debian's folders for server binaries, which may not be in `PATH`.
 const FOLDERS: [&str; 2] = ["/usr/sbin", "/usr/lib/postgresql/*/bin"];
 
-/// Which server.
+/// A database product.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// MariaDB.
@@ -36,20 +35,19 @@ pub enum Kind {
     Postgres,
 }
 
-/// A running server with an empty database `shop`, which belongs to the user `shop`. Whoever wants
-/// can speak TLS with it.
+/// A running server with an empty database `shop`, owned by the user `shop`. TLS is optional.
 #[derive(Debug)]
 pub struct Database {
     kind: Kind,
     home: TempDir,
-    /// Where its data is.
+    /// The data directory.
     data: PathBuf,
     authority: Authority,
     port: u16,
     child: Option<Child>,
 }
 
-/// Where a program is.
+/// Finds a program in `PATH` or `FOLDERS`.
 fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
@@ -66,7 +64,7 @@ fn find(program: &str) -> Option<PathBuf> {
     found.find(|path| path.is_file())
 }
 
-/// The command, run by somebody who is not root.
+/// A command that does not run as root.
 fn unprivileged(program: &Path) -> Command {
     let mut command = Command::new(program);
     if getuid().is_root() {
@@ -76,20 +74,21 @@ fn unprivileged(program: &Path) -> Command {
     command
 }
 
-/// Gives a file or folder to whoever runs the server.
+/// Makes the server's user the owner of a file or folder.
 fn give_away(path: &Path) {
     if getuid().is_root() {
         chown(path, Some(NOBODY), Some(NOBODY)).expect("root gives a file away");
     }
 }
 
-/// A program of MySQL's. MariaDB has some with the same names, but not this one.
+/// Finds a MySQL program. MariaDB uses some of the same names, so this looks next to `ibd2sdi`,
+/// which only MySQL has.
 fn find_mysql(program: &str) -> Option<PathBuf> {
     find("ibd2sdi").map(|its| its.with_file_name(program))
 }
 
 impl Database {
-    /// Starts a server, or says that there is none to test with.
+    /// Starts a server. If it is not installed, marks the test as skipped and returns `None`.
     #[track_caller]
     pub fn start(kind: Kind) -> Option<Self> {
         let home = TempDir::with_prefix("qiang-database-").expect("a temporary directory");
@@ -97,7 +96,7 @@ impl Database {
         Self::start_in(kind, home, data)
     }
 
-    /// The same with its data on this disk.
+    /// Like [`Self::start`], with the data directory on `disk`.
     #[track_caller]
     pub fn start_on(kind: Kind, disk: &SmallDisk) -> Option<Self> {
         let home = TempDir::with_prefix("qiang-database-").expect("a temporary directory");
@@ -151,8 +150,9 @@ impl Database {
         self.home.path().join("socket")
     }
 
-    /// A starting MySQL or MariaDB deletes the temporary tables in this folder, whoever has made
-    /// them, and MariaDB crashes when one of its own goes missing.
+    /// Gives the server a private temporary folder. On startup, MySQL and MariaDB delete all
+    /// temporary tables in that folder, including those of other servers, and MariaDB crashes if it
+    /// loses one.
     fn own_temporary_files(&self) -> String {
         format!("--tmpdir={}", self.home.path().display())
     }
@@ -193,7 +193,7 @@ impl Database {
                     "-D",
                     data,
                 ]);
-                // Without space for its own log it would end by itself.
+                // Keep the WAL off the data disk. PostgreSQL exits if its WAL runs out of space.
                 install
                     .arg("--waldir")
                     .arg(self.home.path().join("log-of-changes"));
@@ -247,7 +247,7 @@ impl Database {
         server
             .stdout(log.try_clone().expect("a second handle"))
             .stderr(log);
-        // Its children die with it when the whole group is killed.
+        // Use a new process group, so that `kill` also reaches the server's children.
         server.process_group(0);
         self.child = Some(server.spawn().expect("the server starts"));
         wait_until(START_WITHIN, "the database answers", || {
@@ -255,7 +255,7 @@ impl Database {
         });
     }
 
-    /// `kill -9` of the server and all of its processes.
+    /// Sends SIGKILL to the server and all its child processes.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
@@ -272,7 +272,7 @@ impl Database {
         self.launch();
     }
 
-    /// Has the server stand still, or go on.
+    /// Pauses the server with SIGSTOP, or resumes it.
     pub fn pause(&self, is_paused: bool) {
         let pid = self.child.as_ref().map_or(0, Child::id);
         let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
@@ -284,7 +284,7 @@ impl Database {
         kill_process(pid.expect("the server runs"), signal).expect("a process of ours");
     }
 
-    /// Where `qiang sink` finds it.
+    /// The database URL for `qiang sink`.
     pub fn url(&self) -> String {
         let scheme = match self.kind {
             Kind::MariaDb | Kind::MySql => "mysql",
@@ -293,21 +293,21 @@ impl Database {
         format!("{scheme}://shop@127.0.0.1:{}/shop", self.port)
     }
 
-    /// The certificate of the authority that vouches for it.
+    /// The path of the CA certificate that signed the server's certificate.
     pub fn authority(&self) -> String {
         self.authority.file("authority.pem")
     }
 
-    /// The rows of an answer, their columns as texts; null is `NULL`.
+    /// Runs a query and returns its rows as strings. A null value is `NULL`.
     #[track_caller]
     pub fn ask(&self, question: &str) -> Vec<Vec<String>> {
         self.ask_as_owner("shop", question)
     }
 
-    /// The same while it may not have the tables yet.
+    /// Like [`Self::query`], for queries that may fail, for example before the tables exist.
     ///
     /// # Errors
-    /// What the database says.
+    /// The database's error message.
     pub fn try_ask(&self, question: &str) -> Result<Vec<Vec<String>>, String> {
         self.try_ask_as_owner("shop", question)
     }
@@ -359,12 +359,12 @@ impl Database {
         Ok(answer.stdout.lines().map(row).collect())
     }
 
-    /// `qiang sink` to this database, of the flows of the node at `server`.
+    /// A `qiang sink` command that copies flows from the node at `server` to this database.
     pub fn sink(&self, server: &str, arguments: &[&str]) -> Command {
         Self::sink_by(&self.url(), server, arguments)
     }
 
-    /// The same over TLS, where this authority is trusted.
+    /// Like [`Self::sink`], over TLS, trusting the CA certificate at `authority`.
     pub fn secured_sink(&self, authority: &str, server: &str, arguments: &[&str]) -> Command {
         let parameter = match self.kind {
             Kind::MariaDb | Kind::MySql => "root_cert_path",

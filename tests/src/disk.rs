@@ -1,6 +1,6 @@
-//! A disk that is small enough to be filled up.
+//! A small file system that a test can fill up.
 //!
-//! Invariant: it is unmounted when it is dropped, also while a process still has files on it.
+//! Invariant: it is unmounted on drop, even if a process still has files open on it.
 
 use std::fs::File;
 use std::io::Write;
@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
-/// A small file system of its own.
+/// A mounted tmpfs.
 #[derive(Debug)]
 pub struct SmallDisk {
     at: TempDir,
 }
 
 impl SmallDisk {
-    /// A file system in memory of so many MiB; `Err` says why there is none.
+    /// Mounts a tmpfs of `mib` MiB, or returns the reason why that is not possible.
     pub fn mount(mib: u32) -> Result<Self, String> {
         if !rustix::process::getuid().is_root() {
             return Err("mounting a small file system needs root".to_owned());
@@ -34,12 +34,12 @@ impl SmallDisk {
         }
     }
 
-    /// Where it is.
+    /// The mount point.
     pub fn path(&self) -> &Path {
         self.at.path()
     }
 
-    /// Takes all space that is left with one file and says which.
+    /// Fills all free space with one file and returns its path.
     pub fn fill(&self) -> PathBuf {
         let path = self.path().join("filler");
         let mut file = File::create(&path).expect("a file on the small disk");

@@ -1,33 +1,33 @@
-//! Reading the flow log: NDJSON in commit order, page by page.
+//! Reads flows (the change feed) page by page, as NDJSON in commit order.
 //!
-//! Invariant: every cursor of a shard is greater than the one before it, checked on every read.
+//! Invariant: every read checks that the shard's cursors strictly increase.
 
 use crate::{Answer, Client, SHARDS};
 use serde_json::Value;
 
-/// Flows asked for in one page.
+/// The page size.
 const PAGE: usize = 1000;
 
-/// What kind of change a flow tells, as far as the tests care.
+/// The flow types that tests distinguish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A promotion came to be.
+    /// A promotion was created.
     Created,
-    /// Terms, quantity or stop mark changed.
+    /// A promotion's terms or quantity changed, or it was stopped or resumed.
     Changed,
     /// A promotion ended or was deleted.
     Closed,
-    /// Units were taken, for good or for a cart that is still being decided.
+    /// Units were reserved. In legacy data, this may be for a cart that was not yet decided.
     Granted,
-    /// A cart was granted.
+    /// A cart was committed (legacy two-phase commit).
     Sealed,
     /// An order was paid.
     Confirmed,
-    /// An order was given back.
+    /// An order was released.
     Returned,
-    /// A cart's attempt was undone as if it had never been.
+    /// A cart's attempt was aborted (legacy two-phase commit).
     Undone,
-    /// An order that goes on gives units back, or somebody else has it.
+    /// A live order released some units, or moved to another buyer.
     OrderChanged,
     /// Bookkeeping that moves no units.
     Other,
@@ -36,11 +36,11 @@ pub enum Kind {
 /// One committed change.
 #[derive(Debug, Clone)]
 pub struct Flow {
-    /// Its place among the flows of its shard.
+    /// Its position in the shard's feed.
     pub cursor: u64,
     /// What changed.
     pub kind: Kind,
-    /// The whole line.
+    /// The complete JSON object.
     pub json: Value,
 }
 
@@ -70,7 +70,7 @@ impl Flow {
         Self { cursor, kind, json }
     }
 
-    /// Parses NDJSON and checks that cursors grow.
+    /// Parses NDJSON and asserts that the cursors increase.
     #[track_caller]
     pub fn parse_all(text: &str) -> Vec<Self> {
         let flows: Vec<Self> = text
@@ -89,17 +89,17 @@ impl Flow {
         flows
     }
 
-    /// The order it is about, if any.
+    /// The flow's order id, if it has one.
     pub fn order_id(&self) -> Option<&str> {
         self.json["order_id"].as_str()
     }
 
-    /// The promotion it is about, for the kinds that are about one.
+    /// The flow's promotion id, if it has one.
     pub fn promotion_id(&self) -> Option<&str> {
         self.json["promotion_id"].as_str()
     }
 
-    /// The units taken of each promotion, for [`Kind::Granted`].
+    /// The promotion id and quantity of each item, for [`FlowKind::Granted`].
     #[track_caller]
     pub fn items(&self) -> Vec<(String, i64)> {
         let items = self.json["items"].as_array();
@@ -118,13 +118,14 @@ impl Flow {
 }
 
 impl Client {
-    /// All flows of a shard, read in pages as a follower of the log reads them.
+    /// Reads all flows of a shard, page by page.
     #[track_caller]
     pub fn flows(&self, shard: u64) -> Vec<Flow> {
         self.flows_after(shard, None, "")
     }
 
-    /// The flows of a shard after a cursor, with more query parameters (`&order_id=o-1`).
+    /// Reads the flows of a shard after a cursor. `more` holds extra query parameters, such as
+    /// `&order_id=o-1`.
     #[track_caller]
     pub fn flows_after(&self, shard: u64, after: Option<u64>, more: &str) -> Vec<Flow> {
         let mut all: Vec<Flow> = Vec::new();
@@ -142,7 +143,7 @@ impl Client {
         }
     }
 
-    /// One page of flows with the query parameters `more`.
+    /// Reads one page of flows. `more` holds extra query parameters.
     #[track_caller]
     pub fn flow_page(&self, shard: u64, after: Option<u64>, more: &str) -> Vec<Flow> {
         let answer = self.flow_answer(shard, after, more);
@@ -155,7 +156,7 @@ impl Client {
         Flow::parse_all(&answer.text)
     }
 
-    /// The answer for one page of flows, whatever it is.
+    /// Requests one page of flows and returns the unchecked response.
     #[track_caller]
     pub fn flow_answer(&self, shard: u64, after: Option<u64>, more: &str) -> Answer {
         let after = after
@@ -164,7 +165,7 @@ impl Client {
         self.get(&format!("/v1/flows?shard={shard}{after}{more}"))
     }
 
-    /// The flows of every shard, by shard.
+    /// Reads all flows, grouped by shard.
     #[track_caller]
     pub fn all_flows(&self) -> Vec<Vec<Flow>> {
         (0..SHARDS).map(|shard| self.flows(shard)).collect()

@@ -1,8 +1,8 @@
-//! What clients called, when, and what they were told: the material of the
-//! checker in [`crate::linearizable`].
+//! Records each client call with its timing and result, as input for the linearizability checker,
+//! [`crate::check`].
 //!
-//! Invariant: a call's times enclose whatever the product did for it. A call whose fate the client
-//! cannot know is recorded as unknown, never as one that did not happen.
+//! Invariant: a call's start and end times enclose everything that the product did for it. If the
+//! client cannot know the outcome, the call is recorded as unknown, never as failed.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -13,50 +13,49 @@ use serde_json::{Value, json};
 
 use crate::{Answer, Client};
 
-/// One call of one client, about one promotion.
+/// One call by one client, on one promotion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
-    /// Who called; a client makes one call after the other.
+    /// The client's number. Each client makes one call at a time.
     pub client: u64,
     /// The promotion.
     pub promotion: String,
     /// When it was sent, in nanoseconds on the recorder's monotonic clock.
     pub invoked_ns: u64,
-    /// When its answer was read, or when the client stopped waiting.
+    /// When the response was read or the client timed out, on the same clock.
     pub completed_ns: u64,
-    /// What was asked and answered.
+    /// The operation and its result.
     pub event: Event,
 }
 
-/// What was asked of a promotion, and what was answered.
+/// An operation on a promotion, and its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A grab of so many units by one order; an order always asks for the
-    /// same quantity, of one promotion.
+    /// A grab. All grabs of one order are for the same promotion and quantity.
     Grab {
         /// The order's id.
         order: String,
-        /// Units asked for.
+        /// The requested units.
         quantity: u64,
-        /// The answer.
+        /// The result.
         outcome: GrabOutcome,
     },
-    /// A cancel of an order that gives its units back.
+    /// A cancel, which releases the order's units.
     Return {
         /// The order's id.
         order: String,
-        /// The answer.
+        /// The result.
         outcome: ReturnOutcome,
     },
     /// A read of the promotion.
     Read {
-        /// Units that were shown to remain; none where no answer came.
+        /// The remaining units in the response, or `None` if there was no response.
         remaining: Option<u64>,
     },
 }
 
 impl Event {
-    /// The order that it is about.
+    /// The order id, unless this is a read.
     pub fn order(&self) -> Option<&str> {
         match self {
             Self::Grab { order, .. } | Self::Return { order, .. } => Some(order),
@@ -65,34 +64,34 @@ impl Event {
     }
 }
 
-/// How a grab ended.
+/// The result of a grab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GrabOutcome {
-    /// It was granted.
+    /// The grab was granted.
     Granted {
-        /// Units left right after it.
+        /// The remaining units right after the grant.
         remaining: u64,
     },
-    /// The order had been granted before, and that answer was given again.
+    /// The order had already been granted, and the original response was replayed.
     Replayed {
-        /// Units left right after the grant.
+        /// The remaining units right after the original grant.
         remaining: u64,
     },
-    /// Fewer units remained than were asked for.
+    /// Fewer units remained than were requested.
     SoldOut {
         /// Units that remained.
         remaining: u64,
     },
-    /// The order had been given back before: it never grabs again.
+    /// The order had already been released, so it can never be granted again.
     OrderReturned,
-    /// It may have been granted at any time from its invocation on, or never.
+    /// The grab may take effect at any time after it was sent, or never.
     Unknown,
-    /// It never happened.
+    /// The cancel definitely had no effect.
     NotDone,
 }
 
 impl GrabOutcome {
-    /// Whether the order was granted by then, or may be at any time.
+    /// Whether the order was granted, or may still be.
     fn may_be_granted(self) -> bool {
         match self {
             Self::Granted { .. } | Self::Replayed { .. } | Self::Unknown => true,
@@ -101,16 +100,16 @@ impl GrabOutcome {
     }
 }
 
-/// How a return ended.
+/// The result of a cancel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReturnOutcome {
-    /// The order is given back, by this call or by one before it.
+    /// The order was released by this call or an earlier one.
     Returned,
     /// The order was never granted.
     NotHeld,
-    /// It may have been given back at any time from the invocation on, or never.
+    /// The cancel may take effect at any time after it was sent, or never.
     Unknown,
-    /// It never happened.
+    /// The cancel definitely had no effect.
     NotDone,
 }
 
@@ -143,7 +142,7 @@ fn ms(ns: u64) -> f64 {
     ns as f64 / 1e6
 }
 
-/// Records the calls of many clients at once, on one monotonic clock.
+/// Records the calls of concurrent clients on one monotonic clock.
 #[derive(Debug)]
 pub struct Recorder {
     started: Instant,
@@ -157,7 +156,7 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    /// A recorder without calls; its clock starts now.
+    /// Creates an empty recorder whose clock starts now.
     pub fn new() -> Self {
         Self {
             started: Instant::now(),
@@ -165,10 +164,10 @@ impl Recorder {
         }
     }
 
-    /// Makes a call and records it with the moments just before and just after it.
+    /// Makes a call and records it, with the times just before and after.
     ///
-    /// A `call` that panics is not recorded, and may have had its effect
-    /// nevertheless: the test has failed then.
+    /// If `call` panics, it is not recorded although it may have had an effect. The test has
+    /// already failed in that case.
     pub fn record(&self, client: u64, promotion: &str, call: impl FnOnce() -> Event) -> Event {
         let invoked_ns = self.now_ns();
         let event = call();
@@ -187,11 +186,11 @@ impl Recorder {
         event
     }
 
-    /// Sends the grab of one promotion by one order to `node` and records it.
+    /// Sends a single-item grab to `node` and records it.
     ///
-    /// A node that is left without an answer by a dying leader repeats the order itself, so
-    /// a call of an order that no call before it can have granted may be answered as a
-    /// replay: of itself. That is the grant.
+    /// If the leader dies before it responds, the forwarding node retries the grab itself and may
+    /// get a replay. So a replay is recorded as the grant if no earlier call can have granted the
+    /// order.
     pub fn grab(
         &self,
         client: u64,
@@ -219,7 +218,7 @@ impl Recorder {
         seen
     }
 
-    /// Whether some grab of this order was recorded before that may have had an effect.
+    /// Whether an earlier recorded grab of this order may have been granted.
     fn may_be_granted(&self, order: &str) -> bool {
         let calls = self.calls.lock();
         let calls = calls.expect("nothing panics with the calls locked");
@@ -234,7 +233,7 @@ impl Recorder {
         calls.iter().any(grabs_it)
     }
 
-    /// Sends the cancel of an order to `node` and records it.
+    /// Sends a cancel to `node` and records it.
     pub fn cancel(
         &self,
         client: u64,
@@ -267,7 +266,7 @@ impl Recorder {
         remaining
     }
 
-    /// Everything recorded so far, in the order of the answers.
+    /// All calls recorded so far, in order of completion.
     pub fn calls(&self) -> Vec<Call> {
         let calls = self.calls.lock();
         calls.expect("nothing panics with the calls locked").clone()
@@ -278,7 +277,7 @@ impl Recorder {
     }
 }
 
-/// What the contract's answer to a grab of one item says.
+/// Classifies the response to a single-item grab.
 fn grab_outcome(answer: Result<Answer, ureq::Error>) -> GrabOutcome {
     let answer = match answer {
         Ok(answer) => answer,
@@ -308,7 +307,7 @@ fn grab_outcome(answer: Result<Answer, ureq::Error>) -> GrabOutcome {
     }
 }
 
-/// What the contract's answer to a cancel says.
+/// Classifies the response to a cancel.
 fn return_outcome(answer: Result<Answer, ureq::Error>) -> ReturnOutcome {
     let answer = match answer {
         Ok(answer) => answer,
@@ -324,7 +323,7 @@ fn return_outcome(answer: Result<Answer, ureq::Error>) -> ReturnOutcome {
     }
 }
 
-/// Whether the call ended before anything was sent: nobody listened.
+/// Whether the connection was refused, so that the request was never sent.
 fn never_sent(error: &ureq::Error) -> bool {
     matches!(error, ureq::Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused)
 }

@@ -1,21 +1,20 @@
-//! The HTTP client and what it got: every answer knows what was asked, so that a failed
-//! assertion tells the whole story.
+//! The HTTP client. Each response keeps its request, so that a failed assertion can show both.
 //!
-//! Invariant: a refusal is accepted only in the contract's form, `application/problem+json` with
-//! all its members, and every answer only as the OpenAPI document has it.
+//! Invariant: every response must match the OpenAPI document, and every error must be a complete
+//! `application/problem+json` document.
 
 use crate::contract;
 use serde_json::Value;
 use std::time::Duration;
 use ureq::http::Request;
 
-/// Far above every deadline of the contract: a request that takes longer hangs.
+/// Far above every documented timeout. A request that takes longer has hung.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Largest answer a test reads, in bytes: a full page of flows with room to spare.
+/// The maximum response size. It is well above a full page of flows.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
 
-/// A client of one node; clones share their connections.
+/// A client for one node. Clones share their connection pool.
 #[derive(Debug, Clone)]
 pub struct Client {
     pub(crate) agent: ureq::Agent,
@@ -24,7 +23,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of the node that listens at `address` (`127.0.0.1:7400`).
+    /// Creates a client for the node at `address`, such as `127.0.0.1:7400`.
     pub fn new(address: &str) -> Self {
         let agent = ureq::Agent::config_builder()
             .http_status_as_error(false)
@@ -40,7 +39,7 @@ impl Client {
         }
     }
 
-    /// The same client with a token that it shows.
+    /// A copy of this client that sends a bearer token.
     #[must_use]
     pub fn showing(&self, token: &str) -> Self {
         Self {
@@ -49,24 +48,24 @@ impl Client {
         }
     }
 
-    /// The address asked, `host:port`.
+    /// The node's address, as `host:port`.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// `GET`; a panic where no answer comes.
+    /// Sends a `GET`. Like all methods without `try_`, it panics if there is no response.
     #[track_caller]
     pub fn get(&self, path: &str) -> Answer {
         sent(self.try_call("GET", path, None), "GET", path)
     }
 
-    /// `POST` of a JSON body; a panic where no answer comes.
+    /// Sends a `POST` with a JSON body.
     #[track_caller]
     pub fn post(&self, path: &str, body: &Value) -> Answer {
         sent(self.try_post(path, body), "POST", path)
     }
 
-    /// `POST` of a body that need not be JSON.
+    /// Sends a `POST` with a body that need not be valid JSON.
     #[track_caller]
     pub fn post_text(&self, path: &str, body: &str) -> Answer {
         sent(
@@ -76,7 +75,7 @@ impl Client {
         )
     }
 
-    /// `POST` of a file.
+    /// Sends a `POST` with a binary body.
     #[track_caller]
     pub fn post_bytes(&self, path: &str, body: &[u8]) -> Answer {
         sent(
@@ -86,7 +85,7 @@ impl Client {
         )
     }
 
-    /// `PATCH` of a JSON body; a panic where no answer comes.
+    /// Sends a `PATCH` with a JSON body.
     #[track_caller]
     pub fn patch(&self, path: &str, body: &Value) -> Answer {
         sent(
@@ -96,7 +95,7 @@ impl Client {
         )
     }
 
-    /// `PATCH` of what is merged member by member; a panic where no answer comes.
+    /// Sends a `PATCH` with a JSON merge patch.
     #[track_caller]
     pub fn merge(&self, path: &str, patch: &Value) -> Answer {
         let media = "application/merge-patch+json";
@@ -104,7 +103,7 @@ impl Client {
         sent(answer, "PATCH", path)
     }
 
-    /// `PUT` of a JSON body; a panic where no answer comes.
+    /// Sends a `PUT` with a JSON body.
     #[track_caller]
     pub fn put(&self, path: &str, body: &Value) -> Answer {
         sent(
@@ -114,18 +113,18 @@ impl Client {
         )
     }
 
-    /// `DELETE`; a panic where no answer comes.
+    /// Sends a `DELETE`.
     #[track_caller]
     pub fn delete(&self, path: &str) -> Answer {
         sent(self.try_call("DELETE", path, None), "DELETE", path)
     }
 
-    /// `GET` that may fail: the node may be down.
+    /// Sends a `GET` to a node that may be down.
     pub fn try_get(&self, path: &str) -> Result<Answer, ureq::Error> {
         self.try_call("GET", path, None)
     }
 
-    /// `POST` that may fail: the node may die while it answers.
+    /// Sends a `POST` to a node that may die before it responds.
     pub fn try_post(&self, path: &str, body: &Value) -> Result<Answer, ureq::Error> {
         self.try_call("POST", path, Some(body.to_string()))
     }
@@ -208,7 +207,7 @@ fn shortened(text: &str) -> String {
     )
 }
 
-/// One answer of the node.
+/// An HTTP response.
 #[derive(Debug, Clone)]
 pub struct Answer {
     /// The HTTP status.
@@ -217,12 +216,12 @@ pub struct Answer {
     pub headers: Vec<(String, String)>,
     /// The body.
     pub text: String,
-    /// What was asked, for messages.
+    /// The request, for failure messages.
     pub asked: String,
 }
 
 impl Answer {
-    /// The value of the header `name`, given in lower case.
+    /// The value of a header. `name` must be in lower case.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers
             .iter()
@@ -237,7 +236,7 @@ impl Answer {
             .unwrap_or_else(|error| panic!("not JSON ({error}): {self}"))
     }
 
-    /// The JSON body of an answer with this status; a panic on another one.
+    /// Asserts the status and returns the JSON body.
     #[track_caller]
     pub fn expect(&self, status: u16) -> Value {
         assert_eq!(self.status, status, "expected {status}: {self}");
@@ -249,7 +248,7 @@ impl Answer {
         self.json()
     }
 
-    /// The problem document of a refusal with this status and code.
+    /// Asserts an error with this status and code, and returns the problem document.
     #[track_caller]
     pub fn refused(&self, status: u16, code: &str) -> Value {
         let problem = self.problem(status);
@@ -257,8 +256,7 @@ impl Answer {
         problem
     }
 
-    /// The problem document of a refusal with this status, whatever its code; all
-    /// members of the contract are there.
+    /// Asserts an error with this status and all required fields, and returns the problem document.
     #[track_caller]
     pub fn problem(&self, status: u16) -> Value {
         assert_eq!(self.status, status, "expected {status}: {self}");
@@ -276,7 +274,7 @@ impl Answer {
         problem
     }
 
-    /// The problem document of a `400` that names the offending `field` in its detail.
+    /// Asserts a `400` whose detail mentions `field`, and returns the problem document.
     #[track_caller]
     pub fn bad(&self, field: &str) -> Value {
         let problem = self.problem(400);

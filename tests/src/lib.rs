@@ -1,11 +1,19 @@
-//! The vocabulary of the black-box tests: it starts the released binary and speaks
-//! HTTP and the command line only.
+//! The harness of the black-box tests. It starts the real `qiang` binary and uses only its public
+//! interfaces.
 //!
-//! Invariant: nothing here knows the inside of the product. What a test may rely on
-//! is the published contract, and each assumption about the shape of an answer
-//! lives in one place of this crate.
+//! Invariant: this crate imports no product code. Tests may rely only on the documented API, and
+//! each assumption about the shape of a response is made in one place.
 //!
-//! A test reads like a story:
+//! | module | contents |
+//! |---|---|
+//! | `servers` | nodes, clusters and databases as child processes; a test certificate authority |
+//! | `clients` | HTTP, Redis, command-line and browser clients |
+//! | `faults` | network partitions, full disks and clock skew |
+//! | `workloads` | background load |
+//! | `checks` | the stock audit, the linearizability checker, and the output of doc examples |
+//! | `contract` | validates every HTTP response against the OpenAPI document |
+//!
+//! A typical test:
 //!
 //! ```no_run
 //! use qiang_tests::Node;

@@ -1,17 +1,16 @@
-//! Whether a recorded history could have happened one call at a time:
-//! linearizability, per promotion.
+//! Checks a recorded history for linearizability, one promotion at a time.
 //!
-//! A history is linearizable if each call can be given one moment between its invocation
-//! and its completion such that the calls, one after the other at these moments, get the
-//! answers they got (Herlihy and Wing, 1990). Calls of unknown fate may be given any moment
-//! after their invocation, or none.
+//! A history is linearizable if each call can be assigned an instant between its invocation and its
+//! completion, such that running the calls sequentially in that order gives the recorded results
+//! (Herlihy and Wing, 1990). A call with an unknown outcome may be assigned any instant after its
+//! invocation, or none.
 //!
-//! The search is that of Wing and Gong (1993) with Lowe's memory of configurations seen before
-//! (2017), as in Knossos and Porcupine; `search` says what is particular to this model.
+//! The algorithm is Wing and Gong's (1993) with Lowe's cache of visited configurations (2017), as
+//! in Knossos and Porcupine. `search` describes the optimizations for this model.
 //!
-//! Invariant: "linearizable" and "not linearizable" are proofs (of the latter all but certain
-//! ones: configurations are compared by keys of 128 bits). A search that reached its bound
-//! says so, and counts as a failure.
+//! Invariant: "linearizable" is a proof. "Not linearizable" is a proof unless two 128-bit
+//! configuration hashes collide. A search that reaches its step limit reports that, and fails the
+//! test.
 
 mod choices;
 mod model;
@@ -25,33 +24,33 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Call;
 use model::Model;
 
-/// A bound on the steps of one attempt to search: some ten seconds and some hundreds of megabytes.
-/// Linearizable histories of a few thousand calls, some dozens of them of unknown fate, take a
-/// hundredth of it as a rule. Hard, and sometimes beyond it, are many returns together with many
-/// unknown calls of different quantities.
+/// The step limit of one search attempt: about ten seconds and a few hundred megabytes. A
+/// linearizable history of a few thousand calls, a few dozen of them with unknown outcomes, usually
+/// needs 1 % of it. Histories with many cancels and many unknown calls of different quantities are
+/// hard, and can exceed it.
 pub const STEPS_MAX: u64 = 3_000_000;
 
-/// What a search found.
+/// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order of the calls that explains every answer.
+    /// Some sequential order of the calls explains every result.
     Linearizable,
-    /// There is none.
+    /// No such order exists.
     NotLinearizable {
-        /// How far the search came, and the calls that fit nowhere.
+        /// How far the search got, and the calls that could not be placed.
         explanation: String,
     },
-    /// The bound was reached first; nothing is known, which is no success.
+    /// The search reached its step limit. The result is unknown, which counts as a failure.
     Exhausted {
         /// Steps made in each attempt.
         steps: u64,
-        /// How far the search came.
+        /// How far the search got.
         explanation: String,
     },
 }
 
 impl Verdict {
-    /// Passes only if the history is linearizable.
+    /// Asserts that the history is linearizable.
     #[track_caller]
     pub fn expect_linearizable(&self) {
         match self {
@@ -64,10 +63,10 @@ impl Verdict {
     }
 }
 
-/// Judges the calls of one promotion that began with `quantity` units, nothing being held.
+/// Checks the calls on one promotion that started with `quantity` units and no orders.
 ///
-/// A panic where a call cannot be part of such a history at all: it ends before it begins, or one
-/// order asks for two quantities.
+/// Panics if the history is malformed: a call ends before it starts, or one order requests two
+/// different quantities.
 #[track_caller]
 pub fn check_promotion(quantity: u64, calls: &[Call], steps_max: u64) -> Verdict {
     match Model::of(quantity, calls) {
@@ -76,10 +75,10 @@ pub fn check_promotion(quantity: u64, calls: &[Call], steps_max: u64) -> Verdict
     }
 }
 
-/// Judges a history of several promotions, given the units that each began with; the first that is
-/// not linearizable speaks for all. Promotions are independent, so that each is judged by itself.
+/// Checks a history of several promotions, given each one's initial quantity. Promotions are
+/// independent, so each is checked separately. Returns the first failure.
 ///
-/// A panic where a promotion is called that is not given.
+/// Panics if a call names a promotion that is not in `quantities`.
 #[track_caller]
 pub fn check(quantities: &BTreeMap<String, u64>, calls: &[Call], steps_max: u64) -> Verdict {
     let called: BTreeSet<&String> = calls.iter().map(|call| &call.promotion).collect();

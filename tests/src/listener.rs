@@ -1,8 +1,8 @@
-//! Somebody who listens to `GET /v1/events`, as browsers do: it keeps the last id, and can
-//! come back with it to any node.
+//! A client for the server-sent events of `GET /v1/events`. Like a browser, it keeps the last event
+//! id and can resume from it on any node.
 //!
-//! Invariant: it waits no longer than any request may take, and a test that waits in vain
-//! says what was heard until then.
+//! Invariant: it waits no longer than the request timeout, and a failure shows the events received
+//! so far.
 
 use crate::{Client, contract};
 use serde_json::Value;
@@ -17,13 +17,13 @@ pub struct Listener {
 }
 
 impl Client {
-    /// Listens for the first time.
+    /// Subscribes to events.
     #[track_caller]
     pub fn listen(&self) -> Listener {
         self.listen_after("")
     }
 
-    /// Listens after the message with this id.
+    /// Subscribes to the events after the one with this id.
     #[track_caller]
     pub fn listen_after(&self, id: &str) -> Listener {
         let address = format!("http://{}/v1/events", self.address());
@@ -40,12 +40,12 @@ impl Client {
 }
 
 impl Listener {
-    /// The id of the last message.
+    /// The id of the last event.
     pub fn last_id(&self) -> &str {
         &self.last_id
     }
 
-    /// The next message, as in `sold_out A`; `None` where the node ends the connection.
+    /// The next event, such as `sold_out A`, or `None` if the node closes the connection.
     #[track_caller]
     pub fn hear(&mut self) -> Option<String> {
         let (mut event, mut promotion) = (String::new(), None);
@@ -59,7 +59,7 @@ impl Listener {
                     contract::check_event(&data);
                     promotion = data["promotion_id"].as_str().map(str::to_owned);
                 }
-                // The end of a message, or of a comment.
+                // An empty line ends an event or a comment.
                 _ if line.is_empty() => {
                     if let Some(promotion) = promotion.take() {
                         self.heard.push(format!("{event} {promotion}"));
@@ -72,7 +72,7 @@ impl Listener {
         None
     }
 
-    /// The next message is this one.
+    /// Asserts that the next event is `message`.
     #[track_caller]
     pub fn hears(&mut self, message: &str) -> &mut Self {
         assert_eq!(

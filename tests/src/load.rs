@@ -1,6 +1,7 @@
-//! A steady load of grabs from several threads that remembers what was acknowledged.
+//! Background load for one node: several threads send grabs and record which were acknowledged.
 //!
-//! Invariant: an order is remembered as acknowledged only after its `200` was read to the end.
+//! Invariant: an order counts as acknowledged only after its `200` response has been read
+//! completely.
 
 use crate::{Client, Random};
 use serde_json::{Value, json};
@@ -8,12 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-/// A grab the node said yes to.
+/// A grab that the node granted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acknowledged {
-    /// What was sent, to send it again.
+    /// The request body, for retries.
     pub body: Value,
-    /// When it has to be paid, as answered.
+    /// The payment deadline in the response.
     pub pay_by: String,
 }
 
@@ -49,11 +50,11 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts `threads` buyers that grab from `promotions`, one or two
-    /// at a time, until [`Self::stop`].
+    /// Starts `threads` buyers that grab one or two items of `promotions` per order, until
+    /// [`Self::stop`].
     ///
-    /// Order ids start with `name`, which must be fresh. A worker ends by itself
-    /// when the node no longer answers.
+    /// Order ids start with `name`, which must be unused. A buyer stops by itself when the node no
+    /// longer responds.
     pub fn start(
         client: &Client,
         name: &str,
@@ -64,7 +65,8 @@ impl Load {
         let shared = Arc::new(Shared::default());
         let workers = (0..threads)
             .map(|thread| {
-                // Connections of its own: a worker must not wait for another's.
+                // Each buyer has its own connection pool, so that buyers do not wait for each
+                // other.
                 let client = Client::new(client.address());
                 let (shared, promotions) = (Arc::clone(&shared), promotions.to_vec());
                 let (name, mut random) = (format!("{name}-{thread}"), random.fork(thread));
@@ -76,12 +78,13 @@ impl Load {
         Self { shared, workers }
     }
 
-    /// Grabs acknowledged so far.
+    /// The number of grabs acknowledged so far.
     pub fn acknowledged(&self) -> usize {
         self.shared.count.load(Ordering::Relaxed)
     }
 
-    /// Ends the load and gives what was acknowledged and what was left without an answer.
+    /// Stops the load. Returns the acknowledged grabs, and the bodies of grabs with an unknown
+    /// outcome.
     pub fn stop(self) -> (Vec<Acknowledged>, Vec<Value>) {
         self.shared.stop.store(true, Ordering::Relaxed);
         for worker in self.workers {

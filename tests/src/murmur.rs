@@ -1,9 +1,9 @@
-//! Where a promotion lives: MurmurHash64A of its id with the seed 0x1234ABCD, modulo sixteen.
+//! Computes a promotion's shard: MurmurHash64A of its id with the seed 0x1234ABCD, modulo 16.
 //!
-//! Invariant: written from the published algorithm (Austin Appleby, `MurmurHash64A`, public
-//! domain), not from the product.
+//! Invariant: this follows the published algorithm (Austin Appleby, `MurmurHash64A`, public domain)
+//! and shares no code with the product.
 
-/// Shards of a cluster.
+/// The number of shards in a cluster.
 pub const SHARDS: u64 = 16;
 
 const SEED: u64 = 0x1234_ABCD;
@@ -15,13 +15,13 @@ pub fn shard_of(id: &str) -> u64 {
     murmur64a(id.as_bytes()) % SHARDS
 }
 
-/// An id that starts with `stem` and lives on another shard than every id in `others`.
+/// An id that starts with `stem` and shares its shard with none of `others`.
 pub fn id_on_another_shard(stem: &str, others: &[&str]) -> String {
     let taken: Vec<u64> = others.iter().map(|id| shard_of(id)).collect();
     first_id(stem, |shard| !taken.contains(&shard))
 }
 
-/// An id that starts with `stem` and lives on `shard`.
+/// An id that starts with `stem` and maps to `shard`.
 pub fn id_on_shard(stem: &str, shard: u64) -> String {
     first_id(stem, |found| found == shard)
 }

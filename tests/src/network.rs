@@ -1,12 +1,11 @@
-//! A network of hosts for nodes, on which packets can be lost between any two, each way by itself.
+//! A virtual network that can drop packets between any two hosts, in each direction separately.
 //!
-//! A host is a network namespace of Linux with one interface. All are plugged into one bridge,
-//! which stands in a namespace too: the machine's own network is not touched. Packets to a host
-//! are lost when the sender has a wrong hardware address for it: nobody is told, connections stay
-//! open, as with a cable that is cut.
+//! A host is a Linux network namespace with one interface. All hosts connect to a bridge in a
+//! namespace of its own, so the machine's network is untouched. To drop packets, the sender gets a
+//! wrong MAC address for the receiver. As with a cut cable, there is no error and connections stay
+//! open.
 //!
-//! Invariant: what was laid is gone when the network is dropped. It
-//! takes root and the program `ip`.
+//! Invariant: all namespaces are deleted on drop. This needs root and the `ip` command.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -20,21 +19,21 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// Where `ip` keeps the namespaces that it has named.
+/// Where `ip` stores named namespaces.
 const NAMESPACES: &str = "/run/netns";
 
-/// A hardware address that no host has.
+/// A MAC address that no host has.
 const NOBODY: &str = "02:00:00:00:00:01";
 
 const LOCK: &str = "no holder of this lock panics";
 
-/// Hosts that can talk with each other, until told otherwise.
+/// A set of hosts, initially all connected.
 #[derive(Debug)]
 pub struct Network {
-    /// The namespace of the bridge; the hosts' begin with it.
+    /// The name of the bridge's namespace, and the prefix of the hosts' namespaces.
     name: String,
     hosts: BTreeMap<u64, Host>,
-    /// From whom to whom packets are lost.
+    /// The (sender, receiver) pairs whose packets are dropped.
     lost: Mutex<Vec<(u64, u64)>>,
 }
 
@@ -46,7 +45,7 @@ pub struct Host {
 }
 
 impl Network {
-    /// A network without hosts; `Err` says why there is none.
+    /// Creates a network without hosts, or returns the reason why that is not possible.
     pub fn lay() -> Result<Self, String> {
         static LAID: AtomicU32 = AtomicU32::new(0);
         if !rustix::process::getuid().is_root() {
@@ -66,7 +65,7 @@ impl Network {
         Ok(network)
     }
 
-    /// A new host, of a number from 1 to 250.
+    /// Adds a host. `number` must be from 1 to 250.
     pub fn host(&mut self, number: u64) -> Result<Host, String> {
         let last = u8::try_from(number).expect("few hosts");
         let host = Host {
@@ -86,14 +85,14 @@ impl Network {
         Ok(host)
     }
 
-    /// From now on nothing passes between this host and any other.
+    /// Drops all packets to and from this host.
     #[track_caller]
     pub fn isolate(&self, number: u64) {
         self.mute(number);
         self.deafen(number);
     }
 
-    /// From now on nobody hears this host, which hears all.
+    /// Drops all packets that this host sends.
     #[track_caller]
     pub fn mute(&self, number: u64) {
         for other in self.hosts.keys().filter(|other| **other != number) {
@@ -101,7 +100,7 @@ impl Network {
         }
     }
 
-    /// From now on this host hears nobody, and all hear it.
+    /// Drops all packets that are sent to this host.
     #[track_caller]
     pub fn deafen(&self, number: u64) {
         for other in self.hosts.keys().filter(|other| **other != number) {
@@ -109,7 +108,7 @@ impl Network {
         }
     }
 
-    /// From now on nothing passes between these two.
+    /// Drops all packets between these two hosts.
     #[track_caller]
     pub fn part(&self, one: u64, other: u64) {
         self.lose(one, other);
@@ -125,7 +124,7 @@ impl Network {
         self.lost.lock().expect(LOCK).push((from, to));
     }
 
-    /// Everything passes again.
+    /// Restores all connectivity.
     #[track_caller]
     pub fn heal(&self) {
         for (from, to) in self.lost.lock().expect(LOCK).drain(..) {
@@ -154,12 +153,13 @@ impl Drop for Network {
 }
 
 impl Host {
-    /// Its address for the other hosts.
+    /// The host's address on the virtual network.
     pub fn address(&self) -> Ipv4Addr {
         self.address
     }
 
-    /// A command that runs `program` there, as the process that is started itself.
+    /// A command that runs `program` on this host. `ip` execs it, so the child's pid is the
+    /// program's.
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("ip");
         command
@@ -168,10 +168,10 @@ impl Host {
         command
     }
 
-    /// Connects to `target` as it is seen from there.
+    /// Connects to `target` from inside this host.
     pub fn connect(&self, target: SocketAddr) -> io::Result<TcpStream> {
         let namespace = File::open(Path::new(NAMESPACES).join(&self.namespace))?;
-        // A thread stays in the namespace that it enters: this one ends with the connection made.
+        // A thread stays in the namespace that it enters, so use a temporary thread.
         let there = std::thread::spawn(move || {
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
             TcpStream::connect(target)

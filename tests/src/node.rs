@@ -1,7 +1,7 @@
-//! One real node: a process of the released binary with its own ports and data directory.
+//! One node: a `qiang serve` process with its own ports and data directory.
 //!
-//! Invariant: a node never outlives the test that started it, and when that test fails, what the
-//! node wrote to its output is printed.
+//! Invariant: a node never outlives the test that started it. If the test fails, the node's log is
+//! printed.
 
 use crate::{Client, Host, PeerProxy, Run, run, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
@@ -16,12 +16,12 @@ use tempfile::TempDir;
 
 /// Long enough for a start on a loaded machine that replays a large log.
 const START_WITHIN: Duration = Duration::from_mins(2);
-/// A drain answers what is in flight, each within the request deadline; more than this is a hang.
+/// A graceful shutdown only waits for in-flight requests, which time out. A longer wait is a hang.
 const STOP_WITHIN: Duration = Duration::from_mins(1);
-/// Lines of a node's output that a failed test prints.
+/// How many lines of the node's log a failed test prints.
 const LOG_LINES_SHOWN: usize = 120;
 
-/// The binary under test: `QIANG_BINARY`, or `qiang` beside the folder of this test's executable.
+/// The binary under test: `QIANG_BINARY`, or `qiang` in the target folder of the test executable.
 pub fn binary() -> PathBuf {
     if let Some(named) = std::env::var_os("QIANG_BINARY") {
         let named = PathBuf::from(named);
@@ -46,10 +46,10 @@ pub fn binary() -> PathBuf {
     beside
 }
 
-/// A port that nothing listens on just now.
+/// Returns a port that is currently free.
 ///
-/// Ports come from below the ephemeral range: a client's outgoing connection never takes
-/// the port of a node that is down for a moment. Tests share the counter.
+/// Ports are below the ephemeral range, so an outgoing connection never takes the port of a node
+/// that is briefly down. All tests share one counter.
 pub fn free_port() -> u16 {
     const FIRST: u16 = 20_000;
     const COUNT: u16 = 12_000;
@@ -65,8 +65,8 @@ pub fn free_port() -> u16 {
     panic!("no free port between {FIRST} and {}", FIRST + COUNT);
 }
 
-/// The first of `count` neighbouring ports that nothing listens on, nor on those 100 above: as many
-/// nodes of a demo, and their peers'. No test is given the same.
+/// Finds `count` consecutive free ports whose peer ports (100 higher) are free too, as a demo
+/// needs, and returns the first. Each call uses a different block of ports.
 pub fn free_neighbours(count: u16) -> u16 {
     const FIRST: u16 = 10_000;
     const BLOCK: u16 = 200;
@@ -84,7 +84,7 @@ pub fn free_neighbours(count: u16) -> u16 {
     panic!("no {count} neighbouring ports are free");
 }
 
-/// How a node is started.
+/// The settings for starting a node.
 #[derive(Debug)]
 pub struct Builder {
     id: u64,
@@ -117,7 +117,7 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// The node's number and data centre; 1 and `a` unless said otherwise.
+    /// Sets the node id and the data centre. The defaults are 1 and `a`.
     #[must_use]
     pub fn number(mut self, id: u64, dc: &str) -> Self {
         self.id = id;
@@ -125,44 +125,44 @@ impl Builder {
         self
     }
 
-    /// Does not tell the node its number.
+    /// Omits `--node-id`.
     #[must_use]
     pub fn unnumbered(mut self) -> Self {
         self.is_numbered = false;
         self
     }
 
-    /// Joins the cluster of the node at this peer address instead of beginning one.
+    /// Joins the cluster at this peer address instead of bootstrapping a new one.
     #[must_use]
     pub fn join(mut self, peer_address: &str) -> Self {
         self.join = Some(peer_address.to_owned());
         self
     }
 
-    /// Runs it on a host of its own. It is reached through a door on this machine, its
-    /// peers only over the hosts' network.
+    /// Runs the node on a virtual host. Tests reach it through a local proxy. Peers reach it only
+    /// over the virtual network.
     #[must_use]
     pub fn on(mut self, host: Host) -> Self {
         self.host = Some(host);
         self
     }
 
-    /// Has its peers find it behind a proxy: whatever they begin passes there, and
-    /// nothing that it begins itself.
+    /// Advertises a proxy as the peer address. Incoming peer connections pass through the proxy,
+    /// and outgoing ones do not.
     #[must_use]
     pub fn behind_proxy(mut self) -> Self {
         self.behind_proxy = true;
         self
     }
 
-    /// Has it serve the public interface at every address of this machine.
+    /// Serves HTTP on all addresses of this machine.
     #[must_use]
     pub fn public(mut self) -> Self {
         self.is_public = true;
         self
     }
 
-    /// The number it is to have.
+    /// The node id.
     pub(crate) fn id(&self) -> u64 {
         self.id
     }
@@ -174,7 +174,7 @@ impl Builder {
         self
     }
 
-    /// Adds flags to `qiang serve`, at every start.
+    /// Adds flags to `qiang serve`, for every start.
     #[must_use]
     pub fn flags(mut self, flags: &[&str]) -> Self {
         self.flags
@@ -198,7 +198,7 @@ impl Builder {
         node
     }
 
-    /// Everything but the process: directories, ports and flags.
+    /// Sets up directories, ports and flags, but does not start the process.
     pub fn prepare(self) -> Node {
         let home = TempDir::with_prefix("qiang-test-").expect("a temporary directory");
         let data_dir = self.data_dir.unwrap_or_else(|| home.path().join("data"));
@@ -238,7 +238,7 @@ impl Builder {
     }
 }
 
-/// A node of the released binary. It is a [`Client`] of itself.
+/// A node under test. It dereferences to a [`Client`] for its HTTP address.
 #[derive(Debug)]
 pub struct Node {
     id: u64,
@@ -246,9 +246,9 @@ pub struct Node {
     dc: String,
     join: Option<String>,
     client: Client,
-    /// Its public address where it runs.
+    /// The HTTP address that the node listens on.
     listens: SocketAddr,
-    /// The same for clients on this machine: another one if it runs on a host of its own.
+    /// The HTTP address that tests connect to. It is a proxy's if the node runs on a virtual host.
     asked: SocketAddr,
     host: Option<Host>,
     _door: Option<PeerProxy>,
@@ -271,28 +271,28 @@ impl Deref for Node {
 }
 
 impl Node {
-    /// A fresh one-node cluster with default settings, ready to serve.
+    /// Starts a single-node cluster with default settings and waits until it is ready.
     #[track_caller]
     pub fn start() -> Self {
         Self::builder().start()
     }
 
-    /// A node with settings of its own.
+    /// Returns a builder for a node with custom settings.
     pub fn builder() -> Builder {
         Builder::default()
     }
 
-    /// Where the data lives.
+    /// The data directory.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    /// The public address, `127.0.0.1:port`.
+    /// The HTTP address, `127.0.0.1:port`.
     pub fn http_address(&self) -> String {
         self.asked.to_string()
     }
 
-    /// The address for other nodes: `127.0.0.1:port`, or that of its host or its proxy.
+    /// The address for other nodes: `127.0.0.1:port`, or that of its virtual host or its proxy.
     pub fn peer_address(&self) -> String {
         match &self.proxy {
             Some(proxy) => proxy.address().to_string(),
@@ -300,7 +300,7 @@ impl Node {
         }
     }
 
-    /// The proxy on the way of its peers to it.
+    /// The proxy that peers use to reach this node.
     #[track_caller]
     pub fn proxy(&self) -> &PeerProxy {
         self.proxy.as_ref().expect("a node behind a proxy")
@@ -314,28 +314,28 @@ impl Node {
         format!("{host}:{}", self.peer)
     }
 
-    /// Its number in the cluster.
+    /// The node id.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// Its data centre.
+    /// The node's data centre.
     pub fn dc(&self) -> &str {
         &self.dc
     }
 
-    /// Whether its process was started and not stopped since.
+    /// Whether the test has started the process and not stopped it since.
     pub fn is_running(&self) -> bool {
         self.child.is_some()
     }
 
-    /// The process id; a panic where the node is down.
+    /// The process id. Panics if the node is not running.
     #[track_caller]
     pub fn pid(&self) -> u32 {
         self.child.as_ref().expect("the node runs").id()
     }
 
-    /// `kill -9`: nothing is flushed, nobody is told.
+    /// Kills the process with SIGKILL, so that it flushes nothing and notifies no peer.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("a process of ours can be killed");
@@ -343,22 +343,22 @@ impl Node {
         }
     }
 
-    /// SIGTERM, without waiting for the end.
+    /// Sends SIGTERM without waiting for the process to exit.
     pub fn ask_to_stop(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// SIGSTOP: the process stands still until [`Self::go_on`].
+    /// Pauses the process with SIGSTOP until [`Self::resume`].
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// SIGCONT.
+    /// Resumes a paused process with SIGCONT.
     pub fn go_on(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// SIGHUP: it reads tokens and certificate again.
+    /// Sends SIGHUP, which reloads the tokens and the certificate.
     pub fn hang_up(&self) {
         self.signal(Signal::HUP);
     }
@@ -371,7 +371,7 @@ impl Node {
         kill_process(pid, signal).expect("a signal reaches the node");
     }
 
-    /// Waits for the end of the process.
+    /// Waits for the process to exit.
     #[track_caller]
     pub fn wait_exit(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("the node runs");
@@ -385,7 +385,7 @@ impl Node {
         status
     }
 
-    /// SIGTERM and the end of the process: a drain.
+    /// Shuts the node down gracefully with SIGTERM and waits for it to exit.
     #[track_caller]
     pub fn stop_gracefully(&mut self) -> ExitStatus {
         self.ask_to_stop();
@@ -399,12 +399,12 @@ impl Node {
         self.wait_ready();
     }
 
-    /// Has another program run the node from its next start on.
+    /// Uses another binary from the next start on.
     pub fn run_by(&mut self, program: &Path) {
         program.clone_into(&mut self.program);
     }
 
-    /// Starts the process again without waiting for readiness.
+    /// Starts the process without waiting for readiness.
     #[track_caller]
     pub fn launch(&mut self, bootstrap: bool) {
         assert!(self.child.is_none(), "the node runs already");
@@ -420,11 +420,11 @@ impl Node {
             .spawn()
             .unwrap_or_else(|error| panic!("starting {command:?}: {error}"));
         self.child = Some(child);
-        // A new process, new connections: a request must not fail on one of the dead process.
+        // Use a new connection pool, so that no request fails on a connection to the old process.
         self.client = Client::new(&self.http_address());
     }
 
-    /// Runs `qiang serve` on this node's data and waits for its end: for starts that must fail.
+    /// Runs `qiang serve` on this node's data until it exits. Use it for starts that must fail.
     #[track_caller]
     pub fn serve_and_fail(&self, bootstrap: bool) -> Run {
         run(&mut self.serve_command(bootstrap))
@@ -445,7 +445,7 @@ impl Node {
             .args(&self.flags)
             .current_dir(self.home.path())
             .env("NO_COLOR", "1")
-            // The default writes 64 MiB at each start, which is most of what a short test costs.
+            // The default preallocates 64 MiB at each start, which would dominate a short test.
             .env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576")
             .envs(self.environment.iter().map(|(name, value)| (name, value)));
         if self.is_numbered {
@@ -462,7 +462,7 @@ impl Node {
         command
     }
 
-    /// Waits until the node says that it is ready.
+    /// Waits until `/readyz` returns 200.
     #[track_caller]
     pub fn wait_ready(&mut self) {
         let deadline = Instant::now() + START_WITHIN;
@@ -481,7 +481,7 @@ impl Node {
                 Instant::now() < deadline,
                 "not ready within {START_WITHIN:?}: {state}"
             );
-            // Not a synchronisation: only the pause between two looks.
+            // The polling interval.
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -493,8 +493,8 @@ impl Node {
             .expect("a child can be waited for")
     }
 
-    /// What the node wrote to stdout and stderr so far, but for a line that is still being written:
-    /// a file that grows over the end of a page shows half of it for a moment.
+    /// The node's stdout and stderr so far. An incomplete last line is omitted, because a write
+    /// that crosses a page boundary can briefly be half visible.
     pub fn log(&self) -> String {
         let mut bytes = fs::read(self.log_path()).unwrap_or_default();
         let whole = bytes.iter().rposition(|byte| *byte == b'\n');
@@ -506,13 +506,12 @@ impl Node {
         self.home.path().join("node.log")
     }
 
-    /// A scratch file of this test, deleted with the node.
+    /// A path for a temporary file that is deleted with the node.
     pub fn scratch(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }
 
-    /// Whether the system may back its memory with huge pages, from `/proc`;
-    /// `None` where that is not told.
+    /// Whether the process may use transparent huge pages, or `None` if `/proc` does not report it.
     pub fn may_have_huge_pages(&self) -> Option<bool> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).ok()?;
         let told = status

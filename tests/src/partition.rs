@@ -1,12 +1,11 @@
-//! A way between two nodes that can be cut: a TCP proxy.
+//! A TCP proxy that can drop or throttle traffic.
 //!
-//! To stand between nodes, a proxy's address is announced as a node's peer address, and its
-//! target is where that node listens. A proxy whose target is on a [`Host`] is the door to
-//! that host for clients outside.
+//! To put it between nodes, a node advertises the proxy's address as its peer address. A proxy can
+//! also forward into a [`Host`], so that clients outside the virtual network can reach it.
 //!
-//! Invariant: what a connection delivers is a beginning of what was sent, without holes, as with
-//! any TCP. So one that lost bytes in a cut never delivers any more: it stays open and silent
-//! while the cut lasts, and is closed by [`PeerProxy::heal`].
+//! Invariant: as with real TCP, a connection delivers a prefix of the bytes sent, without gaps. So
+//! a connection that has lost bytes never delivers more. It stays open and silent during the cut,
+//! and [`TcpProxy::heal`] closes it.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -30,7 +29,7 @@ pub struct PeerProxy {
 #[derive(Debug)]
 struct Shared {
     target: SocketAddr,
-    /// Where the target is, if not on this machine's own network.
+    /// The virtual host of the target, if it has one.
     host: Option<Host>,
     state: Mutex<State>,
 }
@@ -39,27 +38,27 @@ struct Shared {
 struct State {
     cut: bool,
     ended: bool,
-    /// What passes each way of each connection, where it is not as fast as it goes.
+    /// The bandwidth limit per connection and direction, if any.
     bytes_per_second: Option<u32>,
     connections: Vec<Arc<Connection>>,
 }
 
 #[derive(Debug)]
 struct Connection {
-    /// Both ends; without a target's, it was made during a cut and leads nowhere.
+    /// The client's socket and the target's. A connection accepted during a cut has no target
+    /// socket.
     ends: Vec<TcpStream>,
-    /// Written with the state locked: a cut that was healed marks none.
+    /// Written only while the state is locked, so that no connection is marked after `heal`.
     has_lost_bytes: AtomicBool,
 }
 
 impl PeerProxy {
-    /// A proxy to `target` on a free loopback port; everything passes until told otherwise. Nobody
-    /// needs to listen at `target` yet.
+    /// Starts a proxy to `target` on a free loopback port. The target need not be listening yet.
     pub fn start(target: SocketAddr) -> Self {
         Self::start_with(target, None)
     }
 
-    /// As [`Self::start`], to a `target` as it is seen on `host`.
+    /// Like [`Self::start`], for a `target` inside `host`.
     pub fn start_into(host: Host, target: SocketAddr) -> Self {
         Self::start_with(target, Some(host))
     }
@@ -80,7 +79,7 @@ impl PeerProxy {
                 if listening.state().ended {
                     return;
                 }
-                // Otherwise whoever connected has gone since.
+                // An error means that the client has already disconnected.
                 if let Ok(near) = near {
                     listening.connect(near);
                 }
@@ -93,24 +92,23 @@ impl PeerProxy {
         }
     }
 
-    /// Where to connect instead of the target.
+    /// The address that the proxy listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Bytes are lost in both directions from now on, but for those just being handed over. Nobody
-    /// is told: connections stay open, and new ones are accepted and lead nowhere.
+    /// Silently drops all further bytes in both directions, except those already being forwarded.
+    /// Connections stay open, and new ones are accepted but not forwarded.
     pub fn cut(&self) {
         self.shared.state().cut = true;
     }
 
-    /// From now on so much passes each way of each connection.
+    /// Limits the bandwidth of each connection in each direction.
     pub fn slow_down(&self, bytes_per_second: u32) {
         self.shared.state().bytes_per_second = Some(bytes_per_second);
     }
 
-    /// Everything passes again. Connections that lost bytes are closed, so
-    /// that their ends connect again.
+    /// Ends the cut. Connections that lost bytes are closed, so that their clients reconnect.
     pub fn heal(&self) {
         let mut state = self.shared.state();
         state.cut = false;
@@ -127,10 +125,11 @@ impl PeerProxy {
 impl Drop for PeerProxy {
     fn drop(&mut self) {
         self.shared.state().ended = true;
-        // The listener waits for a connection: this is one.
+        // Wake the listener thread, which is blocked in `accept`.
         drop(TcpStream::connect(self.address));
         if let Some(listener) = self.listener.take() {
-            // A panic there was reported by its own thread; here it would hide the test's.
+            // That thread has already reported any panic. Repeating it here would hide the test's
+            // own.
             drop(listener.join());
         }
         for connection in self.shared.state().connections.drain(..) {
@@ -144,7 +143,8 @@ impl Shared {
         self.state.lock().expect(LOCK)
     }
 
-    /// Connects a newcomer with the target; where nobody listens there, it is hung up on.
+    /// Connects a new client to the target. Closes the client's connection if the target is not
+    /// listening.
     fn connect(self: &Arc<Self>, near: TcpStream) {
         let mut ends = vec![near];
         let is_cut = self.state().cut;
@@ -165,10 +165,10 @@ impl Shared {
         });
         let mut state = self.state();
         if is_cut && !state.cut {
-            // Healed meanwhile: nobody else would close it.
+            // The cut ended in the meantime, so `heal` will not close this connection.
             return connection.close();
         }
-        // Those that are over are known to nobody else.
+        // Forget finished connections, which no copy thread references any more.
         state.connections.retain(|connection| {
             Arc::strong_count(connection) > 1 || connection.has_lost_bytes.load(Ordering::Relaxed)
         });
@@ -182,7 +182,7 @@ impl Shared {
         }
     }
 
-    /// Hands on what comes from one end until that is over.
+    /// Forwards bytes from one socket to the other until the stream ends.
     fn copy(&self, connection: &Connection, from: usize) {
         let (mut from, mut to) = (&connection.ends[from], &connection.ends[1 - from]);
         let mut chunk = [0; 16 << 10];
@@ -196,7 +196,7 @@ impl Shared {
             }
             match read {
                 Ok(1..) if is_lost => {}
-                // Nor does the other end hear that this one is closed.
+                // During a cut, the close is not forwarded either.
                 _ if is_lost => return,
                 Ok(0) => return drop(to.shutdown(Shutdown::Write)),
                 Ok(count) if to.write_all(&chunk[..count]).is_ok() => {}
@@ -205,7 +205,7 @@ impl Shared {
         }
     }
 
-    /// Whether what has just come on a connection is lost, and with it all that comes after.
+    /// Whether the bytes just read must be dropped. Once true, it stays true for this connection.
     fn loses(&self, connection: &Connection) -> bool {
         let state = self.state();
         connection
@@ -218,7 +218,7 @@ impl Shared {
 impl Connection {
     fn close(&self) {
         for end in &self.ends {
-            // One that is closed already is what was wanted.
+            // An error means that the socket is already closed.
             drop(end.shutdown(Shutdown::Both));
         }
     }
@@ -242,7 +242,7 @@ mod tests {
         far_of_busy.read_exact(&mut heard).unwrap();
 
         proxy.cut();
-        // More than any buffer on the way holds: the bytes really go somewhere.
+        // This is more than the socket buffers hold, so the proxy must really drop the bytes.
         busy.write_all(&vec![b'x'; 50_000_000]).unwrap();
         proxy.heal();
 

@@ -1,11 +1,12 @@
-//! Places for whole clusters. Tests run side by side, since most of them wait; a cluster under load
-//! keeps processors busy, and beside many of them no node keeps its promises about time.
+//! Limits how many clusters run at once. Many tests run in parallel because most of them only wait.
+//! But a cluster under load uses much CPU, and too many of them would make nodes miss their
+//! deadlines.
 //!
-//! Invariant: a test takes one place at most, so that none waits for another's for ever.
+//! Invariant: a test holds at most one permit, so tests cannot deadlock.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// Clusters that run at the same time: one more than there are cores.
+/// The maximum number of concurrent clusters: the number of cores plus one.
 fn places() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from) + 1
 }
@@ -13,12 +14,12 @@ fn places() -> usize {
 static TAKEN: Mutex<usize> = Mutex::new(0);
 static LEFT: Condvar = Condvar::new();
 
-/// A place, until it is dropped.
+/// A permit to run one cluster. It is released on drop.
 #[derive(Debug)]
 pub struct Place(());
 
 impl Place {
-    /// Waits until there is one.
+    /// Waits for a free permit.
     pub fn take() -> Self {
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
         let is_full = |taken: &mut usize| *taken >= places();

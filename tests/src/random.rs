@@ -1,16 +1,17 @@
-//! A small reproducible random source for workloads.
+//! A small, reproducible random number generator for workloads.
 //!
-//! Invariant: the whole sequence follows from one printed seed; `TEST_SEED=N` repeats a run.
+//! Invariant: one printed seed determines the whole sequence. `TEST_SEED=N` repeats a run.
 
 use std::time::SystemTime;
 
-/// SplitMix64 (Steele, Lea, Flood 2014): good enough to mix a workload, and the same everywhere.
+/// SplitMix64 (Steele, Lea, Flood 2014): good enough for a workload, and identical on all
+/// platforms.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// A source from `TEST_SEED` or from the clock; the seed goes to stderr, which the
-    /// test runner shows on a failure.
+    /// Seeds a generator from `TEST_SEED` or the clock. The seed is printed to stderr, which the
+    /// test runner shows on failure.
     pub fn from_environment() -> Self {
         let seed = std::env::var("TEST_SEED").map_or_else(
             |_| crate::millis_since_epoch(SystemTime::now()).unsigned_abs(),
@@ -20,7 +21,7 @@ impl Random {
         Self(seed)
     }
 
-    /// A source of its own for worker `index`, so that one seed fixes what every thread asks for.
+    /// Derives a generator for worker `index`, so that one seed determines every thread's requests.
     #[must_use]
     pub fn fork(&self, index: u64) -> Self {
         let mut forked = Self(self.0 ^ index.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
@@ -37,13 +38,12 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`; the modulo's bias does not matter for
-    /// the small bounds of a workload.
+    /// A number below `bound`. The modulo bias is negligible for the small bounds of a workload.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.bits() % bound
     }
 
-    /// One element of `choices`.
+    /// A random element of `choices`.
     pub fn pick<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
         let index = usize::try_from(self.below(choices.len() as u64)).expect("below a length");
         &choices[index]

@@ -1,33 +1,33 @@
-//! Bytes on a TCP connection, for what no HTTP client would send.
+//! A raw TCP connection, for requests that no HTTP client would send.
 //!
-//! Invariant: every read has a deadline, so that a server that never answers fails
-//! the test instead of hanging it.
+//! Invariant: every read has a timeout, so a server that never responds fails the test instead of
+//! hanging it.
 
 use crate::Answer;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
-/// A connection to be misused.
+/// A TCP connection that sends arbitrary bytes and parses HTTP responses.
 #[derive(Debug)]
 pub struct Raw {
     stream: TcpStream,
     buffer: Vec<u8>,
 }
 
-/// How a read ended.
+/// The result of a read.
 #[derive(Debug)]
 pub enum RawAnswer {
-    /// A whole HTTP answer.
+    /// A complete HTTP response.
     Answer(Answer),
-    /// The server closed the connection without one; what came before is given.
+    /// The server closed the connection before a complete response. Holds the bytes received.
     Closed(String),
-    /// Nothing more came in time; what came before is given.
+    /// The read timed out. Holds the bytes received.
     Silent(String),
 }
 
 impl RawAnswer {
-    /// The answer; a panic where the server closed or was silent.
+    /// Returns the response. Panics if the connection was closed or the read timed out.
     #[track_caller]
     pub fn answer(self) -> Answer {
         match self {
@@ -50,8 +50,8 @@ impl Raw {
         }
     }
 
-    /// Sends bytes. A connection that the server has closed meanwhile is no failure of the
-    /// test: its answer may be waiting.
+    /// Sends bytes. It is not an error if the server has closed the connection, because its
+    /// response may still be readable.
     pub fn send(&mut self, bytes: impl AsRef<[u8]>) -> &mut Self {
         let written = self.stream.write_all(bytes.as_ref());
         if let Err(error) = written {
@@ -64,7 +64,7 @@ impl Raw {
         self
     }
 
-    /// Sends a request head and body, with the length given.
+    /// Sends a well-formed request with a `content-length` header.
     pub fn request(&mut self, method: &str, path: &str, body: impl AsRef<[u8]>) -> &mut Self {
         let body = body.as_ref();
         let head = format!(
@@ -74,7 +74,7 @@ impl Raw {
         self.send(head).send(body)
     }
 
-    /// Says that nothing more will be sent, and goes on reading.
+    /// Half-closes the connection. Reading is still possible.
     pub fn finish_sending(&mut self) -> &mut Self {
         self.stream
             .shutdown(Shutdown::Write)
@@ -82,7 +82,8 @@ impl Raw {
         self
     }
 
-    /// Reads until one answer is whole, the server closes, or `within` has passed.
+    /// Reads until a response is complete, the server closes the connection, or `within` has
+    /// passed.
     pub fn read(&mut self, within: Duration) -> RawAnswer {
         let deadline = Instant::now() + within;
         loop {
@@ -111,8 +112,8 @@ impl Raw {
         String::from_utf8_lossy(&self.buffer).into_owned()
     }
 
-    /// Takes the first answer out of the buffer once its head and, by its
-    /// content-length, its body are there.
+    /// Removes the first response from the buffer, if its headers and its `content-length` bytes of
+    /// body have arrived.
     fn take_answer(&mut self) -> Option<Answer> {
         let end = self
             .buffer

@@ -1,6 +1,6 @@
-//! Redis's protocol, as a client speaks it, and a real Redis, where this machine has one.
+//! A minimal Redis (RESP) client, and a real Redis server for comparison.
 //!
-//! Invariant: every read has a deadline, and a server never outlives the test that started it.
+//! Invariant: every read has a timeout, and a server never outlives the test that started it.
 
 use crate::{free_port, wait_until};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -8,12 +8,12 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Ample for a busy machine.
+/// Long enough for a busy machine.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
 const START_WITHIN: Duration = Duration::from_secs(20);
 
-/// A connection of a Redis client.
+/// A client connection.
 #[derive(Debug)]
 pub struct Redis {
     stream: BufReader<TcpStream>,
@@ -33,13 +33,14 @@ impl Redis {
         }
     }
 
-    /// Sends a command, its words between blanks, and reads the answer: see [`Self::read`].
+    /// Sends a command whose arguments are separated by spaces, and returns the reply in the format
+    /// of [`Self::read`].
     #[track_caller]
     pub fn ask(&mut self, command: &str) -> String {
         self.ask_all(&[command]).remove(0)
     }
 
-    /// Sends commands at once, and reads their answers.
+    /// Pipelines the commands and returns their replies.
     #[track_caller]
     pub fn ask_all(&mut self, commands: &[&str]) -> Vec<String> {
         let sent: String = commands
@@ -50,19 +51,19 @@ impl Redis {
         commands.iter().map(|_| self.read()).collect()
     }
 
-    /// Sends a command of these words.
+    /// Like [`Self::call`], for arguments that may contain spaces.
     #[track_caller]
     pub fn ask_words(&mut self, words: &[&str]) -> String {
         self.send(written(words));
         self.read()
     }
 
-    /// Sends bytes. A connection that was closed meanwhile is no failure of the test.
+    /// Sends bytes. It is not an error if the server has closed the connection.
     pub fn send(&mut self, bytes: impl AsRef<[u8]>) {
         let _ = self.stream.get_mut().write_all(bytes.as_ref());
     }
 
-    /// Reads these bytes, and a panic where others come.
+    /// Asserts that exactly these bytes come next.
     #[track_caller]
     pub fn expect(&mut self, bytes: &str) {
         let mut read = vec![0; bytes.len()];
@@ -70,8 +71,8 @@ impl Redis {
         assert_eq!(String::from_utf8_lossy(&read), bytes);
     }
 
-    /// The next answer: a text as it is, `-` and an error, `nil`, `[a, b]` or `{a: b}`; `closed`
-    /// where there is none any more.
+    /// Reads the next reply as text: a plain string, `-` followed by an error, `nil`, `[a, b]` or
+    /// `{a: b}`. Returns `closed` at the end of the stream.
     #[track_caller]
     pub fn read(&mut self) -> String {
         let mut line = String::new();
@@ -108,7 +109,7 @@ impl Redis {
     }
 }
 
-/// A command as it is sent.
+/// Encodes a command as a RESP array.
 fn written(words: &[&str]) -> String {
     let words = words
         .iter()
@@ -117,7 +118,7 @@ fn written(words: &[&str]) -> String {
     format!("*{}\r\n{}", words.len(), words.concat())
 }
 
-/// A real Redis without data, which keeps none.
+/// An empty Redis server without persistence.
 #[derive(Debug)]
 pub struct RedisServer {
     child: Child,
@@ -125,7 +126,7 @@ pub struct RedisServer {
 }
 
 impl RedisServer {
-    /// Starts it, if this machine has one.
+    /// Starts the server, or returns `None` if `redis-server` is not installed.
     #[track_caller]
     pub fn start() -> Option<Self> {
         let port = free_port().to_string();
@@ -143,7 +144,7 @@ impl RedisServer {
         Some(server)
     }
 
-    /// Where it listens, `host:port`.
+    /// The server's address, as `host:port`.
     pub fn address(&self) -> &str {
         &self.address
     }

@@ -1,14 +1,14 @@
-//! Promotions, grabs and orders as the verbs of a test's story.
+//! Builders and handles for promotions, grabs and orders, on top of the HTTP client.
 //!
-//! Invariant: a draft sends exactly what it says, nothing more; only `promotion_id` and `quantity`
-//! of a promotion are there unasked.
+//! Invariant: a builder sends only the fields that the test sets, plus defaults for the required
+//! ones.
 
 use crate::{Answer, Client, rfc3339, wait_until};
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
 impl Client {
-    /// A promotion to be created; a hundred units unless told otherwise.
+    /// Starts building a promotion. The default quantity is 100.
     pub fn promotion(&self, id: &str) -> PromotionDraft<'_> {
         let mut body = Map::new();
         body.insert("promotion_id".into(), id.into());
@@ -20,7 +20,7 @@ impl Client {
         }
     }
 
-    /// A promotion that exists.
+    /// A handle for an existing promotion.
     pub fn offered(&self, id: &str) -> PromotionHandle<'_> {
         PromotionHandle {
             client: self,
@@ -28,8 +28,8 @@ impl Client {
         }
     }
 
-    /// A grab of order `order` by the buyer `pin`, from one address on the
-    /// channel `app` unless told otherwise.
+    /// Starts building a grab of `order` by the buyer `pin`. The defaults are a fixed IP address
+    /// and the channel `app`.
     pub fn grab(&self, order: &str, pin: &str) -> GrabDraft<'_> {
         GrabDraft {
             client: self,
@@ -39,7 +39,7 @@ impl Client {
         }
     }
 
-    /// An order, seen or not.
+    /// A handle for an order, which need not exist.
     pub fn order(&self, id: &str) -> OrderHandle<'_> {
         OrderHandle {
             client: self,
@@ -49,7 +49,7 @@ impl Client {
     }
 }
 
-/// An id as it stands in a path or a query.
+/// Percent-encodes an id for a URL path or query.
 pub fn in_url(id: &str) -> String {
     let byte = |byte: u8| {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
@@ -61,7 +61,7 @@ pub fn in_url(id: &str) -> String {
     id.bytes().map(byte).collect()
 }
 
-/// A promotion about to be created.
+/// Builds a request that creates a promotion.
 #[derive(Debug, Clone)]
 pub struct PromotionDraft<'a> {
     client: &'a Client,
@@ -70,7 +70,7 @@ pub struct PromotionDraft<'a> {
 }
 
 impl<'a> PromotionDraft<'a> {
-    /// Sets any member of the body.
+    /// Sets any field of the body.
     #[must_use]
     pub fn with(mut self, member: &str, value: impl Into<Value>) -> Self {
         self.body.insert(member.to_owned(), value.into());
@@ -83,37 +83,37 @@ impl<'a> PromotionDraft<'a> {
         self
     }
 
-    /// Units offered.
+    /// Sets the initial stock.
     #[must_use]
     pub fn quantity(self, units: u64) -> Self {
         self.with("quantity", units)
     }
 
-    /// Units one order may take.
+    /// Limits the units per order.
     #[must_use]
     pub fn per_order(self, units: u64) -> Self {
         self.limit("per_order", units)
     }
 
-    /// Units over all live orders of one buyer.
+    /// Limits the units in all live orders of one buyer.
     #[must_use]
     pub fn per_pin(self, units: u64) -> Self {
         self.limit("per_pin", units)
     }
 
-    /// Units over all live orders from one address.
+    /// Limits the units in all live orders from one IP address.
     #[must_use]
     pub fn per_ip(self, units: u64) -> Self {
         self.limit("per_ip", units)
     }
 
-    /// Orders that one buyer may let run out.
+    /// Limits how many orders one buyer may let expire.
     #[must_use]
     pub fn unpaid_per_pin(self, orders: u64) -> Self {
         self.limit("unpaid_per_pin", orders)
     }
 
-    /// Attempts in one window.
+    /// Sets the rate limit.
     #[must_use]
     pub fn rate(self, window_ms: u64, attempts: u64) -> Self {
         self.with(
@@ -122,31 +122,31 @@ impl<'a> PromotionDraft<'a> {
         )
     }
 
-    /// Where it is sold.
+    /// Sets the allowed sales channels.
     #[must_use]
     pub fn channels(self, channels: &[&str]) -> Self {
         self.with("channels", json!(channels))
     }
 
-    /// How long an order waits for its payment.
+    /// Sets how long an unpaid order is held.
     #[must_use]
     pub fn payment_timeout_ms(self, ms: u64) -> Self {
         self.with("payment_timeout_ms", ms)
     }
 
-    /// Starts so many milliseconds from now; negative means that it has started.
+    /// Sets the start to `ms` from now. A negative value is in the past.
     #[must_use]
     pub fn starts_in_ms(self, ms: i64) -> Self {
         self.with("starts_at", rfc3339(ms))
     }
 
-    /// Ends so many milliseconds from now.
+    /// Sets the end to `ms` from now.
     #[must_use]
     pub fn ends_in_ms(self, ms: i64) -> Self {
         self.with("ends_at", rfc3339(ms))
     }
 
-    /// The price outside and inside the promotion.
+    /// Sets the regular price and the promotion price.
     #[must_use]
     pub fn price(self, original_cents: u64, promotion_cents: u64) -> Self {
         self.with(
@@ -155,18 +155,18 @@ impl<'a> PromotionDraft<'a> {
         )
     }
 
-    /// What would be sent.
+    /// The request body.
     pub fn body(&self) -> Value {
         Value::Object(self.body.clone())
     }
 
-    /// Asks for the promotion, whatever the answer.
+    /// Sends the request and returns the unchecked response.
     #[track_caller]
     pub fn answer(&self) -> Answer {
         self.client.post("/v1/promotions", &self.body())
     }
 
-    /// Creates the promotion; a panic where it is refused.
+    /// Creates the promotion. Panics if the request is rejected.
     #[track_caller]
     pub fn create(self) -> PromotionHandle<'a> {
         self.answer().expect(201);
@@ -177,11 +177,11 @@ impl<'a> PromotionDraft<'a> {
     }
 }
 
-/// A promotion that exists.
+/// A handle for an existing promotion.
 #[derive(Debug, Clone)]
 pub struct PromotionHandle<'a> {
     client: &'a Client,
-    /// Its id.
+    /// The promotion id.
     pub id: String,
 }
 
@@ -190,19 +190,19 @@ impl PromotionHandle<'_> {
         format!("/v1/promotions/{}", in_url(&self.id))
     }
 
-    /// Reads the promotion, whatever the answer.
+    /// Reads the promotion and returns the unchecked response.
     #[track_caller]
     pub fn answer(&self) -> Answer {
         self.client.get(&self.path())
     }
 
-    /// The promotion as it is now.
+    /// Reads the promotion as JSON.
     #[track_caller]
     pub fn view(&self) -> Value {
         self.answer().expect(200)
     }
 
-    /// One of its numbers; a panic where there is no such member.
+    /// Reads a numeric field. Panics if there is no such field.
     #[track_caller]
     pub fn number(&self, member: &str) -> i64 {
         let view = self.view();
@@ -211,13 +211,13 @@ impl PromotionHandle<'_> {
             .unwrap_or_else(|| panic!("no number {member:?} in {view}"))
     }
 
-    /// Units still to be grabbed.
+    /// Reads the remaining stock.
     #[track_caller]
     pub fn remaining(&self) -> i64 {
         self.number("remaining")
     }
 
-    /// Its state.
+    /// Reads the promotion's state.
     #[track_caller]
     pub fn state(&self) -> String {
         self.view()["state"]
@@ -226,13 +226,13 @@ impl PromotionHandle<'_> {
             .to_owned()
     }
 
-    /// Changes some members.
+    /// Replaces the given fields.
     #[track_caller]
     pub fn patch(&self, change: &Value) -> Answer {
         self.client.patch(&self.path(), change)
     }
 
-    /// Changes what is named, also within a member.
+    /// Applies a JSON merge patch, which can also change nested fields.
     #[track_caller]
     pub fn merge(&self, change: &Value) -> Answer {
         self.client.merge(&self.path(), change)
@@ -244,7 +244,7 @@ impl PromotionHandle<'_> {
         self.client.post_text(&format!("{}/stop", self.path()), "")
     }
 
-    /// Ends the sale and gives its orders back.
+    /// Ends the sale and releases its orders.
     #[track_caller]
     pub fn call_off(&self, refund: bool) -> Answer {
         let path = format!("{}/call-off", self.path());
@@ -258,14 +258,14 @@ impl PromotionHandle<'_> {
             .post_text(&format!("{}/resume", self.path()), "")
     }
 
-    /// Deletes it.
+    /// Deletes the promotion.
     #[track_caller]
     pub fn delete(&self) -> Answer {
         self.client.delete(&self.path())
     }
 
-    /// Asserts `original + added == remaining + held + confirmed` with `added` units added by the
-    /// test, where `held` are the units granted and neither returned nor confirmed.
+    /// Asserts `original + added == remaining + held + confirmed`. `added` is the number of units
+    /// that the test added. `held` is the granted units that are neither returned nor confirmed.
     #[track_caller]
     pub fn balances_with(&self, added: i64) {
         let view = self.view();
@@ -283,7 +283,7 @@ impl PromotionHandle<'_> {
     }
 }
 
-/// A grab about to be sent.
+/// Builds a grab request.
 #[derive(Debug, Clone)]
 pub struct GrabDraft<'a> {
     client: &'a Client,
@@ -291,7 +291,7 @@ pub struct GrabDraft<'a> {
 }
 
 impl GrabDraft<'_> {
-    /// Asks for `quantity` units of `promotion`; each call is one more item.
+    /// Adds an item: `quantity` units of `promotion`.
     #[must_use]
     pub fn of(mut self, promotion: &str, quantity: u64) -> Self {
         let items = self.body["items"].as_array_mut().expect("items are a list");
@@ -299,45 +299,44 @@ impl GrabDraft<'_> {
         self
     }
 
-    /// The buyer's address.
+    /// Sets the buyer's IP address.
     #[must_use]
     pub fn ip(self, ip: &str) -> Self {
         self.with("ip", ip)
     }
 
-    /// The channel it comes from.
+    /// Sets the sales channel.
     #[must_use]
     pub fn channel(self, channel: &str) -> Self {
         self.with("channel", channel)
     }
 
-    /// Sets any member of the body.
+    /// Sets any field of the body.
     #[must_use]
     pub fn with(mut self, member: &str, value: impl Into<Value>) -> Self {
         self.body[member] = value.into();
         self
     }
 
-    /// What would be sent.
+    /// The request body.
     pub fn body(&self) -> Value {
         self.body.clone()
     }
 
-    /// Sends it, whatever the answer.
+    /// Sends the grab and returns the unchecked response.
     #[track_caller]
     pub fn answer(&self) -> Answer {
         self.client.post("/v1/grabs", &self.body)
     }
 
-    /// Sends it and expects the first grant of this order.
+    /// Sends the grab and asserts that it is granted for the first time.
     #[track_caller]
     pub fn granted(&self) -> Value {
         self.outcome(false)
     }
 
-    /// Sends it until it is granted, within `within`: while a leader is elected there
-    /// is none who could grant it, and a node that asks twice tells of the grant it
-    /// made itself as of an earlier one.
+    /// Retries the grab until it is granted, for at most `within`. Use it around failovers: no node
+    /// can grant during an election, and a node's own retry can turn the first grant into a replay.
     #[track_caller]
     pub fn granted_within(&self, within: Duration) -> Value {
         wait_until(within, "the grab is granted", || {
@@ -349,7 +348,7 @@ impl GrabDraft<'_> {
         })
     }
 
-    /// Sends it and expects the earlier answer again.
+    /// Sends the grab and asserts that it is an idempotent replay.
     #[track_caller]
     pub fn replayed(&self) -> Value {
         self.outcome(true)
@@ -365,14 +364,14 @@ impl GrabDraft<'_> {
         body
     }
 
-    /// Sends it and expects a refusal.
+    /// Sends the grab and asserts that it is rejected.
     #[track_caller]
     pub fn refused(&self, status: u16, code: &str) -> Value {
         self.answer().refused(status, code)
     }
 }
 
-/// An order by its id.
+/// A handle for an order.
 #[derive(Debug, Clone)]
 pub struct OrderHandle<'a> {
     client: &'a Client,
@@ -385,26 +384,26 @@ impl OrderHandle<'_> {
         format!("/v1/orders/{}", in_url(&self.id))
     }
 
-    /// Goes straight to the shard of `promotion`.
+    /// Adds `promotion` as a routing hint, so that requests go straight to its shard.
     #[must_use]
     pub fn at(mut self, promotion: &str) -> Self {
         self.query = format!("?promotion_id={}", in_url(promotion));
         self
     }
 
-    /// Reads it, whatever the answer.
+    /// Reads the order and returns the unchecked response.
     #[track_caller]
     pub fn answer(&self) -> Answer {
         self.client.get(&format!("{}{}", self.path(), self.query))
     }
 
-    /// The order as it is now.
+    /// Reads the order as JSON.
     #[track_caller]
     pub fn view(&self) -> Value {
         self.answer().expect(200)
     }
 
-    /// `held`, `confirmed` or `returned`.
+    /// Reads the order's state: `held`, `confirmed` or `returned`.
     #[track_caller]
     pub fn state(&self) -> String {
         self.view()["state"]
@@ -413,27 +412,27 @@ impl OrderHandle<'_> {
             .to_owned()
     }
 
-    /// It was paid.
+    /// Confirms payment.
     #[track_caller]
     pub fn confirm(&self) -> Answer {
         self.client
             .post_text(&format!("{}/confirm{}", self.path(), self.query), "")
     }
 
-    /// Says how it is to be.
+    /// Changes the order with a `PATCH`.
     #[track_caller]
     pub fn change(&self, change: &Value) -> Answer {
         let path = format!("/v1/orders/{}{}", self.id, self.query);
         self.client.patch(&path, change)
     }
 
-    /// Gives it back for this reason.
+    /// Cancels the order with this reason.
     #[track_caller]
     pub fn cancel(&self, reason: &str) -> Answer {
         self.cancel_with(&json!({"reason": reason}))
     }
 
-    /// Gives it back with a body of the test's own.
+    /// Cancels the order with a custom request body.
     #[track_caller]
     pub fn cancel_with(&self, body: &Value) -> Answer {
         self.client

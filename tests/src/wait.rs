@@ -1,22 +1,22 @@
-//! Waiting for a condition with a deadline, the only way a test here waits.
+//! Polls for a condition with a timeout. Tests use this instead of sleeping.
 //!
-//! Invariant: when the deadline passes, the panic names what was waited for
-//! and the last state that was seen. The time for which the machine stood still does not count.
+//! Invariant: on timeout, the panic names the condition and the last observed state. Time during
+//! which the machine was stalled does not count towards the timeout.
 
 use std::io::Write;
 use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// How often a condition is looked at again. Short beside every promise of the contract (one
-/// second), long beside a request.
+/// The polling interval. It is short compared with the documented deadlines (one second), and long
+/// compared with a request.
 const POLL: Duration = Duration::from_millis(5);
 
-/// Looks at the time after which the disk is looked at, too.
+/// The stall detector syncs a byte to disk once in this many ticks.
 const SYNC_EVERY: u64 = 10;
 
-/// Looks at `condition` until it gives `Ok`, at most for `within`; an `Err` carries the
-/// present state for the message.
+/// Polls `condition` until it returns `Ok`, for at most `within`. An `Err` describes the current
+/// state for the timeout message.
 #[track_caller]
 pub fn wait_until<T>(
     within: Duration,
@@ -26,10 +26,9 @@ pub fn wait_until<T>(
     wait_until_by(Instant::now() + within, what, condition)
 }
 
-/// As [`wait_until`], with the deadline as a moment.
+/// Like [`wait_until`], with an absolute deadline.
 ///
-/// The condition is looked at once more after the deadline only if it
-/// was never looked at before it.
+/// The wait fails only if a poll that started after the deadline fails.
 #[track_caller]
 pub fn wait_until_by<T>(
     deadline: Instant,
@@ -46,7 +45,7 @@ pub fn wait_until_by<T>(
             Ok(value) => return value,
             Err(state) => state,
         };
-        // Not a synchronisation: only the pause between two looks at the condition.
+        // The polling interval.
         std::thread::sleep(POLL);
         let stood_still = time_stood_still().saturating_sub(stood_still);
         assert!(
@@ -57,8 +56,8 @@ pub fn wait_until_by<T>(
     }
 }
 
-/// For how long in all, since the first call, the machine kept a thread waiting that asks for
-/// little: to run again a moment later, and now and then to have a byte on the disk.
+/// The total time that the machine has been stalled since the first call. A background thread
+/// measures it as the delay of short sleeps and of occasional one-byte disk syncs.
 pub fn time_stood_still() -> Duration {
     static MS: AtomicU64 = AtomicU64::new(0);
     static WATCH: Once = Once::new();
@@ -80,8 +79,8 @@ pub fn time_stood_still() -> Duration {
     Duration::from_millis(MS.load(Ordering::Relaxed))
 }
 
-/// Whether `condition` came true within `within`; for cleaning up, where a
-/// panic would hide the first one.
+/// Whether `condition` became true within `within`. Use it in cleanup code, where a second panic
+/// would hide the first.
 pub fn comes_true(within: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + within;
     loop {
@@ -92,7 +91,7 @@ pub fn comes_true(within: Duration, mut condition: impl FnMut() -> bool) -> bool
         if asked >= deadline {
             return false;
         }
-        // As above: the pause between two looks.
+        // The polling interval.
         std::thread::sleep(POLL);
     }
 }

@@ -1,9 +1,11 @@
-//! Reading a document's console blocks and comparing what it prints with what really comes.
+//! Parses the `console` blocks of a Markdown document and compares their expected output with the
+//! real output.
 //!
-//! The convention is told at the top of `command_line/readme.rs`. Invariant: text of the document
-//! is either compared or matched by one of the two placeholders; nothing is skipped silently.
+//! `command_line/readme.rs` describes the format. Invariant: all expected text is compared, except
+//! for the `…` placeholder and timestamps. Nothing is silently skipped.
 
-/// The placeholder: inside a line any text, alone on a line any lines.
+/// The placeholder. Within a line it matches any text. Alone on a line it matches any number of
+/// lines.
 const ANYTHING: &str = "…";
 
 /// A fenced block of the document.
@@ -11,32 +13,33 @@ const ANYTHING: &str = "…";
 pub struct Block {
     /// The line of its opening fence, counted from one.
     pub line: usize,
-    /// Whether the fence says `console serving`: its command goes on running until the walk ends.
+    /// Whether the fence is `console serving`. Such a command keeps running until the end of the
+    /// test.
     pub serving: bool,
     /// Its commands.
     pub steps: Vec<Step>,
 }
 
-/// One command and what the document says that it prints.
+/// One command and its expected output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
     /// The line of the command, counted from one.
     pub line: usize,
-    /// The command as printed, continuation lines joined.
+    /// The command, with continuation lines joined.
     pub command: String,
-    /// The lines after it.
+    /// The expected output lines.
     pub printed: Vec<String>,
 }
 
 /// All console blocks of a document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Walk {
-    /// In the order of the document.
+    /// The blocks, in document order.
     pub blocks: Vec<Block>,
 }
 
 impl Walk {
-    /// Extracts the blocks; a panic names the line of what the convention does not allow.
+    /// Extracts the blocks. Panics with the line number if a block is malformed.
     #[track_caller]
     pub fn parse(document: &str) -> Self {
         let mut blocks = Vec::new();
@@ -90,8 +93,8 @@ fn parse_steps(lines: &[(usize, &str)]) -> Vec<Step> {
     steps
 }
 
-/// Whether `actual` is what the document's lines say, with its
-/// placeholders and with any time for a time.
+/// Whether `actual` matches the expected lines. Placeholders match any text, and a timestamp
+/// matches any timestamp.
 pub fn matches_printed(printed: &[String], actual: &str) -> bool {
     let actual: Vec<&str> = actual.lines().map(str::trim_end).collect();
     let printed: Vec<&str> = printed.iter().map(|line| line.trim_end()).collect();
@@ -127,16 +130,16 @@ fn line_matches(printed: &str, actual: &str) -> bool {
     left.len() >= last.len() && left.ends_with(last)
 }
 
-/// The line with every RFC 3339 time in UTC replaced, and runs of spaces as one: a
-/// column may be as wide as it likes.
+/// Masks every RFC 3339 time in UTC and collapses runs of spaces, so that column widths do not
+/// matter.
 fn same_times(line: &str) -> String {
     let words: Vec<String> = line.split_whitespace().map(same_time).collect();
     words.join(" ")
 }
 
 fn same_time(word: &str) -> String {
-    // 2026-06-18T00:20:00Z with or without a fraction, anywhere in the word: JSON
-    // puts quotes and commas around it.
+    // Matches 2026-06-18T00:20:00Z, with or without a fraction. It may be anywhere in the word,
+    // because JSON puts quotes and commas around it.
     const SHAPE: &[u8] = b"0000-00-00T00:00:00";
     let bytes = word.as_bytes();
     let fits = |at: usize| {

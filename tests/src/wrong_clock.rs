@@ -1,4 +1,4 @@
-//! A wall clock that a test sets, by libfaketime. Monotonic clocks stay as they are.
+//! Shifts a node's wall clock with libfaketime. Monotonic clocks are not affected.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::{Builder, skip_missing};
 
-/// The wall clock of the nodes that were given it.
+/// A wall clock that the test controls.
 #[derive(Debug)]
 pub struct WrongClock {
     library: PathBuf,
@@ -15,8 +15,8 @@ pub struct WrongClock {
 }
 
 impl WrongClock {
-    /// One that is so many seconds ahead. Without the library there is none, and "not tested" is
-    /// said.
+    /// Creates a clock that is `seconds` ahead. If libfaketime is not installed, marks the test as
+    /// skipped and returns `None`.
     pub fn ahead(seconds: i64) -> Option<Self> {
         let folders = fs::read_dir("/usr/lib").into_iter().flatten().flatten();
         let mut places = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
@@ -30,14 +30,14 @@ impl WrongClock {
         Some(clock)
     }
 
-    /// It jumps to be so many seconds ahead.
+    /// Makes the clock jump to `seconds` ahead of real time.
     pub fn set_ahead(&self, seconds: i64) {
         let next = self.home.path().join("next");
         fs::write(&next, format!("{seconds:+}\n")).expect("a file in a temporary directory");
         fs::rename(next, self.file()).expect("a file in a temporary directory");
     }
 
-    /// The same node with this clock.
+    /// Configures a node to use this clock.
     pub fn of(&self, node: Builder) -> Builder {
         node.env("LD_PRELOAD", &self.library.to_string_lossy())
             .env("FAKETIME_TIMESTAMP_FILE", &self.file().to_string_lossy())

@@ -1,9 +1,9 @@
-//! Which calls are worth trying next.
+//! Prunes the search: selects the calls that are worth trying next.
 //!
-//! Invariant: a call is left out only where another one is tried that leads to success
-//! whenever it does. The argument is always that of exchange: in an order of calls that uses
-//! the one left out first and the other one later, the two can be swapped, because nothing
-//! in between can tell them apart.
+//! Invariant: a call is pruned only if another call is tried that succeeds whenever the pruned one
+//! would. Each rule rests on an exchange argument: in a valid order that has the pruned call first
+//! and the other one later, the two can be swapped, because no call in between can distinguish
+//! them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -12,8 +12,9 @@ use super::model::{Kind, Standing};
 use super::state::State;
 
 impl State<'_> {
-    /// The calls to try that fit and change the state, the best last: grants, whose answers name
-    /// what remained, then returns, then calls of unknown fate.
+    /// The state-changing calls to try, with the most promising last. Grants are best, because
+    /// their responses give the remaining stock. Then come cancels, then calls with unknown
+    /// outcomes.
     pub fn choices(&self) -> Vec<usize> {
         let fits = |call: &usize| self.standing(*call) == Standing::Effect;
         let fitting: Vec<usize> = self.open().filter(fits).collect();
@@ -23,9 +24,9 @@ impl State<'_> {
         choices
     }
 
-    /// Grants that fit now and ask for the same quantity saw the same number: the
-    /// one with the earliest deadline stands for all, unless another call of its
-    /// order may come before its deadline.
+    /// Grants that fit now and have the same quantity saw the same remaining stock. So only the one
+    /// that completes first is tried, plus any whose order has another call that may come before it
+    /// completes.
     fn grants(&self, fitting: &[usize]) -> Vec<usize> {
         let granted = |call: &usize| self.item(*call).kind == Kind::Granted;
         let mut grants: Vec<usize> = fitting.iter().copied().filter(granted).collect();
@@ -39,11 +40,11 @@ impl State<'_> {
         grants
     }
 
-    /// Of orders of one quantity that nobody will look at any more, the one that has to be
-    /// given back first stands for all.
+    /// Among orders of the same quantity that no later call observes, only the one that must be
+    /// released first is tried.
     fn returns(&self, fitting: &[usize]) -> Vec<usize> {
-        // One call for each order: a known one, and only otherwise one of unknown fate,
-        // which would have the same effect.
+        // Pick one call per order. Prefer a known cancel to one with an unknown outcome, which
+        // would have the same effect.
         let mut of_order: BTreeMap<usize, usize> = BTreeMap::new();
         for call in fitting {
             let item = self.item(*call);
@@ -70,8 +71,8 @@ impl State<'_> {
         orders.iter().map(|order| of_order[order]).collect()
     }
 
-    /// Of grabs of unknown fate that nobody looks at, one stands for all of its quantity, and none
-    /// is needed where one fits that must take place anyway.
+    /// Among unknown grabs that no call observes, only one per quantity is tried. None is needed if
+    /// a grab of that quantity fits that must take effect anyway.
     fn unknown_grabs(&self, fitting: &[usize]) -> Vec<usize> {
         let mut of_order: BTreeMap<usize, usize> = BTreeMap::new();
         for call in fitting {

@@ -1,23 +1,23 @@
-//! One promotion as a sequential object, and what the calls of a history say
-//! about each order before any search.
+//! The sequential model of one promotion, and the facts about each order that can be derived before
+//! the search.
 //!
-//! Invariant: the state is a function of the set of calls that took place, whatever their order: an
-//! order is granted once and given back once in its life, and what remains is what was offered less
-//! what is held. So a set of calls names a configuration.
+//! Invariant: the state depends only on the set of applied calls, not on their order. An order is
+//! granted and released at most once, and the remaining stock is the initial quantity minus the
+//! held units. So a set of calls identifies a configuration.
 
 use std::collections::BTreeMap;
 
 use crate::{Call, Event, GrabOutcome, ReturnOutcome};
 
-/// A call as the search sees it. Calls that never happened and reads
-/// without an answer are left out.
+/// A call, prepared for the search. Calls that had no effect and reads without a response are
+/// omitted.
 #[derive(Debug, Clone, Copy)]
 pub struct Item {
     pub kind: Kind,
-    /// Index of the order; of a read, meaningless.
+    /// The index of the order. Meaningless for a read.
     pub order: usize,
     pub invoked_ns: u64,
-    /// None if the fate is unknown: the call may take place at any time or not at all.
+    /// `None` if the outcome is unknown: the call may take effect at any time, or never.
     pub completed_ns: Option<u64>,
     /// Index of the call in the history.
     pub source: usize,
@@ -37,38 +37,39 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The answer says that the order had been granted.
+    /// Whether the response shows that the order had been granted.
     pub fn saw_held(self) -> bool {
         matches!(self, Self::Replayed | Self::OrderReturned | Self::Returned)
     }
 
-    /// The answer says that the order had not been granted.
+    /// Whether the response shows that the order had not been granted.
     pub fn saw_fresh(self) -> bool {
         matches!(self, Self::SoldOut { .. } | Self::NotHeld)
     }
 
-    /// The call takes units if it has an effect.
+    /// Whether the call reserves units if it takes effect.
     pub fn takes(self) -> bool {
         matches!(self, Self::Granted | Self::MaybeGranted)
     }
 
-    /// The call gives units back if it has an effect.
+    /// Whether the call releases units if it takes effect.
     pub fn gives_back(self) -> bool {
         matches!(self, Self::Returned | Self::MaybeReturned)
     }
 
-    /// The call may never have happened.
+    /// Whether the call may never have taken effect.
     pub fn is_optional(self) -> bool {
         matches!(self, Self::MaybeGranted | Self::MaybeReturned)
     }
 
-    /// The answer says where the order stood, apart from those of its grant and of its returns.
+    /// Whether the response reveals the order's status, without being its grant or a successful
+    /// cancel.
     pub fn is_sighting(self) -> bool {
         self.saw_fresh() || matches!(self, Self::Replayed | Self::OrderReturned)
     }
 }
 
-/// What a history says about an order as a whole.
+/// Facts about one order, derived from the whole history.
 #[expect(
     clippy::struct_excessive_bools,
     reason = "independent facts, not the states of one thing"
@@ -76,25 +77,25 @@ impl Kind {
 #[derive(Debug, Clone, Default)]
 pub struct Order {
     pub quantity: u64,
-    /// Units left right after its grant, where some answer says so.
+    /// The remaining units right after its grant, if a response gives them.
     pub after: Option<u64>,
-    /// Some call says that it was granted by that very call.
+    /// Some call was the original grant.
     pub granted: bool,
-    /// Some answer says that it had been granted.
+    /// Some response shows that the order had been granted.
     pub saw_held: bool,
-    /// Answers that say that it had not been granted.
+    /// The number of responses that show that the order had not been granted.
     pub seen_fresh: usize,
-    /// Answers that say where it stood, apart from those of its grant and of its returns.
+    /// The number of responses that observe the order's status (see `CallKind::is_observation`).
     pub sightings: usize,
-    /// Some call would give it back.
+    /// Some call may release the order.
     pub returns: bool,
-    /// Some other call of it began before its grant was answered.
+    /// Another call on this order started before its grant completed.
     pub looked_at_early: bool,
-    /// When it must have been given back, if it must.
+    /// The time by which the order must have been released, if a cancel succeeded.
     pub returned_by_ns: Option<u64>,
 }
 
-/// Where an order stands.
+/// The status of an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
     Fresh,
@@ -102,16 +103,16 @@ pub enum Status {
     Returned,
 }
 
-/// What taking place now would mean for a call.
+/// What would happen if a call were applied in the current state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// Its answer fits, and it changes the state.
+    /// Its result matches, and it changes the state.
     Effect,
-    /// Its answer fits, and it changes nothing.
+    /// Its result matches, and it changes nothing.
     NoEffect,
-    /// Its answer does not fit now.
+    /// Its result does not match yet.
     NotYet,
-    /// Its answer can never fit any more.
+    /// Its result can no longer match.
     Never,
 }
 
@@ -124,8 +125,8 @@ pub struct Model {
 }
 
 impl Model {
-    /// Takes the calls of one promotion; an explanation where they
-    /// contradict each other in whatever order.
+    /// Builds the model from the calls on one promotion. Returns an explanation if they contradict
+    /// each other in any order.
     #[track_caller]
     pub fn of(quantity: u64, calls: &[Call]) -> Result<Self, String> {
         let mut model = Self {
@@ -163,7 +164,7 @@ impl Model {
             }
         }
         model.find_early_looks();
-        // An order that some call was granted for was granted by no other call.
+        // If one call is known to have granted an order, no unknown grab of that order can have.
         let orders = &model.orders;
         model
             .items
@@ -171,7 +172,7 @@ impl Model {
         Ok(model)
     }
 
-    /// Learns from one call what it says about its order.
+    /// Updates the facts about an order from one call.
     #[track_caller]
     fn note(
         &mut self,
@@ -223,7 +224,7 @@ impl Model {
         Ok(())
     }
 
-    /// Finds the orders that some other call asks about before the answer to their grant.
+    /// Marks the orders on which another call starts before the grant completes.
     fn find_early_looks(&mut self) {
         let mut earliest = vec![u64::MAX; self.orders.len()];
         for item in self.items.iter().filter(|item| item.kind != Kind::Granted) {
@@ -236,7 +237,7 @@ impl Model {
         }
     }
 
-    /// What must remain for this call to take place, where its answer says so.
+    /// The remaining stock that this call requires, if its response determines it.
     pub fn needed(&self, item: &Item) -> Option<u64> {
         let order = &self.orders[item.order];
         match item.kind {
@@ -246,8 +247,7 @@ impl Model {
         }
     }
 
-    /// What it would mean for `item` to take place with so many units
-    /// remaining and its order in this status.
+    /// What would happen if `item` were applied with this order status and remaining stock.
     pub fn standing(&self, item: &Item, status: Status, remaining: u64) -> Standing {
         let order = &self.orders[item.order];
         let left = remaining.checked_sub(order.quantity);
@@ -298,7 +298,7 @@ fn return_kind(outcome: ReturnOutcome) -> Option<Kind> {
     }
 }
 
-/// The calls of an order, a line each.
+/// Formats all calls on an order, one per line.
 pub fn about(order: &str, calls: &[Call]) -> String {
     let own = calls
         .iter()

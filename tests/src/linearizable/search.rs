@@ -1,14 +1,16 @@
-//! The search for an order of the calls: take a call, remember the configuration, go
-//! on from the most promising one.
+//! A best-first search for a sequential order: apply a call, record the configuration, and continue
+//! from the most promising configuration.
 //!
-//! What keeps it short on this model: most answers name what remained, so that few calls fit at any
-//! moment; calls that fit and change nothing take place at once; calls that nothing can tell apart
-//! stand for one another (`choices`). A search depth first would repair every mistake with a call
-//! of unknown fate and notice only when it has none left; so the order of trying is by how far a
-//! configuration came, less what it spent of them.
+//! Three things keep the search short. Most responses give the remaining stock, so few calls fit at
+//! any point. Calls that fit and change nothing are applied immediately. Of several equivalent
+//! calls, only one is tried (`choices`).
 //!
-//! Invariant: configurations are left out only where an equal one, or
-//! one that spent less, was tried.
+//! A depth-first search would use a call with an unknown outcome to repair each wrong choice, and
+//! backtrack only when none is left. So configurations are ranked by their progress, minus a cost
+//! for each unknown call used.
+//!
+//! Invariant: a configuration is skipped only if an equal one was tried that used no more unknown
+//! calls.
 
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 use std::fmt::Write as _;
@@ -18,22 +20,22 @@ use super::model::{Kind, Model, about};
 use super::state::{Placed, Spent, State};
 use crate::Call;
 
-/// How many calls a configuration must have come further to be worth one more call of unknown fate.
-/// Measured on simulated histories: at 20 too many mistakes are repaired with them, at 50 the
-/// search mostly goes back too far before it uses one. But what is hard at one cost, two simulated
-/// histories of 4,000, is easy at another.
+/// The cost of using one call with an unknown outcome, in calls of progress. Measured on simulated
+/// histories: at 20, too many wrong choices are repaired with unknown calls. At 50, the search
+/// usually backtracks too far before it uses one. Two simulated histories in 4,000 were hard at one
+/// cost but easy at another, so several costs are tried.
 const UNKNOWN_COSTS: [usize; 3] = [30, 60, 100];
 
-/// How many calls that came last an explanation shows.
+/// How many of the last applied calls an explanation shows.
 const SHOWN_BEFORE: usize = 8;
 
-/// Searches for an order of all calls of `model`, which were made from `calls`, in up
-/// to so many steps at each cost.
+/// Searches for an order of all calls in `model`, which was built from `calls`. Each cost gets up
+/// to `steps_max` steps.
 pub fn run(model: &Model, calls: &[Call], steps_max: u64) -> Verdict {
     let mut given_up = None;
     for unknown_cost in UNKNOWN_COSTS {
         match search(model, calls, steps_max, unknown_cost) {
-            // What stopped the first is told.
+            // Report the explanation of the first attempt.
             Verdict::Exhausted { explanation, .. } => given_up.get_or_insert(explanation),
             verdict => return verdict,
         };
@@ -44,7 +46,7 @@ pub fn run(model: &Model, calls: &[Call], steps_max: u64) -> Verdict {
     }
 }
 
-/// The search at one cost of a call of unknown fate.
+/// One search attempt, with a fixed cost per unknown call.
 fn search(model: &Model, calls: &[Call], steps_max: u64, unknown_cost: usize) -> Verdict {
     let mut state = State::new(model);
     let mut tree = Tree::default();
@@ -86,8 +88,8 @@ fn search(model: &Model, calls: &[Call], steps_max: u64, unknown_cost: usize) ->
     Verdict::NotLinearizable { explanation }
 }
 
-/// How promising it is to let this call take place. A return is no
-/// progress by itself: what needs it is.
+/// The priority of applying this call. A cancel does not count as progress, but the calls that it
+/// enables do.
 fn promise(state: &State<'_>, call: usize, unknown_cost: usize) -> isize {
     let kind = state.item(call).kind;
     let spent = state.unknown_placed + usize::from(kind.is_optional());
@@ -95,7 +97,7 @@ fn promise(state: &State<'_>, call: usize, unknown_cost: usize) -> isize {
     -(spent.saturating_mul(unknown_cost) + left).cast_signed()
 }
 
-/// A choice that was not yet tried; the order of the fields is that of trying, the greatest first.
+/// An untried choice. Candidates are compared field by field, and the greatest is tried first.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Waiting {
     promise: isize,
@@ -104,13 +106,12 @@ struct Waiting {
     choice: Option<usize>,
 }
 
-/// The configurations that were reached, by what identifies them, with the
-/// least that was spent to reach them.
+/// The visited configurations by hash, with the fewest unknown calls used to reach each.
 #[derive(Default)]
 struct Seen(HashMap<u128, Vec<Spent>>);
 
 impl Seen {
-    /// False if the configuration was reached before and no more was spent then.
+    /// Returns false if the configuration was already reached with no more unknown calls.
     fn is_new(&mut self, identity: u128, spent: Spent) -> bool {
         let known = self.0.entry(identity).or_default();
         if known.iter().any(|known| known.no_more_than(spent)) {
@@ -122,25 +123,25 @@ impl Seen {
     }
 }
 
-/// The configurations that are gone on from. One state serves all: it moves from one to
-/// another by way of where they branch.
+/// The tree of expanded configurations. A single `State` moves between them by way of their common
+/// ancestor.
 #[derive(Default)]
 struct Tree {
     nodes: Vec<Node>,
-    /// The nodes on the way to the present state, with the length of the trail there.
+    /// The path from the root to the current state, with the trail length at each node.
     path: Vec<(usize, usize)>,
 }
 
 struct Node {
     parent: Option<usize>,
     depth: usize,
-    /// The calls that took place since the parent.
+    /// The calls applied since the parent.
     calls: Vec<usize>,
 }
 
 impl Tree {
-    /// Adds what the state came to from `parent`, which is the last
-    /// node of the path, and goes there.
+    /// Adds the current state as a child of `parent`, which must be the last node of the path, and
+    /// extends the path.
     fn add(&mut self, parent: Option<usize>, placed: &[Placed]) -> usize {
         let node = self.nodes.len();
         let length = self.path.last().map_or(0, |(_, length)| *length) + placed.len();
@@ -153,7 +154,7 @@ impl Tree {
         node
     }
 
-    /// Brings the state to `target`; none is where nothing took place.
+    /// Moves the state to `target`. `None` is the initial state.
     fn go_to(&mut self, target: Option<usize>, state: &mut State<'_>) {
         let mut missing = Vec::new();
         let mut above = target;
@@ -177,12 +178,12 @@ impl Tree {
     }
 }
 
-/// The farthest configuration reached, for the explanation.
+/// The configuration with the most progress, for the explanation.
 #[derive(Default)]
 struct Farthest {
     trail: Vec<usize>,
     open: Vec<usize>,
-    /// The call that could never fit any more, where that was the end.
+    /// The call that could no longer match, if that ended this branch.
     never: Option<usize>,
     remaining: u64,
     known_left: usize,
@@ -201,7 +202,8 @@ impl Farthest {
         }
     }
 
-    /// How far the search came: what took place last there, and what could not follow.
+    /// Describes how far the search got: the last applied calls, and the calls that could not
+    /// follow.
     fn explain(&self, model: &Model, calls: &[Call]) -> String {
         let optional = |call: &&usize| model.items[**call].kind.is_optional();
         let unknown = self.open.iter().filter(optional).count();
@@ -225,7 +227,8 @@ impl Farthest {
         for line in lines {
             write!(text, "\n  {line}").expect("a text takes all it is given");
         }
-        // What was refused, or never came, has no place in the order of events, and may be why.
+        // Also show all calls on these orders. Calls without effect are not part of the search, but
+        // may explain the failure.
         let misfits: BTreeSet<&str> = known
             .chain(&self.never)
             .filter_map(|call| calls[model.items[*call].source].event.order())

@@ -1,33 +1,34 @@
-//! A configuration of the search: which calls took place, the state they lead to,
-//! and which calls may come next.
+//! A search configuration: the applied calls, the resulting state, and the calls that may come
+//! next.
 //!
-//! Invariant: `undo_to` is the exact inverse of `take_place`; both cost the
-//! same however long the history is.
+//! Invariant: `undo_to` is the exact inverse of `apply`. The cost of both is independent of the
+//! history's length.
 
 use std::collections::BTreeMap;
 
 use super::model::{Item, Kind, Model, Standing, Status};
 
-/// No entry: the end of the list.
+/// Marks the end of the linked list.
 const NONE: usize = usize::MAX;
 
-/// Kinds and quantities of unknown calls that can be counted instead of named; any beyond these
-/// are named, which is only slower.
+/// Unknown calls with the same kind and quantity are interchangeable, so they are counted in a
+/// "lane" instead of being tracked individually. Classes beyond this many lanes are tracked
+/// individually, which is only slower.
 pub const LANES: usize = 8;
 
-/// A call that took place.
+/// An applied call.
 pub struct Placed {
     pub call: usize,
-    /// It changed the state.
+    /// Whether it changed the state.
     effect: bool,
-    /// It is counted in this lane.
+    /// The lane that counts it, if any.
     lane: Option<usize>,
 }
 
-/// How many calls of unknown fate, whose effects nobody looks at, took place, by lane.
+/// Per lane, the number of applied unknown calls whose orders no other call observes.
 ///
-/// Such calls are means without an end: a configuration that spent no more of any of them, all else
-/// being equal, can go on as any other can.
+/// Such calls are only a resource. If two configurations are otherwise equal, the one that has used
+/// no more of them in any lane can continue in every way that the other can.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Spent([u8; LANES]);
 
@@ -38,35 +39,35 @@ impl Spent {
     }
 }
 
-/// Calls are numbers of `model.items`. The list has an entry for each call's invocation, at its
-/// number, and for each completion, at its number plus the number of calls, in the order of time;
-/// what took place is unlinked (Knuth's dancing links).
+/// A call is an index into `model.items`. A linked list holds all invocations and completions in
+/// time order. A call's invocation is at its index, and its completion at its index plus the number
+/// of calls. Applied calls are unlinked (Knuth's dancing links).
 pub struct State<'a> {
     pub model: &'a Model,
     next: Vec<usize>,
     previous: Vec<usize>,
     status: Vec<Status>,
-    /// Of each order the answers, not yet placed, that say where it stood.
+    /// Per order, the unapplied calls that observe its status.
     pub sightings_left: Vec<usize>,
-    /// Of each order the answers, not yet placed, that say that it had not been granted.
+    /// Per order, the unapplied calls that show that it had not been granted.
     pub fresh_left: Vec<usize>,
     pub remaining: u64,
-    /// Calls of known fate that have not taken place.
+    /// The number of unapplied calls with a known outcome.
     pub known_left: usize,
-    /// Calls of unknown fate that took place.
+    /// The number of applied calls with an unknown outcome.
     pub unknown_placed: usize,
-    /// The lane of each kind (whether it returns) and quantity of unknown calls.
+    /// The lane for each class of unknown calls: whether it is a cancel, and its quantity.
     lanes: BTreeMap<(bool, u64), usize>,
     pub spent: Spent,
-    /// The sum of the keys of the calls that took place and are not counted in a lane: which set it
-    /// is, but for a chance of less than one in 2^80.
+    /// The sum of the keys of all applied calls that no lane counts. It identifies that set, with a
+    /// collision probability below 2^-80.
     places: u128,
-    /// The calls that took place, in this order.
+    /// The applied calls, in order.
     pub trail: Vec<Placed>,
 }
 
 impl<'a> State<'a> {
-    /// The configuration in which nothing took place.
+    /// The initial configuration, with no call applied.
     pub fn new(model: &'a Model) -> Self {
         let count = model.items.len();
         let known = |item: &&Item| item.completed_ns.is_some();
@@ -93,7 +94,7 @@ impl<'a> State<'a> {
 
     fn link_all(&mut self) {
         let count = self.model.items.len();
-        // At the same nanosecond invocations come first: the calls are taken to overlap.
+        // On equal timestamps, invocations sort first, so that the calls count as concurrent.
         let mut entries: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * count);
         for (number, item) in self.model.items.iter().enumerate() {
             entries.push((item.invoked_ns, false, number));
@@ -109,20 +110,19 @@ impl<'a> State<'a> {
         }
     }
 
-    /// The call of this number.
+    /// The call with this index.
     pub fn item(&self, call: usize) -> &'a Item {
         &self.model.items[call]
     }
 
-    /// What identifies this configuration, apart from what was spent.
+    /// A hash of this configuration, excluding the lane counts.
     pub fn identity(&self) -> u128 {
-        // What remains follows from all calls, but not from those in `places` alone.
+        // The remaining stock also depends on the calls in lanes, which `applied_hash` omits.
         let remaining = u128::from(self.remaining).wrapping_mul(key(usize::MAX));
         self.places.wrapping_add(remaining)
     }
 
-    /// The entries of the list that are left, in the order of time: a call, and
-    /// whether this is its completion.
+    /// The remaining list entries in time order: a call, and whether the entry is its completion.
     fn entries(&self) -> impl Iterator<Item = (usize, bool)> {
         let count = self.model.items.len();
         let mut entry = 2 * count;
@@ -132,24 +132,25 @@ impl<'a> State<'a> {
         })
     }
 
-    /// The calls that may come next: those invoked before the first completion among
-    /// all that have not taken place.
+    /// The calls that may come next: the unapplied ones that were invoked before the first
+    /// unapplied completion.
     pub fn open(&self) -> impl Iterator<Item = usize> {
         let invoked = self.entries().take_while(|(_, completion)| !completion);
         invoked.map(|(call, _)| call)
     }
 
-    /// What it would mean for `call` to take place now.
+    /// What would happen if `call` were applied now.
     pub fn standing(&self, call: usize) -> Standing {
         let item = self.item(call);
         self.model
             .standing(item, self.status[item.order], self.remaining)
     }
 
-    /// Lets everything take place that fits and changes nothing. An error if some call can
-    /// never fit any more, with that call.
+    /// Applies every call that matches and changes nothing. If some call can no longer match,
+    /// returns that call as the error.
     ///
-    /// That is no choice: whatever could follow without such a call can follow it as well.
+    /// This needs no backtracking: anything that could follow without such a call can also follow
+    /// it.
     pub fn settle(&mut self) -> Result<(), usize> {
         loop {
             let decided = self
@@ -165,9 +166,9 @@ impl<'a> State<'a> {
         }
     }
 
-    /// A call whose number cannot come about any more: what can be given back or taken
-    /// before its completion does not make up the difference. Looks as far as the last
-    /// completion of the calls that are open now.
+    /// Finds a call whose required stock is unreachable, because the units that can be reserved or
+    /// released before it completes do not cover the difference. Scans up to the last completion of
+    /// the currently open calls.
     fn out_of_reach(&self) -> Option<usize> {
         let mut open = 0_usize;
         let mut frontier = None;
@@ -202,8 +203,8 @@ impl<'a> State<'a> {
         None
     }
 
-    /// Where to count this call if it takes place now: one of unknown fate whose
-    /// order nobody will look at any more.
+    /// The lane that would count this call if it were applied now. Only an unknown call whose order
+    /// no later call observes has one.
     pub fn lane(&self, call: usize) -> Option<usize> {
         let item = self.item(call);
         let order = &self.model.orders[item.order];
@@ -222,7 +223,7 @@ impl<'a> State<'a> {
         lane.filter(|lane| unseen && self.spent.0[*lane] < u8::MAX)
     }
 
-    /// Lets a call take place that fits.
+    /// Applies a call that matches the current state.
     pub fn take_place(&mut self, call: usize) {
         let effect = self.standing(call) == Standing::Effect;
         let lane = self.lane(call);
@@ -251,7 +252,7 @@ impl<'a> State<'a> {
         self.trail.push(Placed { call, effect, lane });
     }
 
-    /// Undoes what took place last until `length` calls are left.
+    /// Undoes the most recent calls until `length` remain.
     pub fn undo_to(&mut self, length: usize) {
         while self.trail.len() > length {
             let Placed { call, effect, lane } =
@@ -271,7 +272,7 @@ impl<'a> State<'a> {
             }
             self.sightings_left[item.order] += usize::from(item.kind.is_sighting());
             self.fresh_left[item.order] += usize::from(item.kind.saw_fresh());
-            // In the reverse order of unlinking, as dancing links need it.
+            // Dancing links must be relinked in the reverse order of unlinking.
             if item.completed_ns.is_some() {
                 self.relink(call + self.model.items.len());
                 self.known_left += 1;
@@ -315,8 +316,8 @@ fn lanes(model: &Model) -> BTreeMap<(bool, u64), usize> {
     lanes
 }
 
-/// A random-looking odd key for a number, the same in every run: two outputs of
-/// SplitMix64 (Steele, Lea, Flood 2014).
+/// A deterministic, pseudo-random odd key for a number: two outputs of SplitMix64 (Steele, Lea,
+/// Flood 2014).
 fn key(number: usize) -> u128 {
     let mix = |number: u64| {
         let mut z = number.wrapping_mul(0x9E37_79B9_7F4A_7C15);

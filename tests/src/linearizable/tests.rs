@@ -1,15 +1,16 @@
-//! The checker against histories whose truth is known.
+//! Tests the checker on histories whose correct verdict is known.
 
 use std::collections::BTreeMap;
 
 use super::{STEPS_MAX, Verdict, check_promotion};
 use crate::{Call, Event, GrabOutcome, Random, ReturnOutcome};
 
-/// A promotion that does everything right.
+/// A correct reference implementation of a promotion.
 #[derive(Clone)]
 struct Truth {
     remaining: u64,
-    /// Units, what remained right after the grant, and whether it is still held.
+    /// Per order: its units, the remaining stock right after the grant, and whether it is still
+    /// held.
     orders: BTreeMap<String, (u64, u64, bool)>,
 }
 
@@ -19,7 +20,7 @@ impl Truth {
         Self { remaining, orders }
     }
 
-    /// The call with the answer that it gets now.
+    /// Executes an operation and returns it with its result.
     fn answer(&mut self, asked: &Event) -> Event {
         match asked.clone() {
             Event::Grab {
@@ -67,7 +68,7 @@ impl Truth {
     }
 }
 
-/// A call whose answer is lost, or not there yet.
+/// A random operation without a result.
 fn unanswered(random: &mut Random, orders: u64) -> Event {
     let number = random.below(orders);
     let order = format!("o-{number}");
@@ -85,8 +86,8 @@ fn unanswered(random: &mut Random, orders: u64) -> Event {
     }
 }
 
-/// So many calls as they may have happened, up to five at a time. Of one in `lost`
-/// the answer is lost; it takes place all the same.
+/// Generates a valid history with up to five concurrent calls. One in `lost` responses is lost, but
+/// its call still takes effect.
 fn history(random: &mut Random, quantity: u64, calls: u64, lost: u64) -> Vec<Call> {
     let mut truth = Truth::new(quantity);
     let call = |number: u64| {
@@ -97,7 +98,7 @@ fn history(random: &mut Random, quantity: u64, calls: u64, lost: u64) -> Vec<Cal
         if matches!(event, Event::Read { .. }) || random.below(lost) != 0 {
             event = answered;
         } else {
-            // Whoever asked gave up, perhaps before it took place.
+            // The client timed out, perhaps before the call took effect.
             completed_ns -= random.below(25);
         }
         Call {
@@ -124,7 +125,7 @@ fn is_unknown(event: &Event) -> bool {
     )
 }
 
-/// The checker without any idea: every order of the calls, every fate of those unknown.
+/// A brute-force checker that tries every order of the calls and every outcome of the unknown ones.
 fn naive(truth: &Truth, calls: &[Call]) -> bool {
     let certain = calls.iter().filter(|call| !is_unknown(&call.event));
     let Some(first_completion) = certain.map(|call| call.completed_ns).min() else {
@@ -140,7 +141,7 @@ fn naive(truth: &Truth, calls: &[Call]) -> bool {
     })
 }
 
-/// Gives one call the answer that another time, or another stock, would have given.
+/// Replaces one call's result with the result that a slightly different stock would have given.
 fn corrupt(random: &mut Random, quantity: u64, calls: &mut [Call]) {
     let index = usize::try_from(random.below(calls.len() as u64)).expect("few calls");
     let mut other = Truth::new((quantity + 1).saturating_sub(2 * random.below(2)));
@@ -192,7 +193,7 @@ fn one_unit_too_many_is_found_among_thousands_of_calls_unless_the_search_gives_u
     let outcome = std::panic::catch_unwind(|| given_up.expect_linearizable());
     assert!(outcome.is_err(), "a verdict that is no proof passed");
 
-    // More than all unknown calls could have given back.
+    // This is more than all unknown calls together could have released.
     let late = calls[3000..]
         .iter_mut()
         .find_map(|call| match &mut call.event {

@@ -26,13 +26,13 @@ fn is_installed(program: &str) -> bool {
     output.inspect_err(|_| skip_missing("prometheus")).is_ok()
 }
 
-/// The names in a text that begin so.
+/// The identifiers in `text` that begin with `start`.
 fn names<'a>(text: &'a str, start: &'a str) -> impl Iterator<Item = &'a str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     words.filter(move |word| word.starts_with(start))
 }
 
-/// Prometheus with the files of `deploy/`, but for the targets and for how often it looks.
+/// A Prometheus server with the configuration from `deploy/`, except for its targets and intervals.
 struct Prometheus {
     process: Child,
     address: String,
@@ -75,7 +75,7 @@ impl Prometheus {
         Ok(serde_json::from_str::<Value>(&text).expect("JSON")["data"].take())
     }
 
-    /// Waits until a query has a series whose value `fits`.
+    /// Waits until `query` returns a series whose value satisfies `fits`.
     #[track_caller]
     fn shows(&self, query: &str, fits: impl Fn(f64) -> bool) {
         wait_until(WITHIN, query, || {
@@ -94,7 +94,8 @@ impl Drop for Prometheus {
     }
 }
 
-/// The title of each panel with each of its queries, filled in as Grafana does for all promotions.
+/// Each panel's title with each of its queries. Variables are substituted as Grafana does for "all
+/// promotions".
 fn queries(dashboard: &Value) -> Vec<(&str, String)> {
     let mut queries = Vec::new();
     for panel in dashboard["panels"].as_array().expect("panels") {
@@ -142,7 +143,7 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
     node.promotion("phone").quantity(10).per_pin(3).create();
     let prometheus = Prometheus::scraping(&node);
     node.grab("o-1", "alice").of("phone", 3).granted();
-    // Rates need something before and something after.
+    // A rate needs a sample from before the change, so wait for the first scrape.
     prometheus.shows("qiang_promotion_held", |units| units > 0.0);
     node.grab("o-2", "bob").of("phone", 2).granted();
     node.grab("o-3", "alice")
@@ -173,7 +174,7 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
     ] {
         panel_shows(panel, expected);
     }
-    // A rule on a metric that no node has never fires, and promtool cannot know.
+    // A rule on a nonexistent metric never fires, and promtool cannot detect that.
     let (rules, variables) = (
         read("deploy/prometheus/alerts.yml"),
         dashboard["templating"].to_string(),

@@ -1,5 +1,6 @@
-//! The released binary as its users meet it: over HTTP, on the command line, and as a cluster of
-//! processes. All tests are one program, so that it is linked once and they run side by side.
+//! Black-box tests of the `qiang` binary: over HTTP, over the Redis protocol, on the command line,
+//! and as a cluster of processes. All tests are in one executable, so that it is linked once and
+//! they run in parallel.
 
 mod cluster;
 mod command_line;

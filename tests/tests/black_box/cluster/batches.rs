@@ -1,9 +1,9 @@
-//! Batches that reach a node which does not lead.
+//! Batch requests that are sent to a follower.
 
 use qiang_tests::{Cluster, Node, audit};
 use serde_json::{Value, json};
 
-/// As many grabs as a batch holds.
+/// The maximum batch size.
 const GRABS: usize = 8_192;
 
 #[test]
@@ -15,7 +15,7 @@ fn the_largest_batch_is_decided_in_its_order_over_all_shards() {
     let follower = cluster.node(3 - leader);
     let (promotions, units) = (cluster.promotions(), 50);
     follower.promotion("gift").quantity(units).create();
-    // Some are carts that begin on any shard and want the gift.
+    // Some grabs are carts: their first item is on any shard, and their second is the gift.
     let wants_gift = |number: usize| number.is_multiple_of(101);
     let grab = |number: usize| {
         let own = &promotions[number % promotions.len()];

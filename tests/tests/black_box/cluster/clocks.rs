@@ -1,4 +1,4 @@
-//! Wall clocks that jump, or differ from the others.
+//! Clock skew, and wall clocks that jump.
 
 use std::time::Duration;
 
@@ -137,7 +137,8 @@ fn of_two_nodes_a_leader_that_starts_with_its_clock_ahead_expires_nothing() {
     cluster.node_mut(1).restart();
     cluster.settle();
     assert_eq!(cluster.leader_of(0), 1);
-    // A turn closes what has ended after it has looked at deadlines.
+    // The leader expires orders before it closes ended promotions, so any expiry would be visible
+    // by then.
     wait_until(PATIENCE, "it has decided by its clock", || {
         let shown = cluster.node(1).offered("A").view();
         (shown["version"] == 2)

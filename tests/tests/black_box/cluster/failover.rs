@@ -1,8 +1,8 @@
-//! Four real nodes in two data centres, and what is done to them: kills, pauses, a lost data
-//! centre, rolling restarts. Every acknowledged grab is there afterwards, once; nothing is
-//! oversold.
+//! Failover in a cluster of four nodes in two data centres: kills, pauses, the loss of a data
+//! centre, and rolling restarts. Afterwards every acknowledged grab exists exactly once, and
+//! nothing is oversold.
 //!
-//! The drills print what they measured; no figure is asserted.
+//! The tests print their timings but do not assert them.
 
 use super::{FAILS_OVER_WITHIN, buyers, others_lead};
 use qiang_tests::{Callers, Cluster, Gap, Random, STEPS_MAX, Sale, check, id_on_shard, wait_until};
@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// Leaders that are killed, and as many that stand still.
+/// Each round kills one leader and pauses another.
 const ROUNDS: u64 = 4;
 
-/// Units of each promotion whose history is recorded: it sells out on the way.
+/// The stock of each promotion whose history is recorded. It sells out during the test.
 const RECORDED_QUANTITY: u64 = 120;
 
 /// The longest pause between two sales of one promotion.
@@ -27,7 +27,8 @@ fn worst_gap(sales: &[Sale]) -> Gap {
     })
 }
 
-/// For each promotion there is one order of grabs, returns and reads that explains every answer.
+/// For each promotion, one sequential order of grabs, cancels and reads must explain every
+/// response.
 #[test]
 fn while_leaders_die_and_stand_still_no_grab_is_lost_and_what_clients_see_is_linearizable() {
     let random = Random::from_environment();
@@ -54,7 +55,7 @@ fn while_leaders_die_and_stand_still_no_grab_is_lost_and_what_clients_see_is_lin
         cluster.settle();
 
         let victim = cluster.leader_of(round * 4 + 1);
-        // For longer than its lease, while the others sell.
+        // Pause it for longer than its lease, while the other nodes keep selling.
         cluster.node(victim).pause();
         others_lead(&cluster, victim);
         cluster.node(victim).go_on();
@@ -111,7 +112,7 @@ fn a_lost_data_centre_is_recovered_from_with_every_acknowledged_grab() {
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
     cluster.has_all(&sold);
-    // What comes back from the past is not listened to, and says so.
+    // A node from before the recovery is fenced off, and reports that.
     cluster.node_mut(1).launch(false);
     let node = cluster.node(1);
     wait_until(FAILS_OVER_WITHIN, "it knows that it is out", || {
@@ -123,7 +124,7 @@ fn a_lost_data_centre_is_recovered_from_with_every_acknowledged_grab() {
     println!("a lost data centre: every group decides after {decided:?}");
 }
 
-/// It is started as before, with `--join`, and added as before.
+/// The node is started with `--join` and added in the same way as the first time.
 #[test]
 fn a_node_with_a_new_disk_takes_its_place_again() {
     let random = Random::from_environment();
@@ -154,7 +155,7 @@ fn who_answers_in_another_language_is_not_lost() {
     let mut cluster = Cluster::of_four();
     cluster.node_mut(1).kill();
     cluster.node_mut(2).kill();
-    // As a node with another protocol does, or one with TLS where this one has none.
+    // This behaves like a node with another protocol, or with TLS when the cluster has none.
     let other = TcpListener::bind(cluster.node(1).peer_address()).expect("its port is free");
     let stop = Arc::new(AtomicBool::new(false));
     let is_over = stop.clone();
@@ -163,7 +164,7 @@ fn who_answers_in_another_language_is_not_lost() {
             if is_over.load(Ordering::Relaxed) {
                 return;
             }
-            // Who has hung up meanwhile needs no answer.
+            // Ignore clients that have already disconnected.
             if let Ok(mut stream) = stream {
                 drop(stream.write_all(b"not with you"));
             }

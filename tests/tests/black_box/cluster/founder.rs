@@ -1,5 +1,5 @@
-//! The node that founded the cluster comes back with less than it had, and with `--bootstrap`: the
-//! others hold every grab, and go on holding them.
+//! The node that bootstrapped the cluster loses data and restarts with `--bootstrap`. The other
+//! nodes have every grab, and must keep them.
 
 use super::{PACE, buyers};
 use qiang_tests::{Cluster, Node, Random, wait_until};
@@ -7,7 +7,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// Sales while the founder is there again: some seconds, in which it took the cluster along before.
+/// Sales to wait for while the stale founder runs. They take a few seconds, which is long enough
+/// for it to corrupt the cluster if nothing prevented that.
 const SALES_BESIDE: usize = 1_000;
 
 fn copy(from: &Path, to: &Path) {
@@ -23,8 +24,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A cluster whose founder was alone before, with a copy of its directory of then, and what was on
-/// sale already.
+/// Returns a four-node cluster, a copy of the founder's data directory from when it was the only
+/// node, and the promotions that existed then.
 fn founded() -> (Cluster, tempfile::TempDir, Vec<String>) {
     let mut cluster = Cluster::of_one(Node::builder());
     let copied = tempfile::tempdir().expect("a temporary directory");
@@ -74,7 +75,7 @@ fn a_founder_on_an_old_copy_of_its_directory_takes_nobody_along() {
     founder.kill();
     fs::remove_dir_all(founder.data_dir()).expect("deleted");
     copy(copied.path(), founder.data_dir());
-    // The others take it for their leader until they have elected another.
+    // The other nodes treat it as their leader until they elect a new one.
     founder.launch(true);
     let others: Vec<String> = [2, 3, 4].map(|id| cluster.node(id).http_address()).into();
     let buying = qiang_tests::Buyers::start(&others, "beside", &promotions, 6, PACE, &random);
@@ -101,7 +102,7 @@ fn a_follower_on_an_old_copy_of_its_directory_catches_up_and_makes_a_quorum() {
     cluster.node_mut(3).stop_gracefully();
     copy(cluster.node(3).data_dir(), copied.path());
     cluster.node_mut(3).restart();
-    // From here on nothing is committed without node 3.
+    // From here on, every commit needs node 3.
     cluster.node_mut(4).kill();
     let grab = |cluster: &Cluster, order| {
         let grab = cluster.node(1).grab(order, "alice").of(&promotions[0], 1);

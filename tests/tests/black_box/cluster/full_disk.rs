@@ -1,4 +1,4 @@
-//! A disk that fills up under one of four nodes.
+//! The disk of one of four nodes fills up.
 
 use super::{FAILS_OVER_WITHIN, QUANTITY, groups, qiang};
 use qiang_tests::{Cluster, Node, Run, SHARDS, Sale, SmallDisk, id_on_shard, skip, wait_until};
@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// The node on the small disk: it leads half of the shards and follows in the others.
+/// The id of the node on the small disk.
 const FULL: u64 = 2;
 
-/// Grabs in one batch, of which some refused by a full disk are repeated until they are granted.
+/// The batch size.
 const IN_BATCH: usize = 2000;
 
-/// A batch of orders, each from one of `promotions`.
+/// Builds a batch of orders, each for one of `promotions`.
 fn orders(name: &str, promotions: &[String]) -> Vec<Value> {
     let order = |number: usize| {
         json!({
@@ -23,7 +23,7 @@ fn orders(name: &str, promotions: &[String]) -> Vec<Value> {
     (0..IN_BATCH).map(order).collect()
 }
 
-/// Grabs a batch of orders by way of `node` and repeats what was not granted until all is.
+/// Sends a batch of orders to `node`, and retries the failed ones until all are granted.
 #[track_caller]
 fn grab_batch(node: &Node, name: &str, promotions: &[String]) -> Vec<Sale> {
     let mut open = orders(name, promotions);
@@ -66,7 +66,7 @@ fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
         Err(why) => return skip(&why),
     };
     let mut cluster = Cluster::of_one(Node::builder());
-    // Small files, so that the space taken before lasts for seconds and not for minutes.
+    // Use small files, so that the preallocated space runs out in seconds instead of minutes.
     let small = Node::builder()
         .number(FULL, "a")
         .data_dir(&disk.path().join("data"))
@@ -83,7 +83,7 @@ fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
     let mut sales = grab_batch(cluster.node(1), "before", &promotions);
     let filler = disk.fill();
 
-    // Space that the storage had taken before lasts for a while.
+    // The storage's preallocated space lasts for a while.
     let mut round = 0;
     let ready = wait_until(
         Duration::from_mins(1),
@@ -112,8 +112,8 @@ fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
         "alive, but not ready"
     );
 
-    // The others go on with every shard, and lead it from the first grab on that the full node
-    // cannot write. The full node serves by them, or says that it does not.
+    // The other nodes take over every shard at the first grab that the full node cannot write. The
+    // full node forwards requests to them, or returns an error.
     sales.extend(grab_batch(cluster.node(1), "others", &promotions));
     wait_until(FAILS_OVER_WITHIN, "every shard has a quorum", || {
         let mut groups = groups(&cluster, 1);
@@ -184,8 +184,8 @@ fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
     );
 }
 
-/// What `qiang raft status` says once every group has a quorum: a leader that was not answered for
-/// a moment says that it has none.
+/// Runs `qiang raft status` until every group has a quorum. A leader briefly reports no quorum when
+/// a heartbeat response is late.
 fn status(cluster: &Cluster) -> Run {
     wait_until(FAILS_OVER_WITHIN, "every group has a quorum", || {
         qiang(cluster, 1, &["raft", "status"]).if_ok()

@@ -1,10 +1,8 @@
-//! What can go wrong between and around real nodes: kills, pauses, a lost data centre, a network
-//! that is cut, a disk that is full, strangers on the peer port, operators who ask for too much or
-//! all at once.
+//! Faults in a cluster of real nodes: kills, pauses, the loss of a data centre, network partitions,
+//! full disks, unknown clients on the peer port, and invalid or concurrent admin operations.
 //!
-//! Invariant: whatever happens, every acknowledged grab is there afterwards, once; nothing
-//! is oversold; and what is refused has changed nothing. The drills print what they
-//! measured; no figure is asserted.
+//! Invariant: afterwards every acknowledged grab exists exactly once, nothing is oversold, and
+//! rejected requests have changed nothing. The tests print their timings but do not assert them.
 
 mod batches;
 mod clocks;
@@ -26,21 +24,21 @@ use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
 
-/// How long another leader may take on a machine that is busy with something else, for waiting.
+/// The timeout for a failover on a busy machine.
 const FAILS_OVER_WITHIN: Duration = Duration::from_secs(30);
 
-/// Between two orders of a buyer: a load that is there all the time, and few enough orders that
-/// each can be asked for in the end.
+/// The pause between one buyer's orders. It gives continuous load, but few enough orders to verify
+/// them all at the end.
 const PACE: Duration = Duration::from_millis(15);
 
-/// How much is on sale: more than any of these tests sells.
+/// More stock than any of these tests sells.
 const QUANTITY: u64 = 1_000_000;
 
 fn buyers(cluster: &Cluster, name: &str, promotions: &[String], random: &Random) -> Buyers {
     Buyers::start(&cluster.addresses(), name, promotions, 6, PACE, random)
 }
 
-/// `qiang ARGUMENTS`, asking the node `id`.
+/// Runs `qiang ARGUMENTS` against node `id`.
 fn qiang(cluster: &Cluster, id: u64, arguments: &[&str]) -> Run {
     run(Command::new(binary())
         .args(arguments)
@@ -48,8 +46,7 @@ fn qiang(cluster: &Cluster, id: u64, arguments: &[&str]) -> Run {
         .env("NO_COLOR", "1"))
 }
 
-/// The groups as node `id` sees them by asking all: the shards' and
-/// that of the cluster's own state.
+/// The status of every shard and of the `meta` group, as node `id` collects it from all nodes.
 fn groups(cluster: &Cluster, id: u64) -> Vec<Value> {
     let shown = cluster.node(id).get("/v1/cluster").expect(200);
     let mut groups = shown["shards"].as_array().expect("shards").clone();
@@ -57,8 +54,7 @@ fn groups(cluster: &Cluster, id: u64) -> Vec<Value> {
     groups
 }
 
-/// Waits until every group is led, with a quorum, by somebody else than
-/// `victim`, by the word of the others.
+/// Waits until another node reports that every group has a quorum and a leader other than `victim`.
 #[track_caller]
 fn others_lead(cluster: &Cluster, victim: u64) {
     let asked = cluster.running().find(|node| node.id() != victim);

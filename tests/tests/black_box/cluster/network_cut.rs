@@ -1,4 +1,4 @@
-//! A node whose network is cut, both ways or one, for much longer than its lease.
+//! Network partitions, in one direction or both, that last much longer than a leader lease.
 
 use super::{FAILS_OVER_WITHIN, buyers, groups, others_lead};
 use qiang_tests::{
@@ -11,17 +11,16 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Units of each promotion whose history is recorded: some are sold out in the end, some are not.
+/// The stock of each promotion whose history is recorded. Some sell out and some do not.
 const RECORDED_QUANTITY: u64 = 150;
 
-/// A node of these tests answers sooner than by default: the test
-/// waits for what cannot be answered.
+/// A short request timeout, because these tests wait for requests that cannot succeed.
 const ENVIRONMENT: [(&str, &str); 1] = [("QIANG_HTTP__REQUEST_TIMEOUT_MS", "1500")];
 
-/// Readers of each promotion while the network heals.
+/// Concurrent readers per promotion while the network heals.
 const READERS_EACH: usize = 2;
 
-/// Four nodes whose network can be cut, or why there are none.
+/// Starts four nodes on a virtual network. If that is not possible, marks the test as skipped.
 fn four_hosts() -> Option<Cluster> {
     if Command::new("ip").arg("-V").output().is_err() {
         skip_missing("iproute2");
@@ -36,7 +35,7 @@ fn four_hosts() -> Option<Cluster> {
     }
 }
 
-/// Asks a node that is cut off for everything at once: it acknowledges no grab and shows no state.
+/// Sends concurrent grabs and reads to a partitioned node, and asserts that none succeeds.
 #[track_caller]
 fn acknowledges_nothing(node: &Client, name: &str, promotions: &[String]) {
     let grab = |id: &String| {
@@ -61,7 +60,7 @@ fn acknowledges_nothing(node: &Client, name: &str, promotions: &[String]) {
     assert_eq!(ready.status, 503, "{ready}");
 }
 
-/// Not done, or not known to be done.
+/// Whether the response is `unavailable` or `outcome_unknown`.
 fn refuses(answer: &Answer) -> bool {
     matches!(
         (answer.status, answer.json()["code"].as_str()),
@@ -69,7 +68,8 @@ fn refuses(answer: &Answer) -> bool {
     )
 }
 
-/// Cuts a node off under two loads: buyers of all shards, and callers whose histories are judged.
+/// Partitions a node under two loads: buyers on all shards, and clients whose history is checked
+/// for linearizability.
 #[track_caller]
 fn drill(cluster: &Cluster, victim: u64, cut: fn(&Network, u64)) {
     let random = Random::from_environment();
@@ -99,7 +99,7 @@ fn drill(cluster: &Cluster, victim: u64, cut: fn(&Network, u64)) {
     callers.make(60);
     cluster.settle();
     for id in &promotions {
-        // Whatever became of it, it is known now, and the buyer has one unit.
+        // Whatever happened to the first attempt, the retry succeeds and the buyer has one unit.
         let order = format!("cut-{id}");
         let again = cluster.node(victim).grab(&order, "alice").of(id, 1);
         again.answer().expect(200);
@@ -144,7 +144,7 @@ fn a_data_centre_that_only_one_survivor_does_not_reach_is_not_recovered_from() {
     for lost in [1, 2] {
         cluster.network().part(3, lost);
     }
-    // What it heard just before, node 3 still believes for a moment.
+    // For a moment, node 3 still considers the other nodes reachable.
     wait_until(FAILS_OVER_WITHIN, "recovery is refused for node 4", || {
         let recover = json!({"dc": "b"});
         let refused = cluster.node(3).post("/v1/cluster/recover", &recover);
@@ -167,7 +167,7 @@ fn a_node_that_does_not_reach_the_leader_has_others_pass_its_requests_on() {
     cut.grab("o-1", "alice")
         .of("A", 1)
         .granted_within(FAILS_OVER_WITHIN);
-    // From then on it knows the way.
+    // The node now remembers which peer can forward its requests.
     for order in 2..20 {
         cut.grab(&format!("o-{order}"), "alice")
             .of("A", 1)
@@ -265,7 +265,7 @@ fn a_cluster_that_was_recovered_on_both_sides_notices() {
     }
 }
 
-/// The terms of all groups.
+/// The Raft term of every group.
 fn terms(cluster: &Cluster) -> Vec<u64> {
     let term = |group: &Value| group["term"].as_u64().expect("a number");
     groups(cluster, 1).iter().map(term).collect()
@@ -285,7 +285,7 @@ fn a_node_that_no_peer_can_call_unseats_no_leader() {
     buyers.sell(50);
     let (before, deaf) = (terms(&cluster), cluster.node(4));
     deaf.proxy().cut();
-    // It asks for votes all the while, over connections of its own.
+    // It keeps requesting votes over its outgoing connections.
     let stale = format!("/v1/promotions/{}?consistency=stale", promotions[0]);
     wait_until(FAILS_OVER_WITHIN, "it is alone for long", || {
         let view = deaf.get(&stale).expect(200);
@@ -300,8 +300,8 @@ fn a_node_that_no_peer_can_call_unseats_no_leader() {
     cluster.settle();
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
-    // A busy machine may cost a group its leader, and then another for it to lead as planned again;
-    // votes asked for in earnest would have cost each of them ten.
+    // On a busy machine, a group may lose its leader and then need another election to restore the
+    // planned one. Without pre-vote, each group would have had about ten elections.
     let now = terms(&cluster);
     let elections: Vec<u64> = now
         .iter()
@@ -317,7 +317,7 @@ fn a_node_that_no_peer_can_call_unseats_no_leader() {
 #[test]
 fn a_leader_that_was_cut_off_and_leads_again_never_reads_what_it_had_before() {
     let Some(cluster) = four_hosts() else { return };
-    // Shards that node 1 leads, by the plan.
+    // Use the shards whose planned leader is node 1.
     let shown = cluster.any().get("/v1/cluster").expect(200);
     let shards = shown["shards"].as_array().expect("shards").iter();
     let led = shards.filter(|shard| shard["planned_leader"] == 1);
@@ -327,8 +327,8 @@ fn a_leader_that_was_cut_off_and_leads_again_never_reads_what_it_had_before() {
     for id in &promotions {
         cluster.node(1).promotion(id).quantity(100).create();
     }
-    // Its followers get what it proposes and commit it after all, under another leader; it
-    // hears of that only in the end.
+    // The followers receive node 1's proposals and later commit them under a new leader. Node 1
+    // learns that only when the network heals.
     cluster.network().deafen(1);
     std::thread::scope(|scope| {
         for id in &promotions {
@@ -344,7 +344,7 @@ fn a_leader_that_was_cut_off_and_leads_again_never_reads_what_it_had_before() {
             .of(id, 40)
             .granted_within(FAILS_OVER_WITHIN);
     }
-    // All of it is over: from now on nobody may be shown more than what is left.
+    // All these grabs have completed, so no read may show more than the current stock.
     let stop = AtomicBool::new(false);
     let read = |id: &String| {
         let node = Client::new(&cluster.node(1).http_address());

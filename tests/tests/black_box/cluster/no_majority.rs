@@ -1,4 +1,4 @@
-//! Half of the replicas are gone, and come back.
+//! Half of the replicas become unavailable and then return.
 
 use super::{FAILS_OVER_WITHIN, QUANTITY};
 use qiang_tests::{Cluster, wait_until};
@@ -22,16 +22,16 @@ fn without_a_majority_nothing_waits_that_would_be_sold_once_there_is_one() {
         let grabs: Vec<Value> = (first..first + 100).map(order).collect();
         node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
     };
-    // What comes before it is noticed is on its way, and may be decided later.
+    // Grabs that arrive before the leader notices are in flight, and may commit later.
     let early = batch(0);
     assert!(matches!(early.status, 200 | 504), "{early}");
-    // Beside so many a few are not worth a turn of their own: they wait.
+    // With that many records in flight, these few grabs stay queued instead of forming a log entry.
     for number in 100..110 {
         let answer = node.post("/v1/grabs", &order(number));
-        // The last of its attempts may be cut short.
+        // The node's last internal retry may time out.
         assert!(matches!(answer.status, 503 | 504), "{answer}");
     }
-    // What is refused after them says that none of them is on its way any more.
+    // A definite rejection of a later grab shows that none of these is still queued.
     wait_until(FAILS_OVER_WITHIN, "a grab is refused for good", || {
         let answer = node.post("/v1/grabs", &order(110));
         (answer.status == 503)

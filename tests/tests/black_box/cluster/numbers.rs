@@ -1,15 +1,15 @@
-//! Nodes that are started without a number.
+//! Nodes that are started without `--node-id`.
 //!
-//! Invariant: each gets one that is free, says which, and keeps it.
+//! Invariant: each gets a free id, reports it, and keeps it.
 
 use super::qiang;
 use qiang_tests::{Cluster, Node, wait_until};
 use std::time::Duration;
 
-/// A process that starts and finds its cluster, on a machine that is busy with something else.
+/// Long enough for a node to start and contact its cluster on a busy machine.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
-/// Starts a node without a number that joins by `member`.
+/// Starts a node without an id that joins through `member`.
 fn join(member: &Node) -> Node {
     let newcomer = Node::builder().unnumbered();
     let mut newcomer = newcomer.join(&member.peer_address()).prepare();
@@ -17,7 +17,7 @@ fn join(member: &Node) -> Node {
     newcomer
 }
 
-/// The number that a node wants to be added with.
+/// The id that a joining node asks to be added with.
 #[track_caller]
 fn number_of(node: &Node) -> u64 {
     wait_until(STARTS_WITHIN, "the node waits to be added", || {

@@ -1,17 +1,18 @@
-//! Operators who ask for what cannot be, and operators who ask at the same time.
+//! Invalid and concurrent admin operations.
 //!
-//! Invariant: a refusal has a reason, the exit code for refusals, and has changed nothing; of two
-//! operators at once each gets a clear answer, and the second is judged by what the first has done.
+//! Invariant: a rejected operation gives a reason, exits with code 1, and changes nothing.
+//! Concurrent operations each get a definite result, and the second is validated against the state
+//! after the first.
 
 use super::{buyers, qiang};
 use qiang_tests::{Cluster, Node, Random, Run, free_port, wait_until};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// A process that starts and finds its cluster, on a machine that is busy with something else.
+/// Long enough for a node to start and contact its cluster on a busy machine.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
-/// The cluster's document, as far as it is shown: what operators change.
+/// The visible part of the cluster's desired state, which admin operations change.
 fn document(cluster: &Cluster) -> Value {
     let shown = cluster.any().get("/v1/cluster").expect(200);
     let groups = shown["shards"]
@@ -28,7 +29,8 @@ fn document(cluster: &Cluster) -> Value {
     })
 }
 
-/// Asks by way of node `id` for what is refused with words that contain `why`, and changes nothing.
+/// Runs `qiang raft ARGUMENTS` against node `id`. Asserts that it fails with a message that
+/// contains `why`, and changes nothing.
 #[track_caller]
 fn refused(cluster: &Cluster, id: u64, arguments: &[&str], why: &str) {
     let before = document(cluster);
@@ -40,7 +42,7 @@ fn refused(cluster: &Cluster, id: u64, arguments: &[&str], why: &str) {
     );
 }
 
-/// Waits until a node that was started beside a cluster can be added.
+/// Waits until a joining node is ready to be added.
 #[track_caller]
 fn waits_to_be_added(node: &Node) {
     wait_until(STARTS_WITHIN, "the node waits to be added", || {
@@ -93,7 +95,7 @@ fn a_node_that_cannot_be_added_is_refused_with_the_reason_and_nothing_changes() 
         refused(&cluster, by, &["drain", "9"], "node_not_found");
         refused(&cluster, by, &["move-leaders", "--dc", "c"], "\"c\"");
     }
-    // It is none the worse for all that.
+    // After all these rejections, the node can still be added.
     qiang(&cluster, 3, &[&["raft"], &add("9", &own, "b")[..]].concat()).ok();
 }
 
@@ -112,7 +114,7 @@ fn a_removal_that_would_lose_a_quorum_is_refused_and_who_was_removed_comes_back_
     );
     cluster.any().grab("o-2", "bob").of("A", 1).granted();
 
-    // The dead one is let go instead.
+    // Remove the dead node instead.
     let removed = qiang(
         &cluster,
         1,
@@ -124,7 +126,7 @@ fn a_removal_that_would_lose_a_quorum_is_refused_and_who_was_removed_comes_back_
     cluster.settle();
     cluster.any().grab("o-1", "alice").of("A", 1).replayed();
 
-    // With its data it is out for good, with an empty disk it is welcome.
+    // With its old data, the node stays removed. With an empty disk, it can be added again.
     let mut old = cluster.give_up(3);
     old.launch(false);
     let ready = wait_until(STARTS_WITHIN, "it knows that it is out", || {
@@ -161,7 +163,7 @@ fn a_removal_that_would_lose_a_quorum_is_refused_and_who_was_removed_comes_back_
     let shown = cluster.any().get("/v1/cluster").expect(200);
     assert_eq!(shown["removed"], json!([]), "{shown}");
 
-    // The former node 3 does not speak as if there were none.
+    // The old node 3 must not act as a member now that the id is in use again.
     old.launch(false);
     wait_until(STARTS_WITHIN, "it knows that it was replaced", || {
         let ready = old.try_get("/readyz").map_err(|error| error.to_string())?;
@@ -175,7 +177,7 @@ fn a_removal_that_would_lose_a_quorum_is_refused_and_who_was_removed_comes_back_
     cluster.node(3).grab("o-1", "alice").of("A", 1).replayed();
 }
 
-/// Runs commands at the same time, each by way of another node.
+/// Runs `qiang raft` commands concurrently, each against a different node.
 fn at_once(cluster: &Cluster, commands: &[(u64, &[&str])]) -> Vec<Run> {
     std::thread::scope(|scope| {
         let ask = |by: u64, command: &[&str]| qiang(cluster, by, &[&["raft"], command].concat());
@@ -190,7 +192,7 @@ fn at_once(cluster: &Cluster, commands: &[(u64, &[&str])]) -> Vec<Run> {
     })
 }
 
-/// Done, or refused with the reason.
+/// Asserts that the command either succeeded or was rejected with a reason.
 #[track_caller]
 fn is_clear(run: &Run) {
     match run.code {
@@ -216,7 +218,7 @@ fn operators_at_once_each_get_a_clear_answer_and_the_cluster_settles() {
     let (at_five, at_six) = (five.peer_address(), six.peer_address());
     let add_five = ["add-node", "5", "--address", &at_five, "--dc", "b"];
     let add_six = ["add-node", "6", "--address", &at_six, "--dc", "a"];
-    // Two want the same, one wants something else, one wants all to be even.
+    // Two operators add the same node, one adds another node, and one rebalances.
     let runs = at_once(
         &cluster,
         &[
@@ -242,7 +244,7 @@ fn operators_at_once_each_get_a_clear_answer_and_the_cluster_settles() {
     cluster.settle();
     let added = began.elapsed();
 
-    // One node of each data centre goes, while somebody drains another.
+    // Remove one node from each data centre while another node is drained.
     let runs = at_once(
         &cluster,
         &[

@@ -1,7 +1,7 @@
-//! Strangers on the peer port: what is no frame, no handshake, or the handshake of somebody else,
-//! and members that forget themselves after theirs.
+//! Bad input on the peer port: invalid frames, invalid handshakes, handshakes meant for another
+//! cluster, and forbidden messages after a valid handshake.
 //!
-//! Invariant: each is dropped with one line in the log, and the cluster goes on granting.
+//! Invariant: each such connection is closed with one log line, and the cluster keeps selling.
 
 mod wire;
 
@@ -12,20 +12,20 @@ use std::fs;
 use std::time::Duration;
 use wire::{Hello, Lane, frame, frame_of_length, message, spoiled};
 
-/// A stranger is given five seconds to say who it is; the rest is a busy machine.
+/// The handshake timeout is five seconds. The rest is slack for a busy machine.
 const DROPPED_WITHIN: Duration = Duration::from_secs(20);
 
-/// A node that belongs to no cluster in these tests.
+/// A node id that is in no cluster of these tests.
 const STRANGER: u64 = 77;
 
-/// What the log says of a connection that is dropped.
+/// The log message for a dropped connection.
 const DROPPED: &str = "a connection on the peer port was dropped";
 
-/// The longest body of a frame, by the protocol.
+/// The protocol's maximum size of a frame body.
 const FRAME_BYTES_MAX: u32 = 64 << 20;
 
-/// Connects, sends `bytes` and waits until the node hangs up: what it said
-/// before, and what it logged of it.
+/// Connects, sends `bytes`, and waits until the node closes the connection. Returns the node's
+/// response and its new warnings.
 #[track_caller]
 fn dropped(node: &Node, bytes: &[u8]) -> (String, Vec<String>) {
     let before = warnings(node).len();
@@ -44,8 +44,7 @@ fn dropped(node: &Node, bytes: &[u8]) -> (String, Vec<String>) {
     (said, logged)
 }
 
-/// What the node warned of, but for what it says of other nodes that it
-/// cannot reach, and of elections.
+/// The node's warnings and errors, except those about unreachable peers and elections.
 fn warnings(node: &Node) -> Vec<String> {
     let log = node.log();
     let is_warning = |line: &&str| line.contains("WARN") || line.contains("ERROR");
@@ -55,7 +54,7 @@ fn warnings(node: &Node) -> Vec<String> {
     own.map(str::to_owned).collect()
 }
 
-/// One line, which says why.
+/// Asserts that there is exactly one log line, and that it contains `why`.
 #[track_caller]
 fn one_line(logged: &[String], why: &str) {
     let [line] = logged else {
@@ -64,14 +63,14 @@ fn one_line(logged: &[String], why: &str) {
     assert!(line.contains(why), "does not say {why:?}: {line}");
 }
 
-/// A handshake that says that the name of its cluster has so many bytes.
+/// Changes the declared length of the cluster id in an encoded handshake.
 fn with_a_name_of(hello: &[u8], bytes: u64) -> Vec<u8> {
     const LENGTH_AT: usize = 7;
     let (before, after) = (&hello[..LENGTH_AT], &hello[LENGTH_AT + 1..]);
     [before, &[0xfd], &bytes.to_le_bytes(), after].concat()
 }
 
-/// Noise of a fixed length whose first bytes are no length that a handshake may have.
+/// Random bytes whose length prefix is too large for a handshake.
 fn noise(random: &mut Random) -> Vec<u8> {
     let mut noise: Vec<u8> = (0..8192)
         .flat_map(|_| random.bits().to_le_bytes())
@@ -157,7 +156,7 @@ fn what_is_no_handshake_is_dropped_with_one_line_and_the_cluster_goes_on() {
             assert!(logged[0].contains(DROPPED), "{name}: {logged:?}");
         }
     }
-    // Silence too, after a while.
+    // A silent connection is dropped too, after a timeout.
     let (_, logged) = dropped(node, b"");
     one_line(&logged, "did not say who it is");
     let (_, logged) = dropped(node, &frame(&message(0, 0, &whole))[..20]);
@@ -282,8 +281,7 @@ fn a_peer_that_sends_what_it_may_not_after_its_handshake_is_dropped() {
             question(200),
             "unknown kind",
         ),
-        // Log entries and votes from somebody who has shown no membership, and
-        // the same by the way of recovery.
+        // Log entries and votes from a peer that is not a member, and messages on the wrong lane.
         (
             "a stranger's log entries",
             &nobody,
@@ -321,7 +319,7 @@ fn a_peer_that_sends_what_it_may_not_after_its_handshake_is_dropped() {
         assert!(!said.is_empty(), "{name}: the handshake was not taken");
         one_line(&logged, why);
     }
-    // A question that cannot be read is answered, and the node lives on.
+    // A request that cannot be decoded gets a response and does not crash the node.
     for kind in 1..=12 {
         let mut peer = Raw::connect(&node.peer_address());
         let lane = if kind == 12 {
@@ -347,8 +345,8 @@ fn a_peer_that_sends_what_it_may_not_after_its_handshake_is_dropped() {
     cluster.has_all(&sold);
 }
 
-/// A node on an old copy of its data may know nobody, while others still take it for their leader:
-/// what it would decide for them, nobody else would have.
+/// A node that runs on an old copy of its data may know no peers, while they still treat it as
+/// their leader. If it executed their forwarded commands, no other replica would have the results.
 #[test]
 fn a_node_decides_nothing_for_whom_it_does_not_know() {
     const FORWARD: u8 = 7;

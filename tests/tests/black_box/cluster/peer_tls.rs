@@ -1,12 +1,11 @@
-//! TLS between nodes: who shows a certificate of the cluster's authority
-//! is let in, and nobody else is.
+//! Mutual TLS between nodes: only peers with a certificate from the cluster's CA are accepted.
 
 use qiang_tests::{Authority, Builder, Cluster, Node, Raw, Run, audit, wait_until};
 use std::time::Duration;
 
 const WITHIN: Duration = Duration::from_secs(30);
 
-/// A node with the certificate that an authority gives to nodes.
+/// Configures a node with a peer certificate from this CA.
 fn vouched_for(authority: &Authority, node: Builder) -> Builder {
     node.env("QIANG_PEER__TLS_CERTIFICATE", &authority.file("node.pem"))
         .env("QIANG_PEER__TLS_KEY", &authority.file("node.key"))
@@ -16,7 +15,7 @@ fn vouched_for(authority: &Authority, node: Builder) -> Builder {
         )
 }
 
-/// Has a node join that may not, and waits for its end.
+/// Starts a node whose join must fail, and waits for it to exit.
 fn join_in_vain(cluster: &Cluster, node: Builder) -> Run {
     let joins = node.join(&cluster.any().peer_address());
     joins.prepare().serve_and_fail(false)
@@ -47,7 +46,7 @@ fn nodes_with_certificates_of_one_authority_are_a_cluster_and_no_others_come_in(
         "{}",
         stranger.stderr
     );
-    // Plain words are dropped with one line.
+    // A plaintext connection is dropped with one log line.
     let node = cluster.node(1);
     let dropped = || {
         let log = node.log();
@@ -63,10 +62,10 @@ fn nodes_with_certificates_of_one_authority_are_a_cluster_and_no_others_come_in(
             .then_some(())
             .ok_or_else(|| node.log())
     });
-    // What was refused has not hurt.
+    // The rejected connections did no harm.
     node.grab("o-5", "bob").of("A", 1).granted();
     assert_eq!(node.offered("A").remaining(), 95);
-    // Flows are read here, where the grab may have been decided elsewhere.
+    // The audit reads flows from this node, so it must catch up with the leader first.
     cluster.settle();
     audit(node);
 }
@@ -82,7 +81,7 @@ fn a_certificate_that_cannot_be_used_is_named_before_anything_is_begun() {
             "/no/such/file",
             "/no/such/file",
         ),
-        // A key is no certificate.
+        // A key file is not a certificate.
         ("QIANG_PEER__TLS_AUTHORITY", &*key, "node.key"),
     ];
     for (variable, value, named) in cases {

@@ -1,16 +1,16 @@
-//! Data centres with a slow link between them, and more to tell than passes at once.
+//! A slow link between the data centres, with more data to replicate than it can carry.
 
 use super::FAILS_OVER_WITHIN;
 use qiang_tests::{Cluster, Node};
 use serde_json::json;
 
-/// What passes to each node of the other data centre.
+/// The bandwidth to each node of the other data centre.
 const BYTES_PER_SECOND: u32 = 1_000_000;
 
-/// Imports at a time. Together they have more than passes while a silent connection is kept.
+/// Concurrent imports. Together they take longer to send than the timeout of a silent connection.
 const IMPORTS: usize = 8;
 
-/// A megabyte of promotions, with long lists of goods.
+/// One megabyte of promotions with long SKU lists.
 fn promotions(import: usize) -> String {
     let line = |number: usize| {
         let sku_ids: Vec<String> = (0..1000).map(|sku| format!("{sku:060}")).collect();
@@ -40,7 +40,7 @@ fn long_lists_of_goods_pass_a_slow_link_and_grabs_go_on() {
             scope.spawn(import);
         }
     });
-    // Nobody waits any more for what has not passed yet.
+    // The imports have returned, although some of their data may still be in transit.
     let grab = node.grab("o-1", "alice").of("A", 1);
     grab.granted_within(FAILS_OVER_WITHIN);
     cluster.decides();

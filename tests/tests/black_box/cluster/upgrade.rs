@@ -1,8 +1,8 @@
-//! A cluster under load is upgraded to another program, taken back, and upgraded for good.
+//! A rolling upgrade under load, a rollback, and a final upgrade.
 //!
-//! That program is this one with `tests/upgrade/next.patch`: a record, a message, a member of the
-//! configuration and a field of the cluster's document more. `./dev upgrade` builds it, runs the
-//! drill with it, and judges the pause that is printed.
+//! The next version is this one plus `tests/upgrade/next.patch`. The patch adds a record type, a
+//! peer message, a configuration field, and a field of the cluster's desired state. `./dev upgrade`
+//! builds it, runs this test, and checks the printed pause.
 
 use super::{FAILS_OVER_WITHIN, buyers};
 use qiang_tests::{Buyers, Cluster, Gap, Node, Random, binary, wait_until};
@@ -10,11 +10,12 @@ use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What the next program logs when its message comes, and what it puts into its field.
+/// What the next version logs when it receives its new message, and what it stores in its new
+/// field.
 const MESSAGE: &str = "a greeting has come";
 const FIELD: &str = "written by the next program";
 
-/// The digest of the checkpoints as which readers of flows are shown its record.
+/// The next version's record appears in the flows as a checkpoint with this digest.
 const RECORD: &str = "000000000000beef";
 
 fn protocol(node: &Node) -> u64 {
@@ -28,7 +29,7 @@ fn format(node: &Node) -> u64 {
     identity["format"].as_u64().expect("a number")
 }
 
-/// Waits until all nodes speak a protocol; their directories say so then.
+/// Waits until all nodes use this protocol version, and asserts that their data format matches it.
 #[track_caller]
 fn all_speak(cluster: &Cluster, wanted: u64) {
     for node in cluster.running() {
@@ -48,7 +49,7 @@ fn logs(node: &Node, text: &str) {
     });
 }
 
-/// Restarts nodes one after another with a binary, as docs/operations/upgrade.md describes.
+/// Does a rolling restart of `nodes` with another binary, following the documented procedure.
 #[track_caller]
 fn roll(cluster: &mut Cluster, buyers: &Buyers, program: &Path, nodes: &[u64]) {
     for id in nodes {
@@ -62,14 +63,14 @@ fn roll(cluster: &mut Cluster, buyers: &Buyers, program: &Path, nodes: &[u64]) {
     }
 }
 
-/// Has the cluster's document written twice.
+/// Makes the cluster write its desired state twice.
 #[track_caller]
 fn change_the_document(cluster: &Cluster) {
     cluster.node(1).cli(&["raft", "drain", "3"]).ok();
     cluster.node(1).cli(&["raft", "drain", "3", "--undo"]).ok();
 }
 
-/// By the command line: answers of the next program are not as this one's documentation has them.
+/// Uses the CLI, because the next version's responses do not match this version's OpenAPI document.
 fn config(node: &Node, arguments: &[&str]) -> Value {
     let arguments = [&["--output", "json", "config"], arguments].concat();
     node.cli(&arguments).json()
@@ -98,7 +99,7 @@ fn a_cluster_goes_to_the_next_program_and_back_and_there_for_good() {
     let spoken = protocol(cluster.any());
     let buyers = buyers(&cluster, "u", &promotions, &Random::from_environment());
 
-    // The next program leads, and has found out that one node lacks it.
+    // The leader runs the next version and has detected that one node does not.
     roll(&mut cluster, &buyers, &next, &[1, 2, 3]);
     let retention = format!("order_retention_ms={TEN_YEARS_MS}");
     config(cluster.node(1), &["set", &retention, "colour=7"]);
@@ -107,7 +108,8 @@ fn a_cluster_goes_to_the_next_program_and_back_and_there_for_good() {
     logs(cluster.node(4), &turned_away);
     all_speak(&cluster, spoken);
 
-    // Every node goes back, and one changes the configuration that it knows in part.
+    // Roll all nodes back. Then one node changes the configuration, which has a field that it does
+    // not know.
     roll(&mut cluster, &buyers, &this, &[3]);
     roll(&mut cluster, &buyers, &next, &[4]);
     roll(&mut cluster, &buyers, &this, &[1, 2, 4]);
@@ -127,7 +129,7 @@ fn a_cluster_goes_to_the_next_program_and_back_and_there_for_good() {
         assert_eq!(config(node, &["get"])["colour"], 7);
     }
 
-    // From now on this program is refused, and changes nothing.
+    // From now on, the old version refuses to start and changes nothing.
     let node = cluster.node_mut(4);
     node.kill();
     node.run_by(&this);

@@ -1,4 +1,4 @@
-//! A data centre lost where a witness stands in a third place.
+//! The loss of a data centre, with a witness at a third site.
 
 use super::{FAILS_OVER_WITHIN, buyers};
 use qiang_tests::{Cluster, Random, wait_until};
@@ -25,7 +25,7 @@ fn with_a_witness_a_lost_data_centre_is_survived_without_anybody_doing_anything(
         shown["incarnation"], 1,
         "nobody recovered anything: {shown}"
     );
-    // The witness does for no longer than until one of these can.
+    // The witness leads only until one of the surviving nodes can.
     let is_led = |group: &Value| matches!(group["leader"].as_u64(), Some(3 | 4));
     wait_until(FAILS_OVER_WITHIN, "data centre b leads", || {
         let shown = cluster.any().get("/v1/cluster").expect(200);
@@ -36,7 +36,7 @@ fn with_a_witness_a_lost_data_centre_is_survived_without_anybody_doing_anything(
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
     cluster.has_all(&sold);
-    // What comes back is one of them still.
+    // The lost nodes are still members when they return.
     for id in [1, 2] {
         cluster.node_mut(id).restart();
     }

@@ -1,7 +1,7 @@
-//! The command line as people and scripts use it: help, outputs, exit codes.
+//! The command line: help, output formats and exit codes.
 //!
-//! Invariant: data on stdout, diagnostics on stderr, and the exit code
-//! alone tells a script what happened.
+//! Invariant: data goes to stdout and diagnostics to stderr. The exit code alone tells a script
+//! what happened.
 
 use qiang_tests::{Flow, Node, Run, binary, run, run_unread, shard_of};
 use serde_json::{Value, json};
@@ -55,7 +55,7 @@ const COMMANDS: [&str; 43] = [
     "help",
 ];
 
-/// Runs `qiang` with nothing of this test's environment that it would take for a setting.
+/// Runs `qiang` without `QIANG_SERVER` from the test's environment.
 #[track_caller]
 fn qiang(arguments: &[&str]) -> Run {
     run(Command::new(binary())
@@ -170,7 +170,7 @@ fn the_version_is_told() {
 
 #[test]
 fn a_node_that_does_not_answer_is_exit_code_3_and_named() {
-    // A port from below the ephemeral range that was free a moment ago.
+    // The node is never started, so its port is unused.
     let node = Node::builder().prepare();
     let address = node.http_address();
     for arguments in [

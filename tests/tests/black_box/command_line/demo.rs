@@ -1,7 +1,7 @@
-//! `qiang demo`: a cluster that is ready in one command, with sample promotions, that lives on when
-//! a node dies, can be operated as its help says, and is gone at Ctrl-C.
+//! `qiang demo`: one command starts a cluster with sample promotions. The cluster survives the
+//! death of a node, can be operated as the help describes, and stops on Ctrl-C.
 //!
-//! Invariant: no process of a demo outlives it.
+//! Invariant: no node process outlives the demo.
 
 use qiang_tests::{
     Client, Place, Redis, Run, binary, comes_true, free_neighbours, run, run_unread, wait_until,
@@ -16,23 +16,23 @@ use tempfile::TempDir;
 
 const READY_WITHIN: Duration = Duration::from_mins(1);
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
-/// An election and what it waits for, on a machine that is busy with something else.
+/// The timeout for a failover on a busy machine.
 const FAILS_OVER_WITHIN: Duration = Duration::from_secs(20);
 
-/// A running demo, killed with its test.
+/// A running demo. It is killed on drop.
 struct Demo {
     child: Child,
-    /// Handed on when it is stopped.
+    /// `stop` hands these over to the caller.
     files: Option<Files>,
     base_port: u16,
-    /// The nodes, by the line that was printed.
+    /// The nodes, from the JSON line that the demo printed.
     nodes: Vec<Value>,
 }
 
-/// Where a demo keeps its data, from one start to the next.
+/// A demo's folder and ports, which are kept across restarts.
 struct Files {
     home: TempDir,
-    /// Once it was started.
+    /// Chosen at the first start.
     base_port: Option<u16>,
     _place: Place,
 }
@@ -65,7 +65,7 @@ impl Demo {
             .args(["demo", "-o", "json", "--nodes", &nodes.to_string()])
             .args(["--base-port", &base_port.to_string(), "--data-dir"])
             .arg(files.home.path().join("data"))
-            // However many threads this machine has.
+            // Fixed, so that the test does not depend on the number of cores.
             .env("QIANG_STORAGE__LOGS", "2")
             .stdin(Stdio::null())
             .stdout(File::create(&out).expect("a file"))
@@ -101,7 +101,7 @@ impl Demo {
             .expect("it has its files until it is stopped")
     }
 
-    /// The process of node `id`.
+    /// The process id of node `id`.
     fn pid(&self, id: usize) -> Pid {
         let pid = self.nodes[id - 1]["pid"]
             .as_i64()
@@ -110,7 +110,7 @@ impl Demo {
             .unwrap_or_else(|| panic!("no pid in {}", self.nodes[id - 1]))
     }
 
-    /// `kill -9` of node `id`.
+    /// Sends SIGKILL to node `id`.
     fn kill(&self, id: usize) {
         kill_process(self.pid(id), Signal::KILL).expect("a signal reaches the node");
     }
@@ -123,7 +123,7 @@ impl Demo {
         kill_process(pid, signal).expect("a signal reaches the demo");
     }
 
-    /// Where node `id` serves HTTP.
+    /// The HTTP address of node `id`.
     fn address(&self, id: usize) -> &str {
         self.nodes[id - 1]["http"].as_str().expect("an address")
     }
@@ -132,7 +132,7 @@ impl Demo {
         Client::new(self.address(id))
     }
 
-    /// `qiang raft ARGUMENTS`, asking node `id`.
+    /// Runs `qiang raft ARGUMENTS` against node `id`.
     fn raft(&self, id: usize, arguments: &[&str]) -> Run {
         run(Command::new(binary())
             .arg("raft")
@@ -141,8 +141,8 @@ impl Demo {
             .env("NO_COLOR", "1"))
     }
 
-    /// What `qiang raft status` says once every group has a quorum: a leader that was not answered
-    /// for a moment says that it has none.
+    /// Runs `qiang raft status` until every group has a quorum. A leader briefly reports no quorum
+    /// when a heartbeat response is late.
     fn status(&self, id: usize, more: &[&str]) -> Run {
         let arguments = [&["status"], more].concat();
         wait_until(FAILS_OVER_WITHIN, "every group has a quorum", || {
@@ -150,13 +150,13 @@ impl Demo {
         })
     }
 
-    /// The cluster as node `id` tells it.
+    /// The cluster status according to node `id`.
     fn cluster(&self, id: usize) -> Value {
         self.client(id).get("/v1/cluster").expect(200)
     }
 
-    /// Waits until node `asked` tells that the nodes lead so many shards. Where the machine stands
-    /// still for a moment, another may lead for a while.
+    /// Waits until node `via` reports the expected number of shards led by each node. After a stall
+    /// of the machine, another node may lead for a while.
     #[track_caller]
     fn lead(&self, asked: usize, expected: &[(u64, u64)]) {
         wait_until(READY_WITHIN, "the nodes lead what they should", || {
@@ -167,7 +167,7 @@ impl Demo {
         });
     }
 
-    /// How many shards the nodes lead, as node `asked` tells it.
+    /// The number of shards that each node leads, according to node `via`.
     fn leads(&self, asked: usize) -> Vec<(u64, u64)> {
         let cluster = self.cluster(asked);
         let nodes = cluster["nodes"].as_array().expect("nodes");
@@ -178,7 +178,7 @@ impl Demo {
             .collect()
     }
 
-    /// Waits until a grab by node `id` is granted; a repeated one is the same grab.
+    /// Retries a grab on node `id` until it is granted. Retries are idempotent.
     fn grab_until_granted(&self, id: usize, order: &str, promotion: &str) {
         let client = self.client(id);
         wait_until(FAILS_OVER_WITHIN, "the grab is granted", || {
@@ -198,7 +198,7 @@ impl Demo {
         })
     }
 
-    /// Ctrl-C, and the end of everything.
+    /// Sends Ctrl-C, and asserts that the demo and all its nodes exit.
     fn stop(mut self) -> Files {
         self.signal(Signal::INT);
         let status = self.wait_end();
@@ -228,11 +228,11 @@ impl Drop for Demo {
     }
 }
 
-/// A node that was started beside the demo, killed with its test.
+/// A `qiang` process that the test starts itself. It is killed on drop.
 struct Beside(Child);
 
 impl Beside {
-    /// Starts `arguments`, its log in `log`.
+    /// Starts `qiang` with `arguments`, writing its output to `log`.
     fn start(arguments: &[String], log: &Path) -> Self {
         let log = File::create(log).expect("a file");
         let child = Command::new(binary())
@@ -274,7 +274,7 @@ fn a_demo_is_a_cluster_with_promotions_to_grab_and_gone_at_ctrl_c() {
         (1..=4).all(|id| !is_gone(demo.pid(id))),
         "processes of their own"
     );
-    // Nodes that each took all cores would be in each other's way.
+    // Nodes share the cores. If each used all of them, they would compete.
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let share = format!("QIANG_RUNTIME__THREADS={}\0", (cores / 4).max(1));
     for id in 1..=4 {
@@ -282,7 +282,7 @@ fn a_demo_is_a_cluster_with_promotions_to_grab_and_gone_at_ctrl_c() {
         let environment = read(Path::new(&format!("/proc/{pid}/environ")));
         assert!(environment.contains(&share), "node {id}: {environment:?}");
     }
-    // All shards are led by one node of data centre a, whomever one asks.
+    // Every node reports that one node in data centre a leads all shards.
     for asked in [1, 4] {
         demo.lead(asked, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
     }
@@ -371,7 +371,7 @@ fn a_node_that_is_killed_does_not_end_a_demo_and_comes_back_by_the_printed_comma
         let line = told.lines().find(|line| line.contains(" serve "));
         line.map(|line| line.trim().to_owned()).ok_or(told.clone())
     });
-    // The folder of the test has no character that a shell would take for another.
+    // Splitting at spaces works, because the test's folder needs no shell quoting.
     let arguments: Vec<String> = told.split(' ').skip(1).map(str::to_owned).collect();
     assert!(
         arguments.contains(&"--node-id".to_owned()),
@@ -474,7 +474,7 @@ fn a_node_is_added_to_a_demo_and_another_removed() {
         arguments.extend(flags);
         demo.raft(1, &arguments)
     };
-    // Nobody listens there yet.
+    // The node is not running yet.
     add(&["--dc", "b"]).fails_naming(1, &[&peer]);
     let data = demo.files().home.path().join("data").join("node-5");
     let join = demo.nodes[0]["peer"].as_str().expect("an address");
@@ -535,7 +535,7 @@ fn a_lost_data_centre_is_shown_and_recovered_from_the_command_line() {
     demo.kill(2);
     let status = demo.raft(3, &["status"]);
     status.fails_naming(6, &["2 of 2 groups"]);
-    // A script that reads no further than it needs to is told the same.
+    // A script that closes the pipe early gets the same exit code and message.
     let mut status_unread = Command::new(binary());
     status_unread.args(["raft", "status", "--server", demo.address(3)]);
     run_unread(&mut status_unread).fails_naming(6, &["2 of 2 groups"]);

@@ -1,4 +1,4 @@
-//! What people type: commands, the demo, the README.
+//! The command line, the demo, and the examples in the documentation.
 
 mod commands;
 mod demo;

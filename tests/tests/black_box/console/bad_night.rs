@@ -1,4 +1,4 @@
-//! What the console says while nodes die.
+//! What the console shows while nodes fail.
 
 use qiang_tests::{Browser, Cluster};
 

@@ -1,13 +1,12 @@
-//! The web console: its files as a browser gets them.
+//! The web console's static files.
 //!
-//! Invariant: whatever the page does, it does through routes that the node has,
-//! and it speaks with nobody else.
+//! Invariant: the page uses only routes that the node has, and contacts no other host.
 
 use qiang_tests::{Answer, Node, Raw};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Ample for a busy machine.
+/// Long enough for a busy machine.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
 #[test]
@@ -58,8 +57,8 @@ fn the_console_is_only_read() {
 fn the_console_refers_to_no_other_host() {
     let node = Node::start();
     for (path, file) in files(&node) {
-        // A name that nobody asks for, and an address that is put
-        // together from the node's own words.
+        // These two are harmless: an XML namespace, and a URL built from an address that the node
+        // reports.
         let own = ["\"http://www.w3.org/2000/svg\"", "${location.protocol}//"];
         let text = own
             .iter()
@@ -81,7 +80,7 @@ fn every_request_of_the_console_has_its_route() {
     let requests = requests(&files["/console/base/api.js"].text);
     assert!(requests.len() > 15, "{requests:?}");
     for (method, path) in requests {
-        // A route tells its methods to whoever comes with none of them.
+        // A route lists its allowed methods when it gets any other method.
         let answer = raw(&node, "OPTIONS", &path);
         answer.refused(405, "method_not_allowed");
         let allowed = answer.header("allow").unwrap_or_default();
@@ -92,7 +91,7 @@ fn every_request_of_the_console_has_its_route() {
     }
 }
 
-/// The page and every file that it, or one of those, refers to, by path.
+/// Fetches the page and every file that it references, directly or indirectly, keyed by path.
 pub(super) fn files(node: &Node) -> BTreeMap<String, Answer> {
     let mut files = BTreeMap::new();
     let mut wanted = vec!["/console".to_owned()];
@@ -112,7 +111,7 @@ pub(super) fn files(node: &Node) -> BTreeMap<String, Answer> {
     files
 }
 
-/// The path of the file that a quoted text in the file at `path` names, if it names one.
+/// Resolves a string literal in the file at `path` to a file path, if it is one.
 fn referred(path: &str, text: &str) -> Option<String> {
     let (folder, _) = path.rsplit_once('/')?;
     match text.split_once('/')? {
@@ -123,8 +122,8 @@ fn referred(path: &str, text: &str) -> Option<String> {
     }
 }
 
-/// Methods and paths of all `ask("METHOD", `PATH`…)` of a script; what is filled in
-/// is 1, and queries are left out.
+/// Extracts the method and path of every `ask(…)` call in a script. Interpolated values become `1`,
+/// and query strings are dropped.
 fn requests(script: &str) -> Vec<(String, String)> {
     let asked = script.split("ask(\"").skip(1);
     let request = |asked: &str| {

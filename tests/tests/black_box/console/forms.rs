@@ -1,4 +1,4 @@
-//! Promotions and orders, shown and changed in a browser.
+//! Viewing and editing promotions and orders in a browser.
 
 use qiang_tests::{Browser, Node};
 use serde_json::json;
@@ -67,13 +67,13 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
     page.fill("Usual price", "9.999")
         .press("Create")
         .sees("CNY has 2 digits");
-    // A double click is no answer.
+    // A double click does not confirm the warnings.
     page.fill("Usual price", "9.9")
         .press("Create")
         .press("Create");
     page.sees("It has no start").sees("no limit per account");
     page.sees("CN¥19.99, is above the usual price, CN¥9.90");
-    // Nor is one that was given about other terms.
+    // A confirmation does not carry over to changed values.
     page.press(MEANT)
         .fill("Starts", "2020-11-11T00:00")
         .press("Create")

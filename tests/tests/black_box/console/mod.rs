@@ -1,4 +1,4 @@
-//! The web console: its files, its texts, and what people do with it in a browser.
+//! The web console: its files, its translations, and user workflows in a browser.
 
 mod bad_night;
 mod files;

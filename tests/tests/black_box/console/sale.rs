@@ -1,11 +1,12 @@
-//! A merchandiser's sale from beginning to end, in Chinese.
+//! A complete sale as a merchandiser runs it, in the Chinese interface.
 
 use qiang_tests::{Browser, Client, Node, parse_rfc3339_ms, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// As Excel saves it on a Chinese Windows; `iconv -f gbk` shows it. `phone` has 1,200 units, one
-/// for each account, and starts at once. `tea` starts in 2099. The SKU of `case` has lost digits.
+/// A CSV file as Excel saves it on Chinese Windows (view it with `iconv -f gbk`). `phone` has 1,200
+/// units, limited to one per account, and starts immediately. `tea` starts in 2099. Excel has
+/// truncated the SKU of `case`.
 const SPREADSHEET: &[u8] = include_bytes!("sale.gbk.csv");
 
 #[test]
@@ -128,7 +129,7 @@ fn the_preview_has_times_and_money_as_the_file_means_them() {
         .sees("Time zone: Its time zone is not known");
 }
 
-/// So many callers at once, each for so many buyers of one phone.
+/// Runs `callers` concurrent clients. Each grabs one phone for each of `buyers` buyers.
 fn rush(node: &Client, callers: usize, buyers: usize) {
     std::thread::scope(|scope| {
         for caller in 0..callers {
@@ -151,7 +152,7 @@ fn rush(node: &Client, callers: usize, buyers: usize) {
     });
 }
 
-/// When the last phone went, as the flows have it.
+/// The time of the last grant, according to the flows.
 fn last_grant(node: &Client) -> String {
     wait_until(Duration::from_mins(1), "all grants are flows", || {
         let lines = node.get("/v1/flows?promotion_id=phone&limit=10000").text;

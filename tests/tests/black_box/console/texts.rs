@@ -1,4 +1,4 @@
-//! The console's texts: every language has all of them, and none is there in vain.
+//! The console's translations: every language has every key, and every key is used.
 
 use super::files::files;
 use qiang_tests::Node;
@@ -40,7 +40,7 @@ fn the_texts_are_those_that_the_scripts_ask_for() {
     }
     for key in texts.keys() {
         let (topic, name) = key.split_once('.').expect("a key has two parts");
-        // Whole, or with one of its parts filled in.
+        // A script uses the complete key, or interpolates one of its two parts.
         let ways = [
             format!("\"{key}\""),
             format!("`{topic}.${{"),
@@ -53,14 +53,14 @@ fn the_texts_are_those_that_the_scripts_ask_for() {
     }
 }
 
-/// The `"key": "text"` of a language's file.
+/// Parses the `"key": "text"` pairs of a translation file.
 fn texts(file: &str) -> BTreeMap<&str, &str> {
     let (_, object) = file.split_once("export const").expect("one object");
     let quoted: Vec<_> = object.split('"').skip(1).step_by(2).collect();
     quoted.chunks(2).map(|pair| (pair[0], pair[1])).collect()
 }
 
-/// The names in `{name}` and `{name|one|many}`.
+/// The placeholder names in `{name}` and `{name|one|many}`.
 fn gaps(text: &str) -> BTreeSet<&str> {
     let gaps = text.split('{').skip(1);
     gaps.filter_map(|gap| gap.split(['|', '}']).next())

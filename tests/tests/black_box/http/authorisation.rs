@@ -1,7 +1,7 @@
-//! Who may ask for what: roles by bearer token, over every route, and what tokens do to the
-//! command line and the settings.
+//! Authorisation: the role that each route requires, and how the command line and the settings
+//! handle bearer tokens.
 //!
-//! Invariant: what a token is not good for changes nothing, and no token is ever printed.
+//! Invariant: an unauthorised request changes nothing, and no token is ever printed.
 
 use qiang_tests::{Answer, Client, Node, Raw, Run, binary, run, wait_until};
 use serde_json::json;
@@ -13,12 +13,12 @@ const CLIENT: &str = "client-0123456789abcdef0123456789abcdef";
 const ADMIN: &str = "admin-0123456789abcdef0123456789abcdef";
 const WRONG: &str = "wrong-0123456789abcdef0123456789abcdef";
 
-/// Ample for a busy machine.
+/// Long enough for a busy machine.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 
-/// What a client may ask for.
+/// Routes that the client role may use.
 const FOR_CLIENTS: [(&str, &str); 16] = [
     ("POST", "/v1/grabs"),
     ("POST", "/v1/grabs/batch"),
@@ -38,7 +38,7 @@ const FOR_CLIENTS: [(&str, &str); 16] = [
     ("GET", "/v1/orders/o-1?promotion_id=A"),
 ];
 
-/// What only an admin may ask for.
+/// Routes that require the admin role.
 const FOR_ADMINS: [(&str, &str); 16] = [
     ("POST", "/v1/promotions"),
     ("POST", "/v1/promotions/import"),
@@ -66,8 +66,8 @@ fn guarded() -> Node {
         .start()
 }
 
-/// Asks with a body that is wrong where there should be none and none where there should
-/// be one, so that nothing is done.
+/// Sends a request with an invalid or empty body, so that it has no effect even if it is
+/// authorised.
 #[track_caller]
 fn ask(client: &Client, method: &str, path: &str) -> Answer {
     match method {
@@ -132,7 +132,7 @@ fn without_tokens_a_page_of_another_site_reads_at_most() {
     assert_eq!(ask("POST", stop, "same-origin").status, 200);
 }
 
-/// Asks for a change with these headers.
+/// Sends a `POST` with exactly these headers.
 fn post_with(node: &Node, path: &str, headers: &str, body: &str) -> Answer {
     let mut connection = Raw::connect(&node.http_address());
     let length = body.len();
@@ -181,7 +181,7 @@ fn a_grab_without_a_token_takes_nothing_however_large_it_is() {
     let admin = node.showing(ADMIN);
     admin.promotion("A").quantity(10).create();
     unauthorised(&node.grab("o-1", "alice").of("A", 1).answer());
-    // More than a node keeps of a body; the answer comes all the same.
+    // This is more than a node buffers of a body, but the response must still arrive.
     let large = " ".repeat(900_000);
     unauthorised(&node.post_text("/v1/grabs", &large));
     admin.order("o-1").answer().refused(404, "order_not_found");
@@ -221,7 +221,7 @@ fn tokens_are_rotated_while_the_node_sells() {
     knows(&old, false);
     new.grab("o-4", "alice").of("A", 1).granted();
 
-    // What cannot be used changes nothing, and the log says so.
+    // An invalid token file is logged and leaves the current tokens in effect.
     write(&["short"]);
     node.hang_up();
     wait_until(RENEWED_WITHIN, "a line in the log", || {
@@ -241,7 +241,7 @@ fn with_tokens_every_address_is_served_and_the_log_says_what_is_read_on_the_way(
     assert!(node.log().contains("tokens travel in the clear"));
     let admin = node.showing(ADMIN);
     admin.promotion("A").create();
-    // Others are told an address at which the node can be found.
+    // The node advertises a reachable address, not 0.0.0.0.
     let cluster = admin.get("/v1/cluster").expect(200);
     let told = cluster["nodes"][0]["http_address"].as_str();
     assert_eq!(told, Some(&*node.http_address()), "{cluster}");
@@ -295,10 +295,10 @@ fn the_command_line_shows_its_token_and_ends_with_4_where_it_is_not_enough() {
     node.cli_showing(CLIENT, &grab).ok();
     node.cli_showing(CLIENT, &["promo", "stop", "A"])
         .fails_naming(4, &["forbidden"]);
-    // A flag wins over the environment.
+    // A flag overrides the environment.
     node.cli_showing(CLIENT, &["promo", "stop", "A", "--token", ADMIN])
         .ok();
-    // Bodies that are streamed are asked for in another way.
+    // Commands that stream their response use a different code path.
     let backup = home.path().join("backup");
     let backup = backup.to_str().expect("a plain path");
     node.cli_showing(ADMIN, &["raft", "snapshot", "save", backup])

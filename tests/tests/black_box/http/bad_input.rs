@@ -1,13 +1,13 @@
-//! Requests that are wrong: each gets its documented status and code, the field
-//! is named, and nothing changes.
+//! Invalid requests: each gets its documented status and code, the error names the field, and
+//! nothing changes. The full tables of invalid values are in the unit tests of the server's request
+//! parsers.
 //!
-//! Invariant: after every refusal the node serves as before, with the
-//! same counters and no new flow.
+//! Invariant: after a rejection, the node still serves, with the same counters and no new flow.
 
 use qiang_tests::{Node, rfc3339, shard_of};
 use serde_json::{Value, json};
 
-/// A node with one promotion and one order, and what must stay the same.
+/// A node with one promotion and one order, and a snapshot of the state that must not change.
 struct Untouched {
     node: Node,
     view: Value,
@@ -27,7 +27,7 @@ impl Untouched {
         Self { node, view, flows }
     }
 
-    /// The promotion and its flows are as they were, and the node still grants.
+    /// Asserts that the promotion and its flows are unchanged, and that the node still grants.
     #[track_caller]
     fn is_unchanged(&self) {
         assert_eq!(without_attempts(self.node.offered("A").view()), self.view);
@@ -37,7 +37,7 @@ impl Untouched {
     }
 }
 
-/// Attempts count refused grabs too: they are the one trace a refusal may leave.
+/// Masks `attempts`, the only counter that a rejected grab may change.
 fn without_attempts(mut view: Value) -> Value {
     view["attempts"] = Value::Null;
     view
@@ -56,7 +56,7 @@ fn grab() -> Value {
            "items": [{"promotion_id": "A", "quantity": 1}]})
 }
 
-/// The grab with one member changed.
+/// A valid grab with one field replaced.
 fn with(pointer: &str, value: Value) -> Value {
     let mut body = grab();
     let (parent, member) = pointer.rsplit_once('/').expect("a pointer to a member");

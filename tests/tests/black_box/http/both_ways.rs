@@ -1,28 +1,28 @@
-//! Grabs are read by a front of their own, everything else by hyper, and so are grabs on a
-//! connection that has asked for something else before.
+//! The fast path parses grabs. hyper parses all other requests, and also grabs on a connection that
+//! has sent another request before.
 //!
-//! Invariant: whichever way a request takes, its answer is the same, to the order of its headers.
+//! Invariant: both paths give the same response, including the order of its headers.
 
 use std::time::Duration;
 
 use qiang_tests::{Answer, Node, Random, Raw, RawAnswer};
 
-/// Enough for any answer that is due at once.
+/// Long enough for any response that should be immediate.
 const AT_ONCE: Duration = Duration::from_secs(10);
 
-/// Connections of each way.
+/// Connections per path.
 const CONNECTIONS: u64 = 200;
 
-/// What stands in ids in the place of the way, and the two ways: as long, for the lengths of
-/// bodies.
+/// Ids contain a placeholder, which is replaced by a tag for each path. All three have the same
+/// length, so that body lengths stay valid.
 const WAY: &str = "WAY_";
 const FRONT: &str = "WAY1";
 const HYPER: &str = "WAY2";
 
-/// What a connection sends: whole requests, of which only the last may end it.
+/// The complete requests that one connection sends. Only the last may close the connection.
 struct Sent {
     requests: Vec<String>,
-    /// The server is to hang up by itself after the last.
+    /// Whether the server should close the connection after the last request.
     is_closed: bool,
 }
 
@@ -33,7 +33,8 @@ fn post(headers: &str, body: &str) -> String {
     )
 }
 
-/// A grab of a few orders, so that some are repeated, some differ and some are refused.
+/// A random grab. It draws from few order ids, so that there are replays, mismatches and
+/// rejections.
 fn grab(random: &mut Random) -> String {
     let item = |random: &mut Random| {
         let (id, quantity) = (random.below(4), 1 + random.below(3));
@@ -50,7 +51,7 @@ fn grab(random: &mut Random) -> String {
     )
 }
 
-/// Something else in the place of a byte of `text`, but not of those that say the way.
+/// Corrupts one byte of `text`, but not one of the placeholder.
 fn spoil(random: &mut Random, mut text: String) -> String {
     let is_free = |at: &usize| !WAY.as_bytes().contains(&text.as_bytes()[*at]);
     let free: Vec<usize> = (0..text.len()).filter(is_free).collect();
@@ -92,7 +93,7 @@ fn request(random: &mut Random) -> String {
     }
 }
 
-/// A request after which nothing more is answered.
+/// A request after which the server closes the connection.
 fn last_request(random: &mut Random) -> String {
     let body = grab(random);
     match random.below(6) {
@@ -117,7 +118,7 @@ fn sent(random: &mut Random) -> Sent {
     }
 }
 
-/// Sends it in pieces that begin and end anywhere, and reads every answer.
+/// Sends the requests in randomly split chunks and reads every response.
 fn answers(node: &Node, sent: &Sent, way: &str, mut random: Random) -> Vec<Answer> {
     let mut raw = Raw::connect(node.address());
     if way == HYPER {
@@ -146,7 +147,7 @@ fn answers(node: &Node, sent: &Sent, way: &str, mut random: Random) -> Vec<Answe
     }
 }
 
-/// Without what depends on the way or the time.
+/// Masks the path's tag and all timestamps.
 fn comparable(mut answer: Answer, way: &str) -> Answer {
     answer.text = answer.text.replace(way, WAY);
     while let Some(at) = answer

@@ -1,7 +1,6 @@
-//! TLS for clients: a node shows a certificate, and whoever does not speak TLS
-//! costs it no more than its bounds.
+//! TLS for clients. A client that does not complete a handshake uses only bounded resources.
 //!
-//! Invariant: nothing but the refusal itself is ever said in the clear.
+//! Invariant: the only plaintext that the node sends is the `tls_required` error.
 
 use qiang_tests::{Authority, Builder, Node, Raw, RawAnswer, Run, wait_until};
 use std::fs;
@@ -9,17 +8,16 @@ use std::time::{Duration, Instant};
 
 const TOKEN: &str = "admin-0123456789abcdef0123456789abcdef";
 
-/// Enough for any answer that is due at once.
+/// Long enough for any response that should be immediate.
 const AT_ONCE: Duration = Duration::from_secs(5);
 
 /// Long enough for a start on a loaded machine.
 const WITHIN: Duration = Duration::from_mins(1);
 
-/// How a client of TLS begins: a handshake record that never comes to its end.
+/// The start of a TLS handshake record that is never completed.
 const BEGUN: &[u8] = b"\x16\x03\x01\x02\x00\x01";
 
-/// Starts a node with the certificate that `authority` gives to nodes, and
-/// waits until it answers over TLS.
+/// Starts a node with a certificate from `authority`, and waits until it serves over TLS.
 #[track_caller]
 fn start(authority: &Authority, node: Builder) -> Node {
     let mut node = node
@@ -39,7 +37,7 @@ fn start(authority: &Authority, node: Builder) -> Node {
     node
 }
 
-/// `qiang ARGUMENTS` over TLS, trusting `authority`.
+/// Runs `qiang ARGUMENTS` over TLS, trusting `authority`.
 #[track_caller]
 fn secured(node: &Node, authority: &Authority, arguments: &[&str]) -> Run {
     let server = format!("https://{}", node.http_address());
@@ -56,7 +54,7 @@ fn who_trusts_the_authority_is_served_and_nobody_else_sends_a_token() {
     secured(&node, &authority, &["promo", "get", "A"]).ok();
     let stranger = Authority::new();
     secured(&node, &stranger, &["promo", "get", "A"]).fails_naming(3, &["certificate", "--ca"]);
-    // Another name than the one in the certificate.
+    // Use a host name that is not in the certificate.
     let elsewhere = node.http_address().replace("127.0.0.1", "localhost");
     let elsewhere = format!("https://{elsewhere}");
     let ca = authority.file("authority.pem");
@@ -77,7 +75,7 @@ fn plain_http_is_told_that_tls_is_spoken_here() {
     answer.refused(400, "tls_required");
     node.cli_showing(TOKEN, &["promo", "get", "A"])
         .fails_naming(2, &["tls_required", "https://"]);
-    // And the other way round.
+    // The opposite case: a TLS client and a plaintext server.
     let plain = Node::start();
     secured(&plain, &authority, &["promo", "list"]).fails_naming(3, &["does not answer in TLS"]);
 }
@@ -95,7 +93,7 @@ fn who_never_ends_a_handshake_holds_a_connection_no_longer_than_a_slow_request()
         slow.send(bytes);
         slow
     };
-    // One says nothing at all.
+    // The last connection sends nothing.
     for mut slow in [BEGUN, BEGUN, BEGUN, b""].map(begin) {
         if let RawAnswer::Silent(_) = slow.read(AT_ONCE) {
             panic!("kept open for {:?}", began.elapsed());

@@ -1,14 +1,13 @@
-//! Connections that misbehave: too much, too slow, cut off, or not HTTP at all.
+//! Misbehaving HTTP connections: too large, too slow, truncated, or not HTTP at all.
 //!
-//! Invariant: none of them costs the node more than its bounds, and
-//! other buyers are served meanwhile.
+//! Invariant: each uses only bounded resources, and other clients are still served.
 
 use qiang_tests::{Client, Node, Raw, RawAnswer};
 use std::time::{Duration, Instant};
 
-/// Enough for any answer that is due at once.
+/// Long enough for any response that should be immediate.
 const AT_ONCE: Duration = Duration::from_secs(5);
-/// More than the limits of [`impatient`], less than their defaults together.
+/// Longer than the timeouts of [`with_short_timeouts`], but shorter than the sum of their defaults.
 const PATIENCE: Duration = Duration::from_secs(9);
 
 const GRAB: &str = r#"{"order_id":"o-1","pin":"alice","ip":"203.0.113.9","channel":"app","items":[{"promotion_id":"A","quantity":1}]}"#;
@@ -19,7 +18,7 @@ fn selling() -> Node {
     node
 }
 
-/// A node that loses its patience after a second instead of its usual ten or so.
+/// A node with timeouts of one and two seconds instead of about ten.
 fn impatient() -> Node {
     let node = Node::builder()
         .env("QIANG_HTTP__HEADER_TIMEOUT_MS", "1000")
@@ -43,7 +42,7 @@ fn an_endless_chunked_body_is_refused_when_it_passes_the_limit() {
     let node = selling();
     let mut raw = Raw::connect(node.address());
     raw.send("POST /v1/grabs HTTP/1.1\r\nhost: test\r\ncontent-type: application/json\r\ntransfer-encoding: chunked\r\n\r\n");
-    // Half as much again as the limit of 1 MiB, and never an end.
+    // Send 1.5 times the limit of 1 MiB, and no final chunk.
     let chunk = format!("10000\r\n{}\r\n", " ".repeat(0x10000));
     for _ in 0..24 {
         raw.send(&chunk);
@@ -86,8 +85,8 @@ fn headers_that_never_end_are_cut_off_in_time() {
         RawAnswer::Answer(answer) => assert!((400..500).contains(&answer.status), "{answer}"),
         RawAnswer::Silent(_) => panic!("kept open for {:?}", started.elapsed()),
     }
-    // Over a new connection: the one from before was idle for as long, and
-    // is hung up on at the same time.
+    // Use a new connection. The pooled one has been idle just as long, and is closed at the same
+    // time.
     let client = Client::new(&node.http_address());
     client.grab("o-1", "alice").of("A", 1).granted();
 }
@@ -130,7 +129,7 @@ fn connections_past_the_bound_are_closed_at_once_and_those_within_it_are_served(
         .env("QIANG_HTTP__CONNECTIONS_MAX", "20")
         .start();
     node.promotion("A").create();
-    // The node's own client keeps one or two; these take the rest and more.
+    // The test's own client holds one or two connections. These use the rest and exceed the limit.
     let mut held: Vec<Raw> = (0..25).map(|_| Raw::connect(node.address())).collect();
     let mut closed = 0;
     for raw in &mut held {

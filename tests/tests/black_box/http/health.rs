@@ -1,7 +1,6 @@
-//! What operators and their tools look at: liveness, readiness,
-//! metrics and the shape of the cluster.
+//! Monitoring endpoints: liveness, readiness, metrics and cluster status.
 //!
-//! Invariant: one look tells the truth about this node, in a form that tools read.
+//! Invariant: each endpoint reports the node's true state in a machine-readable form.
 
 use qiang_tests::{Node, SHARDS, id_on_shard, wait_until};
 use serde_json::Value;
@@ -19,7 +18,7 @@ fn a_serving_node_is_alive_and_ready() {
 fn whether_a_node_should_get_traffic_is_an_exit_code() {
     let mut node = Node::start();
     assert_eq!(node.cli(&["health"]).ok(), "ready\n");
-    // It lives, but nobody has added it to its cluster.
+    // This node is alive, but has not been added to the cluster.
     let mut waiting = Node::builder()
         .number(2, "b")
         .join(&node.peer_address())
@@ -44,7 +43,7 @@ fn a_node_has_no_huge_pages_of_which_it_uses_little() {
 #[test]
 fn a_node_that_says_it_is_ready_takes_the_first_write_of_every_shard() {
     let promotions: Vec<String> = (0..SHARDS).map(|shard| id_on_shard("P", shard)).collect();
-    // Several nodes start at a time: what comes up in an unlucky order does so on a busy machine.
+    // Start several nodes at once, because startup races show on a busy machine.
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
@@ -92,7 +91,7 @@ fn the_cluster_names_its_nodes_and_the_leader_of_every_shard() {
     }
 }
 
-/// The samples of a Prometheus page by name with labels; every line must have the format's form.
+/// Parses Prometheus text into samples keyed by name and labels. Panics on a malformed line.
 fn samples(page: &str) -> BTreeMap<String, f64> {
     let mut found = BTreeMap::new();
     for line in page.lines() {

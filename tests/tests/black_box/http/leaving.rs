@@ -1,21 +1,25 @@
-//! Clients that wait for long, for flows or events, and leave meanwhile or only send no more.
+//! Clients that disconnect or half-close during a long poll for flows or events.
 //!
-//! Invariant: who has left holds no place, and who still reads gets what anybody else would.
+//! Invariant: a disconnected client frees its connection slot, and a half-closed one still gets its
+//! full response.
 
 use qiang_tests::{Node, Raw, RawAnswer, wait_until};
 use std::time::Duration;
 
-/// Enough for what is due at once, and less than a listener's first comment takes.
+/// Long enough for an immediate response, and shorter than the keep-alive interval of an event
+/// stream.
 const AT_ONCE: Duration = Duration::from_secs(10);
 
-/// Waits for a minute, for an order that does not come by itself.
+/// A long poll that waits a minute for an order that does not exist yet.
 const LONG_POLL: &str = "/v1/flows?promotion_id=A&order_id=o-1&wait_ms=60000";
 
-/// Clients that leave, and the places that there are for them and for a test's own client.
+/// The number of disconnecting clients. The connection limit leaves room for them and the test's
+/// own client.
 const CLIENTS: usize = 10;
 const PLACES: usize = CLIENTS + 3;
 
-/// Has clients send `requests`, read all that there is and leave; then as many others come.
+/// Has clients send `requests`, read all pending data and disconnect. Then asserts that as many new
+/// clients are served.
 #[track_caller]
 fn make_room_after(requests: &[&str]) {
     let node = Node::builder()
@@ -31,7 +35,8 @@ fn make_room_after(requests: &[&str]) {
             raw.request("GET", path, "");
         }
     }
-    // Who leaves something unread resets its connection, which says more than leaving does.
+    // Closing with unread data sends a TCP reset, which would be easier to detect than a normal
+    // close.
     for _ in 0..5 {
         for raw in &mut leaving {
             let read = raw.read(Duration::from_millis(20));

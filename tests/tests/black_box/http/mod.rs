@@ -1,5 +1,4 @@
-//! How the public interface treats whoever connects: access, malformed requests, slow clients,
-//! the pages and figures that it serves.
+//! The HTTP interface: access control, malformed requests, slow clients, and monitoring endpoints.
 
 mod authorisation;
 mod bad_input;

@@ -1,5 +1,5 @@
-//! The document of the public interface as a node serves it. That it tells the truth every other
-//! test here sees: whatever they are answered is compared with it.
+//! The node serves its OpenAPI document. All other tests check that the document is accurate,
+//! because the harness validates every response against it.
 
 use qiang_tests::Node;
 use serde_json::Value;

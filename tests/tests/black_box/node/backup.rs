@@ -1,5 +1,5 @@
-//! Backups: what was granted before one is there after a restore, all of it and nothing half; a
-//! file that is not what was written is refused; and nothing that exists is overwritten.
+//! Backup and restore. Every order granted before a backup is restored, and never partially. A
+//! damaged file is rejected, and no existing data is overwritten.
 
 use qiang_tests::{Client, Cluster, Flow, Node, Run, binary, id_on_shard, run, wait_until};
 use serde_json::Value;
@@ -12,17 +12,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// Long enough for a cart that was cut in the middle to be undone, or
-/// its order's payment time to pass.
+/// Long enough for an interrupted cart to be undone or to expire.
 const SETTLES_WITHIN: Duration = Duration::from_mins(1);
 
-/// Carts granted before the first backup is taken, so that it is taken in the middle of them.
+/// Carts to grant before the first backup, so that it is taken under load.
 const CARTS_BEFORE: u64 = 200;
 
 /// Backups that are taken while carts are granted.
 const SAVES: usize = 5;
 
-/// A buyer's carts after the first that is not in a backup: some later one may be, on other shards.
+/// The check stops after this many of a buyer's carts are absent. A cart on other shards may be in
+/// the backup although an earlier one is not.
 const CARTS_CUT: usize = 20;
 
 fn shown(path: &Path) -> &str {
@@ -30,7 +30,7 @@ fn shown(path: &Path) -> &str {
 }
 
 fn offline(arguments: &[&str]) -> Run {
-    // A server that nobody runs: offline commands ask none.
+    // No server listens here. Offline commands must not contact one.
     run(Command::new(binary())
         .args(arguments)
         .env("QIANG_SERVER", "127.0.0.1:1")
@@ -49,7 +49,7 @@ fn restore(file: &Path, data_dir: &Path) -> Run {
     offline(&[&arguments[..], &[shown(data_dir), "-o", "json"]].concat())
 }
 
-/// A node on what was restored from `file`.
+/// Restores `file` into `data_dir` and starts a node on it.
 #[track_caller]
 pub fn restored(file: &Path, data_dir: &Path) -> Node {
     restore(file, data_dir).ok();
@@ -58,7 +58,7 @@ pub fn restored(file: &Path, data_dir: &Path) -> Node {
     node
 }
 
-/// A node with a little of everything, and a backup of it.
+/// A node with one promotion and some orders, and a backup of it.
 #[track_caller]
 fn saved() -> (Node, PathBuf) {
     let node = Node::start();
@@ -116,7 +116,8 @@ fn what_was_granted_before_a_backup_is_there_after_a_restore() {
         (&groups[11]["orders"], &groups[11]["promotions"]),
         (&3.into(), &1.into())
     );
-    // Each log is shown once, so that the bytes add up to the file less its header and checksums.
+    // Each log is listed once, so the sizes add up to the file's size minus its header and
+    // checksums.
     let table = offline(&["raft", "snapshot", "status", shown(&file)]);
     let rows = table.ok().lines().skip(2).take_while(|row| !row.is_empty());
     let rows: Vec<Vec<&str>> = rows.map(|row| row.split_whitespace().collect()).collect();
@@ -141,17 +142,17 @@ fn what_was_granted_before_a_backup_is_there_after_a_restore() {
             .replayed();
         assert_eq!(again.order("paid").state(), "confirmed");
         assert_eq!(again.order("returned").state(), "returned");
-        // The limits count what was granted before.
+        // Limits include the orders from before the backup.
         again
             .grab("more", "alice")
             .of(&first, 1)
             .refused(409, "pin_limit");
         assert_eq!(again.get("/v1/config").json()["grab_concurrency"], 777);
-        // It goes on as a node of its own: a restart finds what was restored.
+        // The restored state survives a restart.
         assert!(again.stop_gracefully().success());
         again.restart();
     }
-    // Cursors are used again for other flows.
+    // The restored cluster reuses cursor values, so it must reject the old history id.
     let refused = again.flow_answer(3, None, &known).json();
     assert_eq!(refused["code"], "other_history");
     assert_eq!(again.order("later").answer().status, 404);
@@ -162,7 +163,7 @@ fn what_was_granted_before_a_backup_is_there_after_a_restore() {
     assert_ne!(shown_now["cluster_id"], cluster["cluster_id"]);
     assert!(shown_now["revision"].as_u64() > cluster["revision"].as_u64());
     assert_eq!(shown_now["nodes"].as_array().map(Vec::len), Some(1));
-    // Flows are not in a backup: what came before it cannot be compared.
+    // A backup contains no flows, so the state from before it cannot be verified.
     let nothing = ["nothing was compared", &first];
     again.cli(&["flows", "verify"]).fails_naming(6, &nothing);
     assert!(again.stop_gracefully().success());
@@ -206,12 +207,12 @@ fn a_follower_saves_a_cluster_whose_leaders_are_elsewhere() {
     let cluster = Cluster::of_four();
     let shards = cart_promotions(cluster.node(1));
     let clients = [1, 2, 3, 4].map(|id| cluster.node(id).deref().clone());
-    // In the data centre that leads nothing.
+    // Node 3 is in the data centre that leads nothing.
     let files = save_amid_carts(&clients, &shards, cluster.node(3));
     check_restored_carts(&files, &shards);
 }
 
-/// Promotions on three shards.
+/// Creates promotions on three shards.
 fn cart_promotions(client: &Client) -> [String; 3] {
     let shards = [1, 6, 12].map(|shard| id_on_shard("C", shard));
     for id in &shards {
@@ -220,7 +221,7 @@ fn cart_promotions(client: &Client) -> [String; 3] {
     shards
 }
 
-/// Has four buyers grab carts, each of two shards, and saves from `node` again and again meanwhile.
+/// Takes several backups from `node` while four buyers grab carts that span two shards.
 #[track_caller]
 fn save_amid_carts(clients: &[Client; 4], shards: &[String; 3], node: &Node) -> Vec<PathBuf> {
     let (stop, granted) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -233,7 +234,7 @@ fn save_amid_carts(clients: &[Client; 4], shards: &[String; 3], node: &Node) -> 
                         return;
                     }
                     let order = format!("{buyer}-{number}");
-                    // Every shard is home of some carts and guest of others.
+                    // Every shard is the primary of some carts and the secondary of others.
                     let at = (buyer + number) % 3;
                     let (home, guest) = (&shards[at], &shards[(at + 1) % 3]);
                     let cart = client.grab(&order, "p").of(home, 1).of(guest, 1);
@@ -254,8 +255,8 @@ fn save_amid_carts(clients: &[Client; 4], shards: &[String; 3], node: &Node) -> 
                 .then_some(())
                 .ok_or_else(|| granted.to_string())
         });
-        // A save may be over before the next cart is granted. One that
-        // held carts up would always be.
+        // Keep only backups during which a cart was granted. A quick backup may miss that by
+        // chance, but one that blocked carts always would.
         let mut files = Vec::new();
         wait_until(SETTLES_WITHIN, "carts are granted during saves", || {
             let file = node.scratch(&format!("{}.qiang", files.len()));
@@ -275,7 +276,7 @@ fn save_amid_carts(clients: &[Client; 4], shards: &[String; 3], node: &Node) -> 
     })
 }
 
-/// Lets the buyers end, also when an assertion fails.
+/// Stops the buyers, even if an assertion fails.
 struct StopOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
@@ -293,8 +294,7 @@ fn check_restored_carts(files: &[PathBuf], shards: &[String; 3]) {
     }
 }
 
-/// Every cart is in the same state on both of its shards, as soon as what
-/// was undecided has been decided.
+/// Asserts that every cart reaches the same state on both of its shards.
 #[track_caller]
 fn check_carts(node: &Node, shards: &[String; 3]) {
     let mut carts = 0;

@@ -1,7 +1,7 @@
-//! The cluster's configuration: read, put by compare-and-set, history,
-//! rollback, and in force within a second.
+//! The cluster configuration: reads, compare-and-set updates, history and rollback. A change takes
+//! effect within a second.
 //!
-//! Invariant: the document in force is always a whole one, with a version that only grows.
+//! Invariant: the configuration in effect is always complete, and its version only increases.
 
 use qiang_tests::{Client, Node, audit, binary, wait_until};
 use serde_json::{Value, json};
@@ -10,17 +10,17 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// The contract: in force on every node within a second.
+/// The documented time for a change to take effect on every node.
 const IN_FORCE_WITHIN: Duration = Duration::from_secs(1);
 
-/// A program that starts on a machine which is busy with something else.
+/// Long enough for a start on a busy machine.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
 fn document(node: &Client) -> Value {
     node.get("/v1/config").expect(200)
 }
 
-/// Puts the present document with some members changed.
+/// Updates some fields of the current configuration.
 #[track_caller]
 fn change(node: &Client, members: &Value) -> Value {
     let mut next = document(node);
@@ -47,7 +47,7 @@ fn the_configuration_is_put_by_compare_and_set() {
     assert_eq!(put["grab_concurrency"], 123);
     assert_eq!(document(&node), put);
 
-    // Whoever read the first version has read too early.
+    // An update based on the first version is now stale.
     next["grab_concurrency"] = 456.into();
     node.put("/v1/config", &next).problem(409);
     assert_eq!(document(&node), put);
@@ -56,7 +56,7 @@ fn the_configuration_is_put_by_compare_and_set() {
     assert_eq!(third["grab_concurrency"], 456);
 }
 
-/// A program as a later version may be: one member of its configuration has another name.
+/// Fakes a newer version of the binary by renaming one configuration field in it.
 fn later_version(folder: &Path) -> PathBuf {
     const KNOWN: &[u8] = b"degraded_percent";
     let mut program = fs::read(binary()).expect("the program");
@@ -79,7 +79,8 @@ fn what_a_later_version_has_put_is_in_force_as_far_as_it_is_known_and_the_rest_s
     node.stop_gracefully();
     node.run_by(&later_version(folder.path()));
     node.restart();
-    // Answers of a later version are not as this one's documentation has them.
+    // Use the CLI, because the newer version's responses do not match this version's OpenAPI
+    // document.
     let config = |node: &Node, arguments: &[&str]| -> Value {
         node.cli(&[&["--output", "json", "config"], arguments].concat())
             .json()
@@ -100,7 +101,7 @@ fn what_a_later_version_has_put_is_in_force_as_far_as_it_is_known_and_the_rest_s
     assert_eq!(shown["degraded_permill"], 70, "{shown}");
     let changed = config(&node, &["set", "grab_concurrency=7"]);
     assert_eq!(changed["degraded_permill"], 70, "{changed}");
-    // Whoever does not know of it does not take it away either.
+    // Replacing the whole configuration also keeps the unknown field.
     let whole = folder.path().join("config.json");
     let text = json!({"version": changed["version"], "grab_concurrency": 8}).to_string();
     fs::write(&whole, text).expect("written");
@@ -188,7 +189,7 @@ fn history_tells_every_version_and_rollback_brings_one_back() {
 #[test]
 fn a_restarted_node_is_ready_only_with_the_configuration_in_force() {
     let rate = json!({"window_ms": 3_600_000, "attempts": 1});
-    // Several nodes at a time: what comes up in an unlucky order does so on a busy machine.
+    // Start several nodes at once, because startup races show on a busy machine.
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
@@ -199,8 +200,8 @@ fn a_restarted_node_is_ready_only_with_the_configuration_in_force() {
                     node.kill();
                     node.restart();
                     assert_eq!(document(&node), put, "right after readyz said yes");
-                    // A fresh window has one attempt by the configuration, and any
-                    // number by the defaults.
+                    // The configuration allows one attempt per window. The defaults would allow any
+                    // number.
                     node.grab(&format!("o-{number}"), "alice")
                         .of("A", 1)
                         .granted();
@@ -291,8 +292,8 @@ fn more_grabs_at_once_than_allowed_are_refused_before_anything_is_done() {
     node.promotion("A").quantity(1_000_000).create();
     change(&node, &json!({"grab_concurrency": 1}));
     let refused = AtomicBool::new(false);
-    // Many buyers at once meet in the node sooner or later; each refusal is checked, and
-    // each refused order asks again.
+    // Sooner or later, concurrent grabs overlap in the node. Each rejection is checked, and the
+    // rejected order is retried.
     std::thread::scope(|scope| {
         for buyer in 0..8 {
             let (node, refused) = (&node, &refused);

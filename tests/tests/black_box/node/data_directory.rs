@@ -1,5 +1,5 @@
-//! Data directories a node must not touch: each is refused with exit code 5 and
-//! a message that names the file.
+//! Data directories that a node must refuse. It exits with code 5 and a message that names the
+//! file.
 //!
 //! Invariant: a refused start changes nothing in the directory.
 
@@ -30,8 +30,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     found
 }
 
-/// The files that hold data: a lock and a log of the storage engine
-/// may be touched by every opening.
+/// Like `contents`, without the lock files and RocksDB's info log, which any open may touch.
 fn data(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = contents(folder);
     all.retain(|path, _| {
@@ -181,7 +180,8 @@ fn a_directory_that_cannot_be_written_is_refused() {
     refused_naming(&node.serve_and_fail(true), &[shown(blocked)]);
 }
 
-/// Stops a node with some data, lets `damage` loose on its directory, and gives the failed start.
+/// Kills a node that has some data, applies `damage` to its directory, and returns the node and its
+/// failed restart.
 #[track_caller]
 fn start_after(damage: impl FnOnce(&Path)) -> (Node, Run) {
     let mut node = Node::start();
@@ -191,7 +191,7 @@ fn start_after(damage: impl FnOnce(&Path)) -> (Node, Run) {
             .of("A", 1)
             .granted();
     }
-    // How far the log has come is noted within 50 ms.
+    // The node records its synced log position within 50 ms.
     std::thread::sleep(Duration::from_millis(300));
     node.kill();
     damage(node.data_dir());
@@ -205,7 +205,7 @@ fn start_after(damage: impl FnOnce(&Path)) -> (Node, Run) {
     (node, run)
 }
 
-/// Changes one member of the file that says whose the directory is and in which format.
+/// Changes one field of `identity.json`, which records the directory's owner and format.
 fn rewrite_identity(data_dir: &Path, member: &str, value: Value) -> PathBuf {
     let file = data_dir.join("identity.json");
     let text = fs::read_to_string(&file).expect("an identity");
@@ -243,7 +243,7 @@ fn a_damaged_record_is_named_and_never_skipped() {
     verify.fails_naming(5, &[shown(&file)]);
 }
 
-/// The orders that were granted, by the flows that a command has written.
+/// The ids of the granted orders in the output of `qiang flows export`.
 fn granted(export: &Run) -> BTreeSet<String> {
     let flows = Flow::parse_all(&export.stdout).into_iter();
     let granted = flows.filter(|flow| flow.kind == Kind::Granted);
@@ -330,7 +330,7 @@ fn of_a_log_without_its_end_the_last_cursor_and_the_missing_file_are_told() {
     node.grab("kept", "alice").of("A", 1).granted();
     let kept = node.flows(shard_of("A"));
     let last = kept.last().expect("the grab").cursor;
-    // The next start begins a new file.
+    // A restart opens a new write-ahead file.
     node.kill();
     node.restart();
     node.grab("lost", "alice").of("A", 1).granted();
@@ -388,7 +388,7 @@ fn what_root_does_offline_leaves_the_directory_to_its_owner() {
     }
 }
 
-/// A folder and all below it.
+/// A folder and all its subfolders.
 fn folders(folder: &Path) -> Vec<PathBuf> {
     let mut found = vec![folder.to_owned()];
     let mut next = 0;
@@ -490,7 +490,7 @@ fn a_first_start_that_is_killed_at_any_time_is_followed_by_a_whole_shop() {
         node.launch(true);
         std::thread::sleep(Duration::from_millis(moments.below(400)));
         node.kill();
-        // The flag is for the first start; where that had not begun anything, it is asked for.
+        // `--bootstrap` is needed again only if the first start wrote no identity.
         let has_begun = node.data_dir().join("identity.json").exists();
         node.launch(!has_begun);
         node.wait_ready();
@@ -501,7 +501,7 @@ fn a_first_start_that_is_killed_at_any_time_is_followed_by_a_whole_shop() {
     }
 }
 
-/// Changes the given bytes where a file of the database holds them, and says which file.
+/// Corrupts the first occurrence of `needle` in the database files, and returns that file.
 #[track_caller]
 pub fn damage_record(data_dir: &Path, needle: &[u8]) -> PathBuf {
     for (path, mut bytes) in data(&data_dir.join("db")) {

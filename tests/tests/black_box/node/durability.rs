@@ -1,8 +1,8 @@
-//! What survives: `kill -9` under load again and again, a drain, and
-//! a rebuild from the flows alone.
+//! Durability across repeated `kill -9` under load, graceful shutdown, and a rebuild from the
+//! flows.
 //!
-//! Invariant: whatever was acknowledged is there after every restart,
-//! once, and counters equal flows.
+//! Invariant: after every restart, each acknowledged order exists exactly once, and the counters
+//! match the flows.
 
 use qiang_tests::{
     Acknowledged, Answer, Audit, Client, Load, Node, Random, Raw, audit, instant_at,
@@ -12,11 +12,12 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The issue's number: twenty times in a row.
+/// The number of consecutive kills.
 const KILLS: u64 = 20;
 const BUYERS: u64 = 4;
 
-/// Promotions on several shards: some plentiful, one that sells out, one with limits.
+/// Creates promotions on several shards: some with ample stock, one that sells out, and one with
+/// limits.
 fn open_the_shop(client: &Client) -> Vec<String> {
     let ids: Vec<String> = (0..6).map(|number| format!("P{number}")).collect();
     for id in &ids[..4] {
@@ -68,8 +69,7 @@ fn twenty_kills_under_load_lose_nothing_and_grant_nothing_twice() {
         for one in &all {
             folded_once(&folded, one);
         }
-        // What was left without an answer is learnt by asking again, and
-        // asking again takes nothing twice.
+        // Retry the grabs with an unknown outcome. A retry must not reserve units twice.
         for body in unknown {
             let answer = node.post("/v1/grabs", &body);
             assert!(
@@ -135,10 +135,8 @@ fn replayed_as_before(answer: &Answer, one: &Acknowledged) {
     );
 }
 
-/// Grabs whose node was killed under them: by what asking again told, all
-/// their items are held or none is.
-///
-/// A shard may hold units for a refused cart a moment longer, until it has asked the cart's home.
+/// Asserts that each grab that a kill interrupted holds all its items or none, as the result of its
+/// retry says.
 fn every_cart_is_whole_or_not_at_all(node: &Node, learnt: &[(Value, bool)]) {
     wait_until(
         Duration::from_secs(30),
@@ -219,7 +217,8 @@ fn every_kind_of_change_survives_a_kill() {
     audit(&node);
 }
 
-/// Losers of a stampede are refused without asking the shard, unless it has met them.
+/// The fast path rejects grabs of a sold-out promotion without the shard, unless their order id or
+/// buyer is already known.
 #[test]
 fn who_was_met_before_a_kill_is_known_when_nothing_remains() {
     let mut node = Node::start();
@@ -230,7 +229,7 @@ fn who_was_met_before_a_kill_is_known_when_nothing_remains() {
         node.grab("o-3", "carol")
             .of("A", 1)
             .refused(409, "sold_out");
-        // Checks that come before what remains.
+        // These checks take precedence over the stock check.
         node.grab("o-1", "alice").of("A", 2).replayed();
         node.grab("o-1", "alice")
             .of("A", 1)
@@ -268,8 +267,7 @@ fn a_drain_answers_what_is_in_flight_and_ends_well() {
         "POST /v1/grabs HTTP/1.1\r\nhost: test\r\ncontent-length: {}\r\n\r\n{first}",
         body.len()
     ));
-    // A whole request on a second connection is answered: the node has
-    // read the half of ours as well.
+    // Once a request on a second connection completes, the node has also read our partial request.
     node.grab("o-2", "bob").of("A", 1).granted();
 
     node.ask_to_stop();
@@ -364,7 +362,7 @@ fn a_node_that_stood_still_goes_on_where_it_was() {
         granted["pay_by"].as_str().expect("a time"),
     ));
     node.pause();
-    // Longer than any lease or heartbeat of a cluster would be.
+    // This is longer than any lease or heartbeat interval.
     let late = due + Duration::from_secs(3);
     wait_until_by(
         late + Duration::from_secs(1),
@@ -402,8 +400,8 @@ fn a_start_from_a_snapshot_is_a_start_from_all_flows() {
         let log = &shown["shards"][shard]["log"];
         log.as_u64().ok_or_else(|| shown.to_string())
     });
-    // One promotion and few buyers: many small entries in one shard, until it
-    // writes snapshots of its own accord.
+    // One promotion and few buyers produce many small log entries, which trigger automatic
+    // snapshots.
     let load = Load::start(&node, "r", &["A".to_owned()], 3, &random);
     wait_until(Duration::from_mins(3), "two snapshots are written", || {
         let count = load.acknowledged();
@@ -435,7 +433,7 @@ fn a_start_from_a_snapshot_is_a_start_from_all_flows() {
     );
     audit(&node);
 
-    // A damaged snapshot is not trusted, and none is needed: the flows tell it all.
+    // A damaged snapshot is ignored. None is needed, because the flows contain everything.
     assert!(node.stop_gracefully().success());
     for file in files_below(&snapshots) {
         let mut bytes = std::fs::read(&file).expect("a snapshot");
@@ -527,7 +525,7 @@ fn replayed_or_returned(answer: &Answer) {
     }
 }
 
-/// Deletes every snapshot of a stopped node and says how many there were.
+/// Deletes every snapshot of a stopped node and returns their number.
 fn delete_snapshots(data_dir: &Path) -> usize {
     let files = files_below(&data_dir.join("snapshots"));
     for file in &files {
@@ -536,7 +534,7 @@ fn delete_snapshots(data_dir: &Path) -> usize {
     files.len()
 }
 
-/// Every finished snapshot below a folder; none where the folder is not there yet.
+/// All finished snapshots under a folder. Returns an empty list if the folder does not exist.
 fn files_below(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];

@@ -1,14 +1,14 @@
-//! A disk that fills up while the node serves.
+//! The disk fills up while the node serves.
 //!
-//! Invariant: once nothing can be written nothing is granted, and after space is made and a restart
-//! nothing acknowledged is missing.
+//! Invariant: while writes fail, nothing is granted. After space is freed and the node is
+//! restarted, no acknowledged order is missing.
 
 use qiang_tests::{Node, SmallDisk, audit, skip, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::time::Duration;
 
-/// A batch of grabs and the answers to each.
+/// Sends a batch of grabs. Returns the grabs and their results.
 fn grab_many(node: &Node, round: usize) -> (Vec<Value>, Vec<Value>) {
     const IN_ONE: usize = 4000;
     let grabs: Vec<Value> = (0..IN_ONE)
@@ -38,7 +38,7 @@ fn a_full_disk_refuses_grabs_says_why_and_loses_nothing() {
             return;
         }
     };
-    // Small files, so that the space taken before lasts for seconds and not for minutes.
+    // Use small files, so that the preallocated space runs out in seconds instead of minutes.
     let mut node = Node::builder()
         .data_dir(&disk.path().join("data"))
         .env("QIANG_STORAGE__MEMTABLE_BYTES", "4194304")
@@ -48,7 +48,7 @@ fn a_full_disk_refuses_grabs_says_why_and_loses_nothing() {
     node.grab("first", "alice").of("A", 1).granted();
     let filler = disk.fill();
 
-    // Space that the storage had taken before lasts for a while; then it is over.
+    // The storage's preallocated space lasts for a while.
     let mut granted: Vec<String> = vec!["first".to_owned()];
     let mut round = 0;
     wait_until(
@@ -62,8 +62,7 @@ fn a_full_disk_refuses_grabs_says_why_and_loses_nothing() {
                 match result["status"].as_u64() {
                     Some(200) => granted.push(grab["order_id"].as_str().expect("an id").to_owned()),
                     Some(503) => refused += 1,
-                    // What was under way when the disk filled up: its outcome is
-                    // not known, which is said.
+                    // Grabs that were in flight when the disk filled up have an unknown outcome.
                     Some(504) => {}
                     other => panic!("{other:?}: {result}"),
                 }

@@ -1,4 +1,4 @@
-//! What a node tells: no setting silences errors by mistake, and an open port is named.
+//! Logging: no setting hides errors by accident, and an unprotected peer port causes a warning.
 
 use qiang_tests::{Authority, Node, Run, binary, run, wait_until};
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! One node with its disk and its settings: kills, restarts, full disks, backups.
+//! A single node's disk and settings: kills, restarts, full disks and backups.
 
 mod backup;
 mod config;

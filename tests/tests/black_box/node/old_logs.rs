@@ -1,14 +1,14 @@
-//! Directories of data format 5, as older programs have written them.
+//! Opening data directories of format 5, which older versions wrote. No acknowledged order may be
+//! lost. The fixtures are in `tests/data`:
 //!
-//! In `tests/data/four_logs` the shards have four logs: a node joins them at its first start. The
-//! program that wrote it was killed amid orders over several shards: of some, shards had not heard
-//! yet what became of them, and `c-1-2` was never granted. In `tests/data/one_log`, by a released
-//! program, they share one already, as was the default on small machines. `four_logs.backup` is the
-//! released program's backup of the first. Whatever was acknowledged is there.
-//!
-//! `tests/data/shrunk` is node 1 of four with four logs, after the released program (aee7833) has
-//! removed the others, taken a backup and stopped, as `docs/operations/upgrade.md` describes. It
-//! keeps orders and flows for ten years, so that the test does not grow old.
+//! - `four_logs` spreads the shards over four logs, which a node merges at its first start. Its
+//!   writer was killed during orders that span shards. Some shards had not yet learned the outcome
+//!   of some orders, and `c-1-2` was never granted.
+//! - `four_logs.backup` is a backup of `four_logs`, taken by the released version.
+//! - `one_log` was written by a released version with a single log, the default on small machines.
+//! - `shrunk` is node 1 of a four-node cluster with four logs. The released version (aee7833)
+//!   removed the other nodes, took a backup and stopped, following the documented upgrade steps.
+//!   Its retention is ten years, so that the fixture does not expire.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ const FOUR_LOGS: &str = "four_logs";
 
 const SHRUNK: &str = "shrunk";
 
-/// Long enough for what happens by itself, also on a busy machine.
+/// Long enough for background work on a busy machine.
 const SOON: Duration = Duration::from_secs(30);
 
 fn data(name: &str) -> PathBuf {
@@ -46,12 +46,12 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A node that has not been started yet on a copy of a directory with four logs.
+/// An unstarted node on a copy of the `four_logs` fixture.
 fn node() -> Node {
     node_on(FOUR_LOGS)
 }
 
-/// The same with an old directory of this name.
+/// An unstarted node on a copy of the named fixture.
 fn node_on(name: &str) -> Node {
     let (node, old) = (Node::builder().prepare(), data(name));
     for part in ["db", "snapshots"] {
@@ -62,7 +62,7 @@ fn node_on(name: &str) -> Node {
     node
 }
 
-/// Everything that was acknowledged, and nothing else, but that unpaid orders have expired.
+/// Asserts that the node has exactly the acknowledged orders. The unpaid ones have expired.
 #[track_caller]
 fn has_everything(node: &Node) {
     let ended = |order: &str| {
@@ -101,7 +101,8 @@ fn has_everything(node: &Node) {
     audit(node);
 }
 
-/// Readers go on from their cursors: the old flows are as they were, and others follow.
+/// Asserts that readers can resume from their old cursors: the old flows are unchanged, and new
+/// ones follow.
 #[track_caller]
 fn has_the_same_flows(node: &Node, name: &str) {
     let flows = fs::read_to_string(data(name).join("flows.ndjson")).expect("a text");
@@ -166,8 +167,9 @@ fn a_cluster_whose_logs_were_joined_grows_again_and_new_nodes_have_the_old_flows
     has_the_same_flows(cluster.node(12), FOUR_LOGS);
 }
 
-/// An order of A:2 and a cart of one unit of each promotion were paid, two more such were
-/// cancelled, and two were still held when the cluster was shrunk.
+/// Checks the `shrunk` fixture. It has three pairs, each of an order for two units of A and a cart
+/// with one unit of every promotion. One pair was paid, one was cancelled, and one was still held
+/// when the cluster was shrunk.
 #[track_caller]
 fn has_what_four_nodes_sold(node: &Node) {
     for (order, state, reason) in [

@@ -1,5 +1,5 @@
-//! Connections that misbehave. None costs the node more than its bounds, and others are served
-//! meanwhile.
+//! Misbehaving Redis connections. Each uses only bounded resources, and other clients are still
+//! served.
 
 use super::serving;
 use qiang_tests::{Node, Redis, binary, run, wait_until};
@@ -27,7 +27,7 @@ fn what_is_no_command_ends_the_connection_with_an_error() {
         "POST /v1/grabs HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\nPING\r\n",
     ] {
         let mut redis = Redis::connect(&address);
-        // What follows is not read, and costs the client no answer.
+        // The trailing bytes are never read, but the client must still get both replies.
         redis.send(format!("PING\r\n{wrong}{}", "x".repeat(200_000)));
         assert_eq!(redis.read(), "PONG");
         let refused = redis.read();
@@ -79,7 +79,7 @@ fn a_client_that_never_reads_is_closed() {
     };
     let before = open();
     let mut deaf = Redis::connect(&address);
-    // More answers than the sockets between the two hold.
+    // The replies are larger than the socket buffers.
     let asked = "INFO\r\n".repeat(10_000);
     let sender = std::thread::spawn(move || {
         for _ in 0..20 {
@@ -90,7 +90,7 @@ fn a_client_that_never_reads_is_closed() {
     let mut other = Redis::connect(&address);
     assert_eq!(other.ask("PING"), "PONG");
     wait_until(CLOSED_WITHIN, "its connection is closed", || {
-        // The other client's is one more than before.
+        // The second client accounts for one extra connection.
         let open = open();
         (open <= before + 1).then_some(()).ok_or(open.to_string())
     });

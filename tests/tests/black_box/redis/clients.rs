@@ -1,6 +1,5 @@
-//! The clients that shops use, as they are: the examples of docs/guides/from-redis.md are run as they stand
-//! there, with clients from PyPI and npm. Of Jedis, which is in neither, a recorded conversation is
-//! repeated.
+//! Real Redis clients. The examples in the Redis guide run unchanged with clients from PyPI and
+//! npm. Jedis is in neither registry, so a recorded session is replayed instead.
 
 use super::serving;
 use qiang_tests::{Authority, Node, Redis, Run, free_port, run, skip, skip_missing, wait_until};
@@ -9,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// What the examples were written for.
+/// The client versions that the examples were written for.
 const REDIS_PY: &str = "redis==8.2.1";
 const NODE_CLIENTS: [&str; 2] = ["redis@6.4.0", "ioredis@6.2.0"];
 
@@ -23,14 +22,14 @@ fn root() -> PathBuf {
     tests.parent().expect("tests/ lies in the root").to_owned()
 }
 
-/// A node that sells what the manual sells.
+/// A node with the promotion that the examples use.
 fn selling() -> (Node, String) {
     let (node, address) = serving(Node::builder());
     node.promotion("phone").quantity(100).create();
     (node, address)
 }
 
-/// The examples in a language, each with what it prints, line by line: its comments say so.
+/// The examples in one language, each with the expected output that its comments give.
 fn examples(language: &str, comment: &str) -> Vec<(String, String)> {
     let manual = fs::read_to_string(root().join("docs/guides/from-redis.md")).expect("the manual");
     let begins = format!("```{language}\n");
@@ -45,7 +44,8 @@ fn examples(language: &str, comment: &str) -> Vec<(String, String)> {
     code.map(|code| (code.to_owned(), printed(code))).collect()
 }
 
-/// Runs the manual's examples against a node, from the root, where the script is.
+/// Runs the examples against a node. They run in the repository root, because they load the Lua
+/// script from there.
 #[track_caller]
 fn try_examples(language: &str, comment: &str, run_code: impl Fn(&str) -> Run) {
     let (_node, address) = selling();
@@ -132,7 +132,8 @@ fn redis_cli_and_redis_benchmark_work() {
     );
     let counters = cli(&["-3", "HGETALL", "C_phone_0"]);
     assert_eq!(counters.stdout, "o 100\nb 99\nc 1\n", "{counters:?}");
-    // It ends with a whole pipeline. Should it draw a number twice, that is the same order again.
+    // The benchmark rounds up to a whole pipeline. If it draws a random id twice, that grab is a
+    // replay.
     let calls = "-n 1000 -c 10 -P 16 -r 1000000000 GRAB o-__rand_int__ bob 203.0.113.9 app many 1";
     node.promotion("many").quantity(2_000).create();
     let mut benchmark = Command::new("redis-benchmark");
@@ -166,7 +167,7 @@ fn with_a_certificate_tls_is_spoken_here_too() {
         let is_right = cli.stdout == "\n" && cli.code == Some(0);
         is_right.then_some(()).ok_or(format!("{cli:?}"))
     });
-    // Pipelines of more bytes than are read, or kept for the client, at a time.
+    // These pipelines are larger than the node's read buffer and its output buffer.
     let text = "x".repeat(1_000);
     let benchmark = run(Command::new("redis-benchmark")
         .args(["-p", port, "--tls", "--cacert", &ca, "-a", TOKEN])
@@ -180,7 +181,7 @@ fn with_a_certificate_tls_is_spoken_here_too() {
     assert_eq!(plain.read(), "closed");
 }
 
-/// What two versions of Jedis said to a node, and were answered, when they grabbed in a pipeline.
+/// Replays recorded sessions in which two versions of Jedis pipelined grabs.
 #[test]
 fn jedis_is_answered_as_it_was_when_it_could_read_it() {
     for conversation in [

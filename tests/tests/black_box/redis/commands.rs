@@ -1,4 +1,4 @@
-//! Every command of a sale, with the answers that HTTP gives, and who may send them.
+//! The Redis commands of a sale: their replies match HTTP's, and they need the same tokens.
 
 use super::serving;
 use qiang_tests::{Node, Redis, wait_until};
@@ -181,7 +181,7 @@ fn tokens_open_what_they_open_over_http() {
     let hello = other.ask(&format!("HELLO 3 AUTH default {CLIENT} SETNAME shop"));
     assert!(hello.contains("proto: 3"), "{hello}");
     assert!(other.ask(grab).starts_with("-PROMOTION_NOT_FOUND "));
-    // A token that is withdrawn is good for nothing more, on connections that it has opened too.
+    // A revoked token also stops working on connections that it has already authenticated.
     fs::write(&tokens, OTHER).expect("a file");
     node.hang_up();
     wait_until(RENEWED_WITHIN, "the old token is refused", || {

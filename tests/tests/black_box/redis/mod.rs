@@ -1,5 +1,4 @@
-//! Redis's protocol: by itself, by the published script, and as the clients speak it that shops
-//! use.
+//! The Redis protocol: native commands, the published Lua script, and real clients.
 
 mod bad_input;
 mod clients;
@@ -9,7 +8,7 @@ mod script;
 
 use qiang_tests::{Builder, Node, free_port};
 
-/// A node that serves Redis clients, and where.
+/// Starts a node with a Redis listener. Returns the node and that listener's address.
 fn serving(builder: Builder) -> (Node, String) {
     let address = format!("127.0.0.1:{}", free_port());
     let node = builder.env("QIANG_REDIS__LISTEN", &address).start();

@@ -1,5 +1,4 @@
-//! Pipelines: grabs that come together are decided in their order, whichever node is asked and
-//! whatever happens to it or to its client.
+//! Pipelined grabs are executed in order, on any node, and even if the node or the client fails.
 
 use super::serving;
 use qiang_tests::{Cluster, Node, Redis, free_port, wait_until};
@@ -9,14 +8,14 @@ use std::time::Duration;
 
 const DONE_WITHIN: Duration = Duration::from_secs(30);
 
-/// Enough of them to lie on most shards.
+/// Enough promotions to cover most shards.
 const PROMOTIONS: usize = 24;
 
 fn grab(order: &str, items: &str) -> String {
     format!("GRAB {order} alice 203.0.113.9 app {items}")
 }
 
-/// The outcome of a grant, or the code of a refusal, for each of these.
+/// Pipelines the commands. Returns `granted` or the error code for each.
 fn outcomes(redis: &mut Redis, commands: &[String]) -> Vec<String> {
     let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
     let outcome = |answer: String| match answer.split_once(' ') {
@@ -43,7 +42,7 @@ fn a_follower_has_grabs_of_all_shards_decided_in_their_order_and_all_answered_al
         let name = format!("P{number}");
         cluster.any().promotion(&name).quantity(3).create();
     }
-    // Each rests on the one before it, which is of another promotion.
+    // Each result depends on the previous grab, which is for another promotion.
     let chain = |number: usize| {
         let (order, next) = (format!("o-{number}"), (number + 1) % PROMOTIONS);
         [
@@ -89,7 +88,7 @@ fn a_pipeline_past_the_bound_of_grabs_is_answered_in_order_and_leaves_room_again
         told["order_id"] == format!("o-{number}") && told["replayed"] == false
     };
 
-    // They are one small write, and so one round: none is answered before the last is read.
+    // The grabs arrive in one small write, so the node reads them all before it replies to any.
     let mut redis = Redis::connect(&address);
     let answers = redis.ask_all(&grabs);
     for (number, answer) in answers.iter().enumerate() {
@@ -101,7 +100,7 @@ fn a_pipeline_past_the_bound_of_grabs_is_answered_in_order_and_leaves_room_again
     }
     assert_eq!(node.offered("A").view()["granted"], BOUND);
 
-    // All the room is there again, and nothing was done of those that were refused.
+    // All capacity is free again, and the rejected grabs had no effect.
     let again = redis.ask_all(&grabs[BOUND..2 * BOUND]);
     for (number, answer) in (BOUND..).zip(&again) {
         assert!(is_first_grant(number, answer), "{number}: {again:?}");
@@ -135,7 +134,7 @@ fn a_node_that_stops_answers_every_grab_that_it_has_begun() {
         let mut redis = Redis::connect(&address);
         let (mut granted, mut sent) = (0, 0);
         loop {
-            // Some are under way all the time.
+            // Keep some grabs in flight at all times.
             while sent < granted + 100 {
                 redis.send(grab(&format!("o-{sent}"), "A 1\r\n"));
                 sent += 1;

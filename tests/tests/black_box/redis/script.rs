@@ -1,4 +1,4 @@
-//! The published script: a real Redis that runs it and a node that knows it answer the same.
+//! The published Lua script gives the same replies on a real Redis and on a node.
 
 use super::serving;
 use qiang_tests::{Node, Random, Redis, RedisServer, skip_missing};
@@ -14,7 +14,7 @@ fn text(name: &str) -> String {
     fs::read_to_string(folder.join(name)).expect("a published script")
 }
 
-/// Loads a script there, and says how it is named.
+/// Loads a script and returns its SHA-1.
 #[track_caller]
 fn load(redis: &mut Redis, name: &str) -> String {
     let sha = redis.ask_words(&["SCRIPT", "LOAD", &text(name)]);
@@ -39,14 +39,14 @@ fn redis_and_a_node_answer_the_same_calls_with_the_same_numbers() {
     let mut random = Random::from_environment();
     let mut reached = BTreeSet::new();
     for call in 0..3_000 {
-        // Those before are spent after a while.
+        // Move the range of order ids forward, because old ids get used up.
         let order = call / 10 + random.below(20);
         let call = if random.below(5) == 0 {
             format!("EVALSHA {rollback} {KEYS} o-{order}")
         } else {
             let (pin, ip) = (random.below(8), random.below(4));
             let quantity = random.below(4);
-            // Now and then a call allows less than others do.
+            // Some calls pass lower limits than others.
             let attempts = random.pick(&[10_000, 10_000, 300]);
             let (per_pin, per_ip) = (4 + random.below(4), 8 + random.below(6));
             format!(
@@ -87,7 +87,7 @@ fn only_the_published_texts_are_known() {
             assert!(refused.starts_with("-ERR this is qiang"), "{refused}");
         }
     }
-    // A shell leaves the last line's end away.
+    // A shell strips the trailing newline.
     let text = text("grab.lua");
     let call = format!("{KEYS} o-1 alice 203.0.113.9 1 9 9 9");
     let words: Vec<&str> = ["EVAL", text.trim_end()]

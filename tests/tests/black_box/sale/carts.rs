@@ -1,6 +1,6 @@
-//! Orders of several items, on one shard and over several.
+//! Carts (orders with several items), on one shard and across shards.
 //!
-//! Invariant: a cart is all or nothing, and afterwards all shards tell the same of it.
+//! Invariant: a cart is atomic, and all its shards report the same state for it.
 
 use qiang_tests::{Node, audit, id_on_another_shard, id_on_shard, shard_of, wait_until};
 use serde_json::json;
@@ -51,7 +51,7 @@ fn carts_and_grabs_of_several_shards_in_one_batch_are_answered_in_the_order_give
     for id in [&x, &y, &z] {
         node.promotion(id).quantity(100).create();
     }
-    // Over one shard, over another one, over both, and a wrong one, again and again.
+    // Cycle through grabs on one shard, on another, on both, and an invalid grab.
     let grab = |number: usize| {
         let grab = node.grab(&format!("o-{number}"), &format!("buyer-{number}"));
         match number % 5 {
@@ -112,7 +112,7 @@ fn a_cart_over_several_shards_is_all_or_nothing() {
     audit(&node);
 }
 
-/// So many units of a promotion remain.
+/// Asserts a promotion's remaining stock.
 #[track_caller]
 fn remain(node: &Node, promotion: &str, remaining: i64) {
     assert_eq!(
@@ -284,7 +284,8 @@ fn an_order_id_is_one_order_whatever_its_promotions() {
     audit(&node);
 }
 
-/// Whoever names the case alone keeps the phone, and a cancel would put both on sale.
+/// A buyer who returns only the phone case wants to keep the phone, but a cancel would release
+/// both.
 #[test]
 fn a_cancel_that_names_a_part_of_a_cart_is_refused() {
     let node = Node::start();

@@ -1,7 +1,7 @@
-//! Orders that are changed after their grab: a part goes back, the hold lasts longer, somebody else
-//! has it.
+//! Changes to a granted order: partial returns, a new payment deadline, and a transfer to another
+//! buyer.
 //!
-//! Invariant: what an order keeps is sold to nobody else, and asking again changes nothing.
+//! Invariant: units that an order keeps are never sold again, and each change is idempotent.
 
 use qiang_tests::{Node, audit, id_on_another_shard, parse_rfc3339_ms, rfc3339, wait_until};
 use serde_json::{Value, json};

@@ -1,5 +1,5 @@
-//! Sales corrected while they are sold: when they start and end, one limit alone, a change that is
-//! sent twice; and prices, which stay the buyer's.
+//! Changes to a running promotion: its start, its end, a single limit, and a retried change. An
+//! order keeps the price of its grab.
 
 use qiang_tests::{Node, audit, id_on_another_shard, rfc3339};
 use serde_json::{Value, json};

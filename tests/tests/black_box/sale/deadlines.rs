@@ -1,7 +1,7 @@
-//! What happens by itself: payment deadlines, start and end of a promotion, each
-//! within one second of its time.
+//! Timed events: payment deadlines, and the start and end of a promotion. Each happens within one
+//! second of its time.
 //!
-//! Invariant: what is due happens once, and never before its time.
+//! Invariant: each happens once, and never early.
 
 use qiang_tests::{
     Kind, Node, audit, instant_at, parse_rfc3339_ms, rfc3339, shard_of, time_stood_still,
@@ -10,10 +10,10 @@ use qiang_tests::{
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// The contract's "within one second of it".
+/// The documented maximum delay.
 const WITHIN: Duration = Duration::from_secs(1);
 
-/// For what has no such second to keep.
+/// The timeout for conditions without a documented deadline.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[test]
@@ -58,7 +58,7 @@ fn an_unpaid_order_is_returned_within_a_second_of_its_deadline_and_once() {
     audit(&node);
 }
 
-/// Somebody holds the last unit, lets it go and holds it again.
+/// A hoarder repeatedly holds the last unit and lets the order expire.
 #[test]
 fn who_lets_as_many_orders_run_out_as_one_may_gets_no_further_one() {
     let node = Node::start();
@@ -126,7 +126,8 @@ fn confirm_against_expiry_has_one_winner() {
         let due = instant_at(parse_rfc3339_ms(
             granted["pay_by"].as_str().expect("a time"),
         ));
-        // Right at the deadline: either may win, but then it stays so.
+        // Confirm right at the deadline. Either the confirm or the expiry may win, but the result
+        // must be final.
         let answer = wait_until_by(due + WITHIN, "the deadline", || {
             let left = due.saturating_duration_since(Instant::now());
             if left > Duration::from_millis(1) {
@@ -230,7 +231,7 @@ fn a_promotion_ends_within_a_second_of_its_time_and_never_before() {
         if answer.status == 200 {
             return Err(answer.text);
         }
-        // Sold out by then would be this test's fault: a hundred polls of 5 ms take half a second.
+        // The promotion may sell out first, because 100 polls of 5 ms take only half a second.
         let problem = answer.problem(409);
         let code = problem["code"].as_str().expect("a code");
         assert!(code == "ended" || code == "sold_out", "{answer}");

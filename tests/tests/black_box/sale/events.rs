@@ -1,6 +1,7 @@
-//! Changes of promotions' states, as listeners hear them.
+//! Server-sent events for promotion state changes.
 //!
-//! Invariant: whoever listens, or comes back to any node, learns the state of every promotion.
+//! Invariant: a subscriber learns the state of every promotion, even if it reconnects to another
+//! node.
 
 use qiang_tests::{Cluster, Node, time_stood_still};
 use std::collections::BTreeSet;
@@ -107,7 +108,7 @@ fn who_goes_on_at_another_node_hears_how_everything_stands() {
     cluster.decides();
     cluster.node(2).grab("o-1", "alice").of("A", 1).granted();
     let mut back = cluster.node(3).listen_after(listener.last_id());
-    // This node may hear of the grab a moment later.
+    // This node may apply the grab a moment later.
     while back.hear().as_deref() != Some("sold_out A") {}
 }
 

@@ -1,7 +1,8 @@
-//! 200,000 orders that fall due in the same second.
+//! 200,000 orders expire in the same second. `TEST_EXPIRING_ORDERS=N` changes the number, for
+//! example to a million.
 //!
-//! `TEST_EXPIRING_ORDERS=N` changes how many, for instance to a million. Invariant: every one
-//! of them is returned exactly once, and grabs on the same shard are answered all the while.
+//! Invariant: each order is released exactly once, and the same shard keeps serving grabs
+//! meanwhile.
 
 use qiang_tests::{Client, Node, id_on_shard, millis_since_epoch, shard_of, wait_until};
 use serde_json::{Value, json};
@@ -12,14 +13,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 const ORDERS_DEFAULT: usize = 200_000;
-/// The contract's largest batch.
+/// The maximum batch size.
 const IN_ONE: usize = 8192;
-/// Long enough for a slow machine to give back a million; how long it really took is printed.
+/// Long enough for a slow machine to release a million orders. The test prints the real time.
 const RETURNED_WITHIN: Duration = Duration::from_mins(2);
-/// No grab may take longer than this in between: half of the shortest
-/// deadline a caller would sensibly set.
+/// The maximum grab latency during the expiry: half of the shortest sensible client timeout.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
-/// How often it is looked how long the machine stands still.
+/// The sampling interval for machine stalls.
 const STALLS_EVERY: Duration = Duration::from_millis(5);
 const TOO_SLOW: &str = "too slow to have them all due at once: set TEST_EXPIRING_ORDERS to fewer";
 
@@ -88,16 +88,15 @@ fn orders_due_in_the_same_second_are_returned_while_grabs_go_on() {
     node.cli(&["flows", "verify"]).ok();
 }
 
-/// Grabs everything in batches, each with the payment timeout that leads to
-/// the same moment, which it gives.
+/// Grabs all units in batches, adjusting the payment timeout so that all orders expire together.
+/// Returns that time.
 fn grab_all(node: &Node, orders: usize) -> i64 {
     node.promotion("warm").quantity(1_000_000).create();
     let started = Instant::now();
     for batch in 0..2 {
         grab_batch(node, "warm", "w", batch * IN_ONE, IN_ONE);
     }
-    // Two batches tell how long all of them take; twice that and ten seconds
-    // leave room for a machine's moods.
+    // Estimate the total time from two batches. Double it and add ten seconds for a noisy machine.
     let all_of_them = started.elapsed() / 2 * u32::try_from(orders / IN_ONE + 1).expect("a count");
     let room = i64::try_from((2 * all_of_them).as_millis()).expect("a short time") + 10_000;
     let due_ms = millis_since_epoch(SystemTime::now()) + room;
@@ -145,8 +144,8 @@ fn grab_beside(client: &Client, promotion: &str, over: &AtomicBool) -> (usize, D
     unreachable!("numbers do not run out")
 }
 
-/// The longest that the machine kept somebody waiting who asks nothing of the node: a moment's
-/// sleep, and a small write synced to the same disk.
+/// The machine's longest stall, measured without the node: the delay of a short sleep plus a small
+/// synced write to the same disk.
 fn longest_stall(path: &Path, over: &AtomicBool) -> Duration {
     let mut file = File::create(path).expect("a file");
     let mut longest = Duration::ZERO;

@@ -1,7 +1,7 @@
-//! The flow log as its readers see it: every committed change once, in order, and
-//! at once when they wait for it.
+//! The change feed: each committed change appears once and in order, and long polls return
+//! immediately when one arrives.
 //!
-//! Invariant: a reader that keeps the last cursor misses none and sees none twice.
+//! Invariant: a reader that resumes from its last cursor misses no flow and sees none twice.
 
 use qiang_tests::{Flow, Kind, Node, id_on_another_shard, id_on_shard, shard_of, wait_until};
 use std::time::{Duration, Instant};
@@ -169,7 +169,8 @@ fn a_reader_that_waits_is_woken_by_the_next_flow() {
             let page = node.flow_page(shard, Some(last), "&wait_ms=20000");
             (started.elapsed(), page)
         });
-        // Grabs go on until the reader is back: whichever came after it began to wait woke it.
+        // Keep grabbing until the reader returns, because only a grab after the start of its poll
+        // can wake it.
         let mut number = 0;
         wait_until(waits * 2, "the reader returns", || {
             number += 1;
@@ -200,7 +201,7 @@ fn a_reader_waits_as_long_as_it_asked_and_is_answered_with_nothing() {
     let page = node.flow_page(shard, Some(last), "&wait_ms=700");
     let waited = started.elapsed();
     assert!(kinds(&page).is_empty(), "nothing happened: {page:?}");
-    // Bookkeeping of the shard itself is a flow too, and may end the wait.
+    // The shard's own bookkeeping flows may also end the wait.
     assert!(
         waited >= Duration::from_millis(700) || !page.is_empty(),
         "{waited:?}"

@@ -1,9 +1,9 @@
-//! Orders found by what is known of them: all of them once, page by page, soonest to be paid first.
+//! Order search: pagination returns each matching order once, sorted by payment deadline.
 
 use qiang_tests::{Client, Node, id_on_another_shard, in_url, rfc3339};
 use serde_json::Value;
 
-/// The ids of all orders that a query finds, and how many pages it took.
+/// Returns the ids of all matching orders, and the number of pages.
 fn found(node: &Client, query: &str) -> (Vec<String>, usize) {
     let (mut ids, mut after, mut pages) = (Vec::new(), String::new(), 0);
     loop {
@@ -74,6 +74,6 @@ fn orders_are_found_by_promotion_account_and_state() {
     }
     let whole = node.get("/v1/orders?pin=%E6%9D%8E%E9%9B%B7").expect(200);
     assert_eq!(whole["orders"][0], node.order("both").view());
-    // There are sixteen shards, from 0 on.
+    // Shards are numbered from 0 to 15.
     node.get("/v1/orders?after=~0.16.0").bad("after");
 }

@@ -1,7 +1,7 @@
-//! Grabs of one promotion: every row of the contract's table, the order of
-//! its checks, replays and limits.
+//! Single-promotion grabs: every documented result, the order of the checks, idempotent replays,
+//! and limits.
 //!
-//! Invariant: a refused grab leaves nothing behind but its attempt.
+//! Invariant: a rejected grab changes nothing except the attempt counter.
 
 use qiang_tests::{Client, Node, audit, parse_rfc3339_ms, rfc3339, shard_of, wait_until};
 use serde_json::{Value, json};
@@ -216,7 +216,7 @@ fn other_content_under_a_known_order_id_is_a_mismatch() {
     assert_eq!(node.offered("A").remaining(), 99);
 }
 
-/// The phone has left the Wi-Fi, the buyer goes on at the desk, and the sale is over.
+/// The retry may come from another IP address or channel, and after the sale has ended.
 #[test]
 fn a_granted_grab_is_granted_again_whatever_happened_since() {
     let node = Node::start();
@@ -426,8 +426,8 @@ fn attempts_of_a_window_are_used_up_by_refused_grabs_too() {
 fn a_new_window_brings_new_attempts() {
     let node = Node::start();
     node.promotion("A").rate(1000, 1).create();
-    // More grabs than one window has attempts: some are refused, and each is
-    // granted within the windows to come.
+    // Send more grabs than one window allows. Some are rejected at first, and each is granted in a
+    // later window.
     for number in 0..3 {
         let grab = node.grab(&format!("o-{number}"), "alice").of("A", 1);
         wait_until(
@@ -448,8 +448,8 @@ fn a_new_window_brings_new_attempts() {
 #[test]
 fn checks_come_in_the_order_of_the_table() {
     let node = Node::start();
-    // One grab that fails every check from the state on; each step takes away the
-    // first obstacle and meets the next.
+    // Start with a grab that fails every check. Each step removes the first obstacle and hits the
+    // next.
     let sale = node
         .promotion("A")
         .quantity(2)

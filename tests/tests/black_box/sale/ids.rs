@@ -1,5 +1,4 @@
-//! Ids as shops have them: whatever people write, every interface takes it, keeps it as given and
-//! finds it again.
+//! Real-world ids: every interface accepts them, stores them unchanged, and finds them again.
 
 use qiang_tests::{Node, audit, binary, in_url, run};
 use serde_json::{Value, json};

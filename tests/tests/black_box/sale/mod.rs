@@ -1,4 +1,4 @@
-//! What is sold and to whom: promotions, grabs, carts, orders, their deadlines and their flows.
+//! The business rules: promotions, grabs, carts, orders, deadlines and flows.
 
 mod carts;
 mod changed_orders;

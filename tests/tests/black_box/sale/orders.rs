@@ -1,7 +1,6 @@
-//! The life of an order after its grab: read, confirm, cancel, refund,
-//! and a cancel that comes first.
+//! The order lifecycle: read, confirm, cancel, refund, and a cancel that arrives before its grab.
 //!
-//! Invariant: each order ends once, and what it gives back is there again exactly once.
+//! Invariant: each order ends once, and its units are released exactly once.
 
 use qiang_tests::{Node, audit, id_on_another_shard, id_on_shard, parse_rfc3339_ms, shard_of};
 use serde_json::{Value, json};

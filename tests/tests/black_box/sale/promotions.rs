@@ -1,5 +1,5 @@
-//! Promotions: created, read, listed, changed, stopped, resumed, deleted,
-//! with their counters and prices.
+//! Creating, reading, listing, changing, stopping, resuming and deleting promotions, and their
+//! counters and prices.
 //!
 //! Invariant: `original + added == remaining + held + confirmed` after every step.
 
@@ -7,7 +7,7 @@ use qiang_tests::{Answer, Node, parse_rfc3339_ms, rfc3339, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The contract's example, with dates around the present.
+/// The example from the API reference, with dates around the current time.
 fn whole_promotion() -> Value {
     json!({
         "promotion_id": "A", "kind": 1, "title": "Phone −500", "sku_ids": ["100012043978"],
@@ -270,7 +270,7 @@ fn a_stopped_promotion_survives_a_restart_as_it_was() {
     assert!(node.stop_gracefully().success());
     node.restart();
     let mut after = node.offered("A").view();
-    // The attempts of a window are soft state: a new leader starts a fresh window.
+    // The rate limiter's count is not persisted: a new leader starts a new window.
     before["attempts"] = Value::Null;
     after["attempts"] = Value::Null;
     assert_eq!(after, before);

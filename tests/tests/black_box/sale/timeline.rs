@@ -1,4 +1,4 @@
-//! A sale over time: the same on every node, after restarts, and in agreement with the flows.
+//! The sales timeline is the same on every node, survives restarts, and agrees with the flows.
 
 use std::fs;
 use std::process::Command;
@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 
 const COUNTED_WITHIN: Duration = Duration::from_mins(1);
 
-/// The timeline, once all nodes answer and its totals have these members.
+/// Waits until no node is missing from the timeline and its totals include `totals`, then returns
+/// it.
 #[track_caller]
 fn counted(node: &Client, query: &str, totals: &Value) -> Value {
     wait_until(COUNTED_WITHIN, &format!("totals of {totals}"), || {
@@ -47,7 +48,7 @@ fn a_timeline_tells_when_it_sold_out_who_came_too_late_and_what_was_never_paid()
     node.grab("paid", "alice").of("A", 8).replayed();
     node.grab("cart", "bob").of(&other, 1).of("A", 4).granted();
     node.grab("last", "carol").of("A", 3).granted();
-    // Too late: on the front, on hyper's path, and in a batch.
+    // Sold-out rejections through the fast path, through hyper, and in a batch.
     let late = node.grab("late", "dave").of("A", 1);
     Client::new(node.address())
         .post("/v1/grabs", &late.body())
@@ -133,7 +134,7 @@ fn every_node_tells_the_same_timeline_also_a_new_one_and_after_all_were_killed()
         timeline
     );
 
-    // Without a quorum a node tells what it knows, and whose part is lacking.
+    // Without a quorum, a node returns its own data and lists the missing nodes.
     cluster.node_mut(1).kill();
     let alone = wait_until(COUNTED_WITHIN, "node 2 has read the flows", || {
         let alone = cluster.node(2).get("/v1/timeline?promotion_id=A").json();

@@ -1,9 +1,9 @@
-//! Many buyers at once against little stock: grabs, retries, carts, confirms, cancels,
+//! Many concurrent buyers compete for little stock, with grabs, retries, carts, confirms, cancels,
 //! refunds, changes and expiries.
 //!
-//! Invariant, by the flows and by what every buyer was told: never oversold,
-//! `original + added == remaining + held + confirmed`, limits equal the sums over live orders,
-//! every order at most once, every cart whole or not at all.
+//! The flows and the buyers' responses must show that nothing is oversold, `original + added ==
+//! remaining + held + confirmed`, limits hold over all live orders, every order is granted at most
+//! once, and every cart is atomic.
 
 use qiang_tests::{
     Answer, Audit, Client, Node, Random, audit, id_on_another_shard, id_on_shard, shard_of,
@@ -16,7 +16,7 @@ use std::time::Duration;
 const BUYERS: u64 = 6;
 const STEPS: usize = 1000;
 
-/// What a buyer was told about one order.
+/// What a buyer has observed about one order.
 #[derive(Debug, Default, Clone)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -69,7 +69,7 @@ fn buyers_who_do_everything_at_once_never_break_the_books() {
     assert!(granted > 50, "too few grants to mean anything: {granted}");
 }
 
-/// Six promotions on four shards: tiny stock, short deadlines, limits.
+/// Creates six promotions on four shards, with little stock, short deadlines and limits.
 fn open_the_shop(client: &Client) -> Vec<String> {
     let first = "W".to_owned();
     let same = id_on_shard("same", shard_of(&first));
@@ -115,7 +115,7 @@ fn open_the_shop(client: &Client) -> Vec<String> {
     vec![first, same, other, third, fourth, beside]
 }
 
-/// Adds and takes quantity now and then; gives what was added in all.
+/// Randomly adds and removes stock. Returns the net change per promotion.
 fn change_quantities(
     client: &Client,
     promotions: &[String],
@@ -179,7 +179,7 @@ impl<'a> Buyer<'a> {
                 json!({"promotion_id": self.random.pick(self.promotions), "quantity": quantity}),
             );
         }
-        // Buyers share pins and addresses, so that limits meet.
+        // Buyers share accounts and IP addresses, so that they hit the limits.
         json!({"order_id": order, "pin": format!("pin{}", self.random.below(8)),
                "ip": format!("10.0.0.{}", self.random.below(5)), "channel": "app", "items": items})
     }
@@ -205,7 +205,7 @@ impl<'a> Buyer<'a> {
     }
 
     fn draw_order(&mut self) -> Option<String> {
-        // Mostly a late one: early ones have ended.
+        // Pick a recent order, because older ones have ended.
         let recent = self.orders.len().saturating_sub(12);
         (!self.orders.is_empty()).then(|| self.random.pick(&self.orders[recent..]).clone())
     }
@@ -326,7 +326,7 @@ impl<'a> Buyer<'a> {
         }
     }
 
-    /// A route of the order, sometimes straight to its shard and sometimes to whoever knows it.
+    /// Calls a route of the order, randomly with or without the routing hint.
     fn route(&mut self, order: &str, verb: &str, body: &Value) -> Answer {
         let told = &self.told[order];
         let home = told.body["items"][0]["promotion_id"]
@@ -347,7 +347,7 @@ impl<'a> Buyer<'a> {
     }
 }
 
-/// Every deadline has passed and every shard has heard: nothing is held any more.
+/// Waits until every unpaid order has expired on every shard.
 fn everything_settles(node: &Node, promotions: &[String]) {
     wait_until(Duration::from_secs(15), "nothing is held", || {
         let held: Vec<String> = promotions

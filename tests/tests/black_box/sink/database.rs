@@ -1,5 +1,5 @@
-//! Flows in real databases: whatever is killed, every order and every counter is there as the
-//! cluster has it.
+//! The database sink, with real databases. Whichever process is killed, the tables end up with the
+//! same orders and counters as the cluster.
 
 use qiang_tests::{
     Authority, Database, DatabaseKind, Load, Node, Random, SHARDS, SmallDisk, binary, id_on_shard,
@@ -11,10 +11,10 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// For a sink to come up to the cluster, on a loaded machine.
+/// Long enough for a sink to catch up on a busy machine.
 const WITHIN: Duration = Duration::from_secs(90);
 
-/// A sink that ends with the test.
+/// A sink process that is killed on drop.
 struct Sink(Child);
 
 impl Sink {
@@ -35,7 +35,7 @@ impl Drop for Sink {
     }
 }
 
-/// Waits until the cursors are those of the last flows.
+/// Waits until the sink has stored the last cursor of every shard.
 #[track_caller]
 fn wait_for_all(database: &Database, node: &Node) {
     let ends: BTreeMap<u64, u64> = (0..SHARDS)
@@ -97,7 +97,7 @@ fn has_everything(database: &Database, node: &Node, promotions: &[String]) {
     assert_eq!(database.ask(granted), [[orders.len().to_string()]]);
 }
 
-/// Sells, and kills the sink, the database and the node meanwhile, with a second sink beside.
+/// Runs two sinks under load, and kills a sink, the database and the node in turn.
 fn survives(kind: DatabaseKind) {
     let Some(mut database) = Database::start(kind) else {
         return;
@@ -156,7 +156,7 @@ fn every_flow_takes_effect_once_in_postgresql_whatever_is_killed() {
     survives(DatabaseKind::Postgres);
 }
 
-/// A node from what `arguments` make in a folder.
+/// Runs `qiang ARGUMENTS` to create a data directory, and starts a node on it.
 #[track_caller]
 fn made_by(arguments: &[&str], environment: &[(&str, &str)], data_dir: &Path) -> Node {
     let mut make = Command::new(binary());
@@ -167,8 +167,8 @@ fn made_by(arguments: &[&str], environment: &[(&str, &str)], data_dir: &Path) ->
     node
 }
 
-/// Restores a backup while the tables are ahead of it, corrects them, and then loses the whole
-/// cluster.
+/// Restores a backup that is older than the tables and reconciles the tables. Then discards the
+/// cluster and rebuilds it from the tables.
 fn outlives(kind: DatabaseKind) {
     let Some(database) = Database::start(kind) else {
         return;
@@ -222,7 +222,7 @@ fn outlives(kind: DatabaseKind) {
         database.ask(counters),
         [["98", "1", "1", "2", "0"], ["98", "1", "1", "2", "0"]]
     );
-    // An order that has fewer units and another buyer since.
+    // Add an order that is later reduced and transferred to another buyer.
     let others = [3, 9].map(|shard| id_on_shard("Q", shard));
     for id in &others {
         node.promotion(id).quantity(3).create();
@@ -261,7 +261,7 @@ fn outlives(kind: DatabaseKind) {
     node.order("after").cancel("user").expect(200);
     assert_eq!(node.offered(&promotions[1]).remaining(), 99);
 
-    // The tables go on with the new cluster, and keep what they have.
+    // The tables follow the new cluster and keep their existing rows.
     let flows = || {
         let rows = database.ask("SELECT COUNT(*) FROM flows");
         rows[0][0].parse::<u64>().expect("a number")
@@ -304,7 +304,8 @@ fn tables_in_postgresql_follow_a_restore_and_outlive_the_cluster() {
     outlives(DatabaseKind::Postgres);
 }
 
-/// It waits out the shortest retention, once for all who read flows.
+/// This test waits for the minimum retention of one minute, so it covers every consumer of flows at
+/// once.
 #[test]
 fn forgotten_promotions_stay_in_the_tables_and_an_id_that_comes_again_begins_anew() {
     let mut node = Node::start();
@@ -360,7 +361,7 @@ fn forgotten_promotions_stay_in_the_tables_and_an_id_that_comes_again_begins_ane
     }
 }
 
-/// What keeps a sink from its work is named, with what to do about it.
+/// Each configuration error is reported together with its remedy.
 fn names_causes(kind: DatabaseKind) {
     let Some(database) = Database::start(kind) else {
         return;
@@ -393,7 +394,7 @@ fn what_keeps_a_sink_from_postgresql_is_named() {
     names_causes(DatabaseKind::Postgres);
 }
 
-/// Flows come over TLS, to a server that the authority vouches for and to no other.
+/// The sink uses TLS, and accepts only a server certificate from the trusted CA.
 fn speaks_tls(kind: DatabaseKind) {
     let Some(database) = Database::start(kind) else {
         return;
@@ -435,7 +436,7 @@ fn flows_come_to_postgresql_over_tls() {
     speaks_tls(DatabaseKind::Postgres);
 }
 
-/// Where the disk of the tables is full, the sink says so, and goes on once there is space.
+/// When the database's disk is full, the sink reports it and resumes once there is space.
 fn outlasts_a_full_disk(kind: DatabaseKind) {
     let disk = match SmallDisk::mount(256) {
         Ok(disk) => disk,

@@ -1,4 +1,4 @@
-//! Flows to Kafka. What needs brokers is tested in `server/kafka`.
+//! The Kafka sink. Tests that need brokers are in `server/kafka`.
 
 use qiang_tests::{Node, binary, run};
 use std::process::Command;

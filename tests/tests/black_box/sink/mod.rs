@@ -1,4 +1,4 @@
-//! `qiang sink`: flows in the shop's own systems, each once.
+//! `qiang sink`: delivers flows to external systems.
 
 mod database;
 mod kafka;

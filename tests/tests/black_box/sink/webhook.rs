@@ -1,4 +1,4 @@
-//! Flows as a web service of the shop's gets them.
+//! The webhook sink, against a local HTTP service.
 
 use qiang_tests::{Node, binary, free_port, run, wait_until};
 use std::collections::HashMap;
@@ -13,14 +13,14 @@ const WITHIN: Duration = Duration::from_mins(1);
 
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 
-/// A request as it came.
+/// A received request.
 #[derive(Debug, Clone)]
 struct Received {
     headers: HashMap<String, String>,
     body: String,
 }
 
-/// A service that refuses the first requests and takes all others.
+/// A service that rejects its first requests and accepts the rest.
 struct Service {
     port: u16,
     received: Arc<Mutex<Vec<Received>>>,
@@ -88,7 +88,7 @@ fn serve(
     }
 }
 
-/// A webhook that ends with the test.
+/// A webhook sink process that is killed on drop.
 struct Hook(Child);
 
 impl Drop for Hook {
@@ -138,7 +138,7 @@ fn a_service_gets_every_flow_in_order_and_goes_on_where_it_was() {
             let told: Vec<String> = bodies.map(told).collect();
             (told == flows()).then_some(()).ok_or(format!("{told:?}"))
         });
-        // It is written down, too.
+        // The sink also saves its cursor.
         let last = node
             .all_flows()
             .into_iter()

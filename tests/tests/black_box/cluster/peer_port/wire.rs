@@ -1,13 +1,13 @@
-//! The peers' protocol 12, written down a second time: what a test sends is not
-//! made by the code that is tested.
+//! An independent encoder for peer protocol 12, so that test input does not come from the code
+//! under test.
 //!
-//! A frame is `[length u32][crc32c u32][body]`, little-endian, its body messages of
-//! `[id u64][kind u8][length u32][payload]`. A payload is a version byte and a value in bincode 2
-//! with variable-length integers.
+//! A frame is `[length u32][crc32c u32][body]`, little-endian. The body is a sequence of messages:
+//! `[id u64][kind u8][length u32][payload]`. A payload is a version byte followed by a bincode 2
+//! value with variable-length integers.
 
 use qiang_tests::Cluster;
 
-/// What a connection is for.
+/// The purpose of a connection.
 #[derive(Debug, Clone, Copy)]
 pub enum Lane {
     Control = 1,
@@ -15,7 +15,7 @@ pub enum Lane {
     Recovery = 4,
 }
 
-/// What whoever connects says first.
+/// The handshake that the connecting side sends first.
 #[derive(Debug, Clone)]
 pub struct Hello {
     pub protocol: u16,
@@ -27,7 +27,7 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// What a member of the cluster with this id would say.
+    /// The handshake that a member with this id would send.
     pub fn of(cluster: &Cluster, node_id: u64) -> Self {
         let shown = cluster.any().get("/v1/cluster").expect(200);
         Self {
@@ -40,7 +40,7 @@ impl Hello {
         }
     }
 
-    /// The value with its version byte.
+    /// The encoded payload, including its version byte.
     pub fn encoded(&self) -> Vec<u8> {
         let mut bytes = vec![1];
         bytes.extend(b"QIANG");
@@ -48,7 +48,7 @@ impl Hello {
         bytes.push(short(self.cluster_id.len() as u64));
         bytes.extend(self.cluster_id.bytes());
         bytes.push(short(self.incarnation));
-        // A made id takes all eight bytes, which 253 announces.
+        // A generated id needs all eight bytes, which the marker 253 announces.
         match u8::try_from(self.node_id) {
             Ok(_) => bytes.push(short(self.node_id)),
             Err(_) => bytes.extend([&[253], &self.node_id.to_le_bytes()[..]].concat()),
@@ -61,13 +61,13 @@ impl Hello {
         bytes
     }
 
-    /// The same as one frame.
+    /// The handshake as a complete frame.
     pub fn framed(&self) -> Vec<u8> {
         frame(&message(0, 0, &self.encoded()))
     }
 }
 
-/// An integer of one byte.
+/// Encodes an integer that fits in one byte.
 fn short(value: u64) -> u8 {
     let byte = u8::try_from(value).expect("a small number");
     assert!(byte <= 250, "larger ones take more bytes");
@@ -85,12 +85,12 @@ pub fn frame(body: &[u8]) -> Vec<u8> {
     [&length.to_le_bytes()[..], &crc32c(body).to_le_bytes(), body].concat()
 }
 
-/// The head of a frame of so many bytes, and a few of them.
+/// A frame header that declares `bytes`, followed by only a few bytes.
 pub fn frame_of_length(bytes: u32) -> Vec<u8> {
     [&bytes.to_le_bytes()[..], &[0; 64]].concat()
 }
 
-/// A frame of which the last bit was turned over on the way.
+/// Flips one bit in the last byte of a frame.
 pub fn spoiled(mut frame: Vec<u8>) -> Vec<u8> {
     *frame.last_mut().expect("a frame has bytes") ^= 1;
     frame
