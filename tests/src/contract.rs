@@ -4,7 +4,7 @@
 //! Invariant: anything that the document does not describe fails the test. So does a JSON Schema
 //! keyword that this validator does not know, so that no rule is silently skipped.
 
-use crate::Answer;
+use crate::Response;
 use serde_json::Value;
 use std::sync::LazyLock;
 
@@ -20,9 +20,9 @@ const LINES_MAX: usize = 64;
 
 /// Validates the response to `method` on `path`.
 #[track_caller]
-pub(crate) fn check(method: &str, path: &str, answer: &Answer) {
-    if let Err(why) = compared(method, path, answer) {
-        panic!("not as openapi.json has it: {why}\n  {answer}");
+pub(crate) fn check(method: &str, path: &str, response: &Response) {
+    if let Err(why) = validate_response(method, path, response) {
+        panic!("the response does not match openapi.json: {why}\n  {response}");
     }
 }
 
@@ -30,36 +30,36 @@ pub(crate) fn check(method: &str, path: &str, answer: &Answer) {
 #[track_caller]
 pub(crate) fn check_event(data: &Value) {
     let schema = &DOCUMENT["components"]["schemas"]["PromotionEvent"];
-    if let Err(why) = fits(schema, data) {
-        panic!("not as openapi.json has it: {why}\n  {data}");
+    if let Err(why) = validate(schema, data) {
+        panic!("the event does not match openapi.json: {why}\n  {data}");
     }
 }
 
-fn compared(method: &str, path: &str, answer: &Answer) -> Result<(), String> {
+fn validate_response(method: &str, path: &str, response: &Response) -> Result<(), String> {
     let path = path.split('?').next().unwrap_or_default();
     if path == "/" || path.starts_with("/console") {
         // The console's static files are not part of the API.
         return Ok(());
     }
     let Some(operation) = operation(method, path) else {
-        let refused = matches!(answer.status, 404 | 405);
+        let refused = matches!(response.status, 404 | 405);
         return refused.then_some(()).ok_or("no such operation".to_owned());
     };
-    let response = resolved(&operation["responses"][answer.status.to_string()]);
-    let media = answer.header("content-type").unwrap_or_default();
+    let documented = resolved(&operation["responses"][response.status.to_string()]);
+    let media = response.header("content-type").unwrap_or_default();
     let media = media.split(';').next().unwrap_or_default();
-    let Some(content) = response["content"].get(media) else {
-        return Err(format!("no {} with {media:?}", answer.status));
+    let Some(content) = documented["content"].get(media) else {
+        return Err(format!("no {} with {media:?}", response.status));
     };
     let schema = &content["schema"];
     let parsed =
         |text: &str| serde_json::from_str::<Value>(text).map_err(|error| error.to_string());
     match media {
         "application/x-ndjson" => {
-            let mut lines = answer.text.lines().take(LINES_MAX);
-            lines.try_for_each(|line| fits(schema, &parsed(line)?))
+            let mut lines = response.text.lines().take(LINES_MAX);
+            lines.try_for_each(|line| validate(schema, &parsed(line)?))
         }
-        media if media.ends_with("json") => fits(schema, &parsed(&answer.text)?),
+        media if media.ends_with("json") => validate(schema, &parsed(&response.text)?),
         _ => Ok(()),
     }
 }
@@ -69,86 +69,84 @@ fn operation(method: &str, path: &str) -> Option<&'static Value> {
     let paths = DOCUMENT["paths"].as_object()?;
     let method = method.to_lowercase();
     let named = |template: &str| template.matches('{').count();
-    let is_of = |template: &str| {
+    let matches_path = |template: &str| {
         let mut given = path.split('/');
-        let fits = template.split('/').all(|part| {
+        let all_match = template.split('/').all(|part| {
             let given = given.next();
             given.is_some_and(|given| part == given || part.starts_with('{') && !given.is_empty())
         });
-        fits && given.next().is_none()
+        all_match && given.next().is_none()
     };
     let found = paths
         .iter()
-        .filter(|(template, item)| is_of(template) && item.get(&method).is_some());
+        .filter(|(template, item)| matches_path(template) && item.get(&method).is_some());
     let (_, item) = found.min_by_key(|(template, _)| named(template))?;
     item.get(&method)
 }
 
 fn resolved(value: &'static Value) -> &'static Value {
     match value["$ref"].as_str() {
-        Some(path) => DOCUMENT
-            .pointer(&path[1..])
-            .expect("a reference leads somewhere"),
+        Some(path) => DOCUMENT.pointer(&path[1..]).expect("the $ref resolves"),
         None => value,
     }
 }
 
 /// Validates `value` against `schema`. The error gives the path of the invalid field.
-fn fits(schema: &'static Value, value: &Value) -> Result<(), String> {
-    let words = schema.as_object().into_iter().flatten();
-    for (word, said) in words {
+fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
+    let keywords = schema.as_object().into_iter().flatten();
+    for (keyword, rule) in keywords {
         let within = |bound: &Value, is: fn(f64, f64) -> bool| {
             value
                 .as_f64()
                 .is_none_or(|number| is(number, bound.as_f64().expect("a number")))
         };
-        let is_so = match word.as_str() {
+        let is_valid = match keyword.as_str() {
             "$ref" => {
-                fits(resolved(schema), value)?;
+                validate(resolved(schema), value)?;
                 true
             }
-            "type" => match said {
+            "type" => match rule {
                 Value::Array(kinds) => kinds.iter().any(|kind| is_a(kind, value)),
                 kind => is_a(kind, value),
             },
-            "enum" => said.as_array().is_some_and(|values| values.contains(value)),
-            "const" => said == value,
-            "minimum" => within(said, |number, least| number >= least),
-            "maximum" => within(said, |number, most| number <= most),
+            "enum" => rule.as_array().is_some_and(|values| values.contains(value)),
+            "const" => rule == value,
+            "minimum" => within(rule, |number, least| number >= least),
+            "maximum" => within(rule, |number, most| number <= most),
             "anyOf" => {
-                let tried = said
+                let tried = rule
                     .as_array()
                     .expect("schemas")
                     .iter()
-                    .map(|schema| fits(schema, value));
+                    .map(|schema| validate(schema, value));
                 let wrong: Vec<String> = tried.filter_map(Result::err).collect();
-                if wrong.len() == said.as_array().map_or(0, Vec::len) {
+                if wrong.len() == rule.as_array().map_or(0, Vec::len) {
                     return Err(wrong.join(", or "));
                 }
                 true
             }
             "allOf" => {
-                let all = said.as_array().expect("schemas");
-                all.iter().try_for_each(|schema| fits(schema, value))?;
+                let all = rule.as_array().expect("schemas");
+                all.iter().try_for_each(|schema| validate(schema, value))?;
                 true
             }
             "items" => {
                 let items = value.as_array().into_iter().flatten();
                 items.zip(0..).try_for_each(|(item, at)| {
-                    fits(said, item).map_err(|why| format!("[{at}]{why}"))
+                    validate(rule, item).map_err(|why| format!("[{at}]{why}"))
                 })?;
                 true
             }
             "properties" => {
-                members_fit(schema, value)?;
+                validate_fields(schema, value)?;
                 true
             }
             "required" => {
-                let names = said.as_array().expect("names");
-                let lacking = names
+                let names = rule.as_array().expect("names");
+                let missing = names
                     .iter()
                     .find(|name| value.get(name.as_str().expect("a name")).is_none());
-                if let Some(name) = lacking.filter(|_| value.is_object()) {
+                if let Some(name) = missing.filter(|_| value.is_object()) {
                     return Err(format!(" lacks {name}"));
                 }
                 true
@@ -165,10 +163,12 @@ fn fits(schema: &'static Value, value: &Value) -> Result<(), String> {
             | "minLength"
             | "maxLength"
             | "uniqueItems" => true,
-            other => panic!("openapi.json says {other:?}, which this check does not know"),
+            other => panic!(
+                "openapi.json uses the keyword {other:?}, which this validator does not support"
+            ),
         };
-        if !is_so {
-            return Err(format!(" is {value}, and not {word} {said}"));
+        if !is_valid {
+            return Err(format!(" is {value}, and not {keyword} {rule}"));
         }
     }
     Ok(())
@@ -176,13 +176,15 @@ fn fits(schema: &'static Value, value: &Value) -> Result<(), String> {
 
 /// Validates each field of an object. Unknown fields are errors, unless the schema is partial or
 /// allows them.
-fn members_fit(schema: &'static Value, value: &Value) -> Result<(), String> {
+fn validate_fields(schema: &'static Value, value: &Value) -> Result<(), String> {
     let named = &schema["properties"];
-    let is_whole = schema["type"] == "object" && schema["additionalProperties"] != true;
+    let is_closed = schema["type"] == "object" && schema["additionalProperties"] != true;
     for (name, value) in value.as_object().into_iter().flatten() {
         match named.get(name) {
-            Some(member) => fits(member, value).map_err(|why| format!(".{name}{why}"))?,
-            None if is_whole => return Err(format!(" has {name:?}, which is not in the document")),
+            Some(field) => validate(field, value).map_err(|why| format!(".{name}{why}"))?,
+            None if is_closed => {
+                return Err(format!(" has {name:?}, which is not in the document"));
+            }
             None => {}
         }
     }
@@ -206,26 +208,28 @@ fn is_a(kind: &Value, value: &Value) -> bool {
 mod tests {
     use super::*;
 
-    fn answer(status: u16, media: &str, text: &str) -> Answer {
-        Answer {
+    fn response(status: u16, media: &str, text: &str) -> Response {
+        Response {
             status,
             headers: vec![("content-type".to_owned(), media.to_owned())],
             text: text.to_owned(),
-            asked: String::new(),
+            request: String::new(),
         }
     }
 
-    fn refusal(code: &str) -> Answer {
+    fn refusal(code: &str) -> Response {
         let text =
             format!(r#"{{"type":"urn:x","title":"t","status":409,"code":"{code}","detail":"d"}}"#);
-        answer(409, "application/problem+json", &text)
+        response(409, "application/problem+json", &text)
     }
 
     #[test]
-    fn what_the_document_does_not_have_is_found() {
+    fn responses_that_differ_from_the_document_are_detected() {
         let json = "application/json";
-        let wrong = |method, path, answer: &Answer| compared(method, path, answer).unwrap_err();
-        let get = |text| compared("GET", "/v1/cluster/moves", &answer(200, json, text));
+        let wrong = |method, path, response: &Response| {
+            validate_response(method, path, response).unwrap_err()
+        };
+        let get = |text| validate_response("GET", "/v1/cluster/moves", &response(200, json, text));
         assert_eq!(get(r#"{"revision":1,"moves":[]}"#), Ok(()));
         assert!(get(r#"{"revision":1}"#).unwrap_err().contains("moves"));
         assert!(
@@ -238,20 +242,23 @@ mod tests {
                 .unwrap_err()
                 .contains("odd")
         );
-        assert!(wrong("GET", "/v1/cluster/moves", &answer(201, json, "{}")).contains("201"));
+        assert!(wrong("GET", "/v1/cluster/moves", &response(201, json, "{}")).contains("201"));
         assert!(
-            wrong("GET", "/v1/cluster/moves", &answer(200, "text/plain", ""))
+            wrong("GET", "/v1/cluster/moves", &response(200, "text/plain", ""))
                 .contains("text/plain")
         );
-        assert!(wrong("GET", "/nowhere", &answer(200, json, "{}")).contains("no such operation"));
-        assert_eq!(compared("POST", "/v1/grabs", &refusal("sold_out")), Ok(()));
+        assert!(wrong("GET", "/nowhere", &response(200, json, "{}")).contains("no such operation"));
+        assert_eq!(
+            validate_response("POST", "/v1/grabs", &refusal("sold_out")),
+            Ok(())
+        );
         assert!(
             wrong("POST", "/v1/grabs", &refusal("promotion_exists")).contains("promotion_exists")
         );
     }
 
     #[test]
-    fn a_path_without_names_comes_before_one_with() {
+    fn a_literal_path_takes_precedence_over_one_with_parameters() {
         let id = |method, path| {
             operation(method, path).map(|operation| operation["operationId"].as_str().unwrap())
         };

@@ -36,21 +36,21 @@ pub fn wait_until_by<T>(
     mut condition: impl FnMut() -> Result<T, String>,
 ) -> T {
     let started = Instant::now();
-    let stood_still = time_stood_still();
-    let mut looks = 0_u32;
+    let stall_time = total_stall_time();
+    let mut polls = 0_u32;
     loop {
-        let asked = Instant::now();
-        looks += 1;
+        let polled_at = Instant::now();
+        polls += 1;
         let state = match condition() {
             Ok(value) => return value,
             Err(state) => state,
         };
         // The polling interval.
         std::thread::sleep(POLL);
-        let stood_still = time_stood_still().saturating_sub(stood_still);
+        let stall_time = total_stall_time().saturating_sub(stall_time);
         assert!(
-            asked < deadline + stood_still,
-            "waited {:?} ({looks} looks; the machine stood still for {stood_still:?}) for: {what}\n  last state: {state}",
+            polled_at < deadline + stall_time,
+            "timed out after {:?} ({polls} polls; the machine stalled for {stall_time:?}) waiting until: {what}\n  last state: {state}",
             started.elapsed()
         );
     }
@@ -58,16 +58,16 @@ pub fn wait_until_by<T>(
 
 /// The total time that the machine has been stalled since the first call. A background thread
 /// measures it as the delay of short sleeps and of occasional one-byte disk syncs.
-pub fn time_stood_still() -> Duration {
+pub fn total_stall_time() -> Duration {
     static MS: AtomicU64 = AtomicU64::new(0);
     static WATCH: Once = Once::new();
     WATCH.call_once(|| {
         std::thread::spawn(|| {
             let mut file = tempfile::tempfile().expect("a temporary file");
-            for look in 0_u64.. {
+            for tick in 0_u64.. {
                 let began = Instant::now();
                 std::thread::sleep(POLL);
-                if look % SYNC_EVERY == 0 {
+                if tick % SYNC_EVERY == 0 {
                     let written = file.write_all(b".").and_then(|()| file.sync_data());
                     written.expect("a byte on the disk");
                 }
@@ -84,11 +84,11 @@ pub fn time_stood_still() -> Duration {
 pub fn comes_true(within: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + within;
     loop {
-        let asked = Instant::now();
+        let polled_at = Instant::now();
         if condition() {
             return true;
         }
-        if asked >= deadline {
+        if polled_at >= deadline {
             return false;
         }
         // The polling interval.

@@ -48,12 +48,12 @@ impl Drop for Sink {
 }
 
 /// A flow's shard and cursor.
-type Place = (u64, u64);
+type ClusterPermit = (u64, u64);
 
 /// Everything in the topic: partitions and flows, those of a partition in their order.
 struct Topic {
     consumer: BaseConsumer,
-    messages: Vec<(i32, Place)>,
+    messages: Vec<(i32, ClusterPermit)>,
 }
 
 impl Topic {
@@ -95,7 +95,7 @@ impl Topic {
 }
 
 /// All flows that the node has.
-fn places(node: &Node) -> BTreeSet<Place> {
+fn places(node: &Node) -> BTreeSet<ClusterPermit> {
     let shards = (0..).zip(node.all_flows());
     let places =
         shards.flat_map(|(shard, flows)| flows.into_iter().map(move |flow| (shard, flow.cursor)));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use qiang_tests::{Node, free_port, in_url, run, skip_missing, wait_until};
+use qiang_tests::{Node, free_port, run, skip_missing, url_encode, wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -69,17 +69,17 @@ impl Prometheus {
 
     fn data(&self, path: &str) -> Result<Value, String> {
         let request = ureq::get(format!("http://{}/api/v1/{path}", self.address));
-        let answer = request.config().proxy(None).build().call();
-        let text = answer.and_then(|mut answer| answer.body_mut().read_to_string());
+        let response = request.config().proxy(None).build().call();
+        let text = response.and_then(|mut response| response.body_mut().read_to_string());
         let text = text.map_err(|error| error.to_string())?;
         Ok(serde_json::from_str::<Value>(&text).expect("JSON")["data"].take())
     }
 
     /// Waits until `query` returns a series whose value satisfies `fits`.
     #[track_caller]
-    fn shows(&self, query: &str, fits: impl Fn(f64) -> bool) {
+    fn wait_for_series(&self, query: &str, fits: impl Fn(f64) -> bool) {
         wait_until(WITHIN, query, || {
-            let data = self.data(&format!("query?query={}", in_url(query)))?;
+            let data = self.data(&format!("query?query={}", url_encode(query)))?;
             let series = data["result"].as_array().into_iter().flatten();
             let mut values = series.filter_map(|one| one["value"][1].as_str()?.parse().ok());
             values.any(&fits).then_some(()).ok_or(data.to_string())
@@ -109,7 +109,7 @@ fn queries(dashboard: &Value) -> Vec<(&str, String)> {
 }
 
 #[test]
-fn promtool_accepts_the_rules_and_each_fires_when_its_cases_say() {
+fn promtool_accepts_the_rules_and_their_test_cases_pass() {
     if !is_installed("promtool") {
         return;
     }
@@ -121,7 +121,7 @@ fn promtool_accepts_the_rules_and_each_fires_when_its_cases_say() {
 }
 
 #[test]
-fn every_alert_has_a_case_and_says_what_to_do() {
+fn every_alert_has_a_test_case_and_a_runbook_entry() {
     let rules = read("deploy/prometheus/alerts.yml");
     for file in [
         "deploy/prometheus/alerts_test.yml",
@@ -144,7 +144,7 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
     let prometheus = Prometheus::scraping(&node);
     node.grab("o-1", "alice").of("phone", 3).granted();
     // A rate needs a sample from before the change, so wait for the first scrape.
-    prometheus.shows("qiang_promotion_held", |units| units > 0.0);
+    prometheus.wait_for_series("qiang_promotion_held", |units| units > 0.0);
     node.grab("o-2", "bob").of("phone", 2).granted();
     node.grab("o-3", "alice")
         .of("phone", 1)
@@ -158,10 +158,10 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
             .iter()
             .find(|(title, _)| *title == panel)
             .expect(panel);
-        prometheus.shows(query, |value| value.total_cmp(&expected.into()).is_eq());
+        prometheus.wait_for_series(query, |value| value.total_cmp(&expected.into()).is_eq());
     };
     for (_, query) in &queries {
-        prometheus.shows(query, f64::is_finite);
+        prometheus.wait_for_series(query, f64::is_finite);
     }
     for (panel, expected) in [
         ("Selling", 1),
@@ -180,7 +180,7 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
         dashboard["templating"].to_string(),
     );
     for metric in names(&rules, "qiang_").chain(names(&variables, "qiang_")) {
-        prometheus.shows(metric, f64::is_finite);
+        prometheus.wait_for_series(metric, f64::is_finite);
     }
     let alerts = prometheus.data("alerts").expect("it answers").to_string();
     assert!(!alerts.contains("critical"), "{alerts}");
@@ -189,6 +189,6 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
     panel_shows("Selling", 0);
     panel_shows("Nodes down", 1);
     for alert in ["QiangNodeDown", "QiangNotSelling"] {
-        prometheus.shows(&format!("ALERTS{{alertname={alert:?}}}"), f64::is_finite);
+        prometheus.wait_for_series(&format!("ALERTS{{alertname={alert:?}}}"), f64::is_finite);
     }
 }

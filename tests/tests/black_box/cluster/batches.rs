@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 const GRABS: usize = 8_192;
 
 #[test]
-fn the_largest_batch_is_decided_in_its_order_over_all_shards() {
+fn the_largest_batch_is_executed_in_order_across_all_shards() {
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.add(2, "a");
     cluster.settle();
@@ -27,9 +27,9 @@ fn the_largest_batch_is_decided_in_its_order_over_all_shards() {
         json!({"order_id": id, "pin": id, "ip": "1.1.1.1", "channel": "app", "items": items})
     };
     let grabs: Vec<Value> = (0..GRABS).map(grab).collect();
-    let answer = follower.post("/v1/grabs/batch", &json!({"grabs": grabs}));
-    let answer = answer.expect(200);
-    let results = answer["results"].as_array().expect("results");
+    let response = follower.post("/v1/grabs/batch", &json!({"grabs": grabs}));
+    let response = response.expect(200);
+    let results = response["results"].as_array().expect("results");
     assert_eq!(results.len(), GRABS);
     for (number, result) in results.iter().enumerate() {
         if wants_gift(number) && number as u64 >= units * 101 {

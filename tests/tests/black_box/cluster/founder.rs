@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Sales to wait for while the stale founder runs. They take a few seconds, which is long enough
 /// for it to corrupt the cluster if nothing prevented that.
-const SALES_BESIDE: usize = 1_000;
+const SALES_WITH_STALE_FOUNDER: usize = 1_000;
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
@@ -42,11 +42,11 @@ fn founded() -> (Cluster, tempfile::TempDir, Vec<String>) {
 }
 
 #[test]
-fn a_founder_without_its_newest_log_stops_and_takes_nobody_along() {
+fn a_founder_that_lost_its_newest_log_refuses_to_start_and_the_cluster_loses_nothing() {
     let mut cluster = Cluster::of_four();
     let promotions = cluster.promotions();
     let buying = buyers(&cluster, "before", &promotions, &Random::from_environment());
-    buying.sell(200);
+    buying.wait_for_sales(200);
     let (sales, failed) = buying.stop();
     assert!(failed.is_empty(), "{failed:?}");
 
@@ -58,16 +58,16 @@ fn a_founder_without_its_newest_log_stops_and_takes_nobody_along() {
     fs::remove_file(newest.max().expect("a write-ahead file")).expect("deleted");
     let refused = founder.serve_and_fail(true);
     refused.fails_naming(5, &["had been synced up to", "add-node"]);
-    cluster.decides();
-    cluster.has_all(&sales);
+    cluster.wait_for_leaders();
+    cluster.assert_has_sales(&sales);
 }
 
 #[test]
-fn a_founder_on_an_old_copy_of_its_directory_takes_nobody_along() {
+fn a_founder_on_an_old_copy_of_its_data_does_not_roll_the_cluster_back() {
     let (mut cluster, copied, promotions) = founded();
     let random = Random::from_environment();
     let buying = buyers(&cluster, "before", &promotions, &random);
-    buying.sell(200);
+    buying.wait_for_sales(200);
     let (mut sales, failed) = buying.stop();
     assert!(failed.is_empty(), "{failed:?}");
 
@@ -79,19 +79,19 @@ fn a_founder_on_an_old_copy_of_its_directory_takes_nobody_along() {
     founder.launch(true);
     let others: Vec<String> = [2, 3, 4].map(|id| cluster.node(id).http_address()).into();
     let buying = qiang_tests::Buyers::start(&others, "beside", &promotions, 6, PACE, &random);
-    buying.sell(SALES_BESIDE);
-    let (beside, failed) = buying.stop();
+    buying.wait_for_sales(SALES_WITH_STALE_FOUNDER);
+    let (later_sales, failed) = buying.stop();
     assert!(failed.is_empty(), "{failed:?}");
-    sales.extend(beside);
+    sales.extend(later_sales);
     let within = Duration::from_secs(30);
-    wait_until(within, "the founder says what is wrong with it", || {
+    wait_until(within, "the founder logs that its data is stale", || {
         let log = cluster.node(1).log();
-        let says = log.contains("nobody but this node votes by the log that is here");
-        says.then_some(()).ok_or(log)
+        let is_logged = log.contains("nobody but this node votes by the log that is here");
+        is_logged.then_some(()).ok_or(log)
     });
     cluster.node_mut(1).kill();
-    cluster.decides();
-    cluster.has_all(&sales);
+    cluster.wait_for_leaders();
+    cluster.assert_has_sales(&sales);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const FULL: u64 = 2;
 
 /// The batch size.
-const IN_BATCH: usize = 2000;
+const BATCH_SIZE: usize = 2000;
 
 /// Builds a batch of orders, each for one of `promotions`.
 fn orders(name: &str, promotions: &[String]) -> Vec<Value> {
@@ -20,7 +20,7 @@ fn orders(name: &str, promotions: &[String]) -> Vec<Value> {
             "channel": "app", "items": [{"promotion_id": promotions[number % promotions.len()], "quantity": 1}],
         })
     };
-    (0..IN_BATCH).map(order).collect()
+    (0..BATCH_SIZE).map(order).collect()
 }
 
 /// Sends a batch of orders to `node`, and retries the failed ones until all are granted.
@@ -29,11 +29,11 @@ fn grab_batch(node: &Node, name: &str, promotions: &[String]) -> Vec<Sale> {
     let mut open = orders(name, promotions);
     let mut sales = Vec::new();
     wait_until(FAILS_OVER_WITHIN, "a batch is granted", || {
-        let answer = node.post("/v1/grabs/batch", &json!({"grabs": open}));
-        if answer.status != 200 {
-            return Err(answer.to_string());
+        let response = node.post("/v1/grabs/batch", &json!({"grabs": open}));
+        if response.status != 200 {
+            return Err(response.to_string());
         }
-        let results = answer.json()["results"].take();
+        let results = response.json()["results"].take();
         let results = results.as_array().expect("results");
         let mut left = Vec::new();
         for (body, result) in open.drain(..).zip(results) {
@@ -54,13 +54,13 @@ fn grab_batch(node: &Node, name: &str, promotions: &[String]) -> Vec<Sale> {
     sales
 }
 
-fn says_why(text: &str) -> bool {
+fn mentions_full_disk(text: &str) -> bool {
     let text = text.to_lowercase();
     text.contains("no space") || text.contains("disk")
 }
 
 #[test]
-fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
+fn a_full_disk_stops_one_node_with_a_reason_and_the_others_keep_selling() {
     let disk = match SmallDisk::mount(160) {
         Ok(disk) => disk,
         Err(why) => return skip(&why),
@@ -68,11 +68,11 @@ fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
     let mut cluster = Cluster::of_one(Node::builder());
     // Use small files, so that the preallocated space runs out in seconds instead of minutes.
     let small = Node::builder()
-        .number(FULL, "a")
+        .node_id(FULL, "a")
         .data_dir(&disk.path().join("data"))
         .env("QIANG_STORAGE__MEMTABLE_BYTES", "4194304")
         .env("QIANG_STORAGE__WAL_WARM_BYTES", "4194304");
-    cluster.add_built(small);
+    cluster.add_with(small);
     cluster.add(3, "b");
     cluster.add(4, "b");
     cluster.settle();
@@ -96,15 +96,15 @@ fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
                 &promotions,
             ));
             let ready = cluster.node(FULL).get("/readyz");
-            says_why(&ready.text)
+            mentions_full_disk(&ready.text)
                 .then_some(ready)
                 .ok_or_else(|| format!("after batch {round}"))
         },
     );
     assert_eq!(ready.status, 503, "{ready}");
     assert!(
-        says_why(&cluster.node(FULL).log()),
-        "the log does not say why"
+        mentions_full_disk(&cluster.node(FULL).log()),
+        "the log does not mention the full disk"
     );
     assert_eq!(
         cluster.node(FULL).get("/livez").status,
@@ -119,7 +119,7 @@ fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
         let mut groups = groups(&cluster, 1);
         groups
             .pop()
-            .expect("the cluster's own, which nobody has written to");
+            .expect("the meta group, which has had no writes");
         for group in groups {
             assert_ne!(group["leader"], FULL, "{group}");
             if group["has_quorum"] != true {
@@ -129,10 +129,10 @@ fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
         Ok(())
     });
     let through = orders("through", &promotions);
-    let answer = cluster
+    let response = cluster
         .node(FULL)
         .post("/v1/grabs/batch", &json!({"grabs": through}));
-    let results = answer.expect(200)["results"].take();
+    let results = response.expect(200)["results"].take();
     for (body, result) in through
         .into_iter()
         .zip(results.as_array().expect("results"))
@@ -156,13 +156,13 @@ fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
         .and_then(|row| row["fault"].as_str())
         .unwrap_or_default();
     assert!(
-        says_why(fault),
-        "the cluster's view does not say why: {shown}"
+        mentions_full_disk(fault),
+        "the cluster status does not mention the full disk: {shown}"
     );
-    let told = status(&cluster);
+    let reported = status(&cluster);
     assert!(
-        told.stdout.contains("faulted") && says_why(&told.stderr),
-        "{told}"
+        reported.stdout.contains("faulted") && mentions_full_disk(&reported.stderr),
+        "{reported}"
     );
 
     cluster.node_mut(FULL).stop_gracefully();
@@ -173,7 +173,7 @@ fn a_full_disk_stops_one_node_which_says_why_and_the_others_go_on() {
     let caught_up = began.elapsed();
     qiang(&cluster, FULL, &["flows", "verify"]).ok();
     status(&cluster);
-    cluster.has_all(&sales);
+    cluster.assert_has_sales(&sales);
     assert!(
         u64::try_from(sales.len()).expect("few") < QUANTITY,
         "nothing sold out"

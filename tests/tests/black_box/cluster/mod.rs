@@ -11,7 +11,7 @@ mod founder;
 mod full_disk;
 mod network_cut;
 mod no_majority;
-mod numbers;
+mod node_ids;
 mod operators;
 mod peer_port;
 mod peer_tls;
@@ -56,11 +56,11 @@ fn groups(cluster: &Cluster, id: u64) -> Vec<Value> {
 
 /// Waits until another node reports that every group has a quorum and a leader other than `victim`.
 #[track_caller]
-fn others_lead(cluster: &Cluster, victim: u64) {
-    let asked = cluster.running().find(|node| node.id() != victim);
-    let asked = asked.expect("another").id();
-    wait_until(FAILS_OVER_WITHIN, "the others lead everything", || {
-        let groups = groups(cluster, asked);
+fn wait_for_failover(cluster: &Cluster, victim: u64) {
+    let observer = cluster.running().find(|node| node.id() != victim);
+    let observer = observer.expect("another").id();
+    wait_until(FAILS_OVER_WITHIN, "other nodes lead every group", || {
+        let groups = groups(cluster, observer);
         let waits = |group: &&Value| {
             let led = group["leader"]
                 .as_u64()

@@ -1,9 +1,9 @@
 //! Network partitions, in one direction or both, that last much longer than a leader lease.
 
-use super::{FAILS_OVER_WITHIN, buyers, groups, others_lead};
+use super::{FAILS_OVER_WITHIN, buyers, groups, wait_for_failover};
 use qiang_tests::{
-    Answer, Callers, Client, Cluster, Network, Node, Random, STEPS_MAX, check, id_on_shard, skip,
-    skip_missing, wait_until,
+    Client, Cluster, Network, Node, Random, RecordingClients, Response, STEPS_MAX, check,
+    id_on_shard, skip, skip_missing, wait_until,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -41,29 +41,33 @@ fn acknowledges_nothing(node: &Client, name: &str, promotions: &[String]) {
     let grab = |id: &String| {
         node.grab(&format!("{name}-{id}"), "alice")
             .of(id, 1)
-            .answer()
+            .response()
     };
     let read = |id: &String| node.get(&format!("/v1/promotions/{id}"));
-    let answers = std::thread::scope(|scope| {
-        let asked: Vec<_> = promotions
+    let responses = std::thread::scope(|scope| {
+        let requests: Vec<_> = promotions
             .iter()
             .flat_map(|id| [scope.spawn(move || grab(id)), scope.spawn(move || read(id))])
             .collect();
-        let join =
-            |asked: std::thread::ScopedJoinHandle<'_, Answer>| asked.join().expect("an answer");
-        asked.into_iter().map(join).collect::<Vec<_>>()
+        let join = |requests: std::thread::ScopedJoinHandle<'_, Response>| {
+            requests.join().expect("a response")
+        };
+        requests.into_iter().map(join).collect::<Vec<_>>()
     });
-    for answer in answers {
-        assert!(refuses(&answer), "cut off, and yet it answers: {answer}");
+    for response in responses {
+        assert!(
+            refuses(&response),
+            "a partitioned node served a request: {response}"
+        );
     }
     let ready = node.get("/readyz");
     assert_eq!(ready.status, 503, "{ready}");
 }
 
 /// Whether the response is `unavailable` or `outcome_unknown`.
-fn refuses(answer: &Answer) -> bool {
+fn refuses(response: &Response) -> bool {
     matches!(
-        (answer.status, answer.json()["code"].as_str()),
+        (response.status, response.json()["code"].as_str()),
         (503, Some("unavailable")) | (504, Some("outcome_unknown"))
     )
 }
@@ -71,7 +75,7 @@ fn refuses(answer: &Answer) -> bool {
 /// Partitions a node under two loads: buyers on all shards, and clients whose history is checked
 /// for linearizability.
 #[track_caller]
-fn drill(cluster: &Cluster, victim: u64, cut: fn(&Network, u64)) {
+fn partition_under_load(cluster: &Cluster, victim: u64, cut: fn(&Network, u64)) {
     let random = Random::from_environment();
     let promotions = cluster.promotions();
     let recorded: Vec<String> = (0..4)
@@ -81,28 +85,28 @@ fn drill(cluster: &Cluster, victim: u64, cut: fn(&Network, u64)) {
         let promotion = cluster.any().promotion(id);
         promotion.quantity(RECORDED_QUANTITY).create();
     }
-    let callers = Callers::start(&cluster.addresses(), 2, &recorded, &random);
+    let callers = RecordingClients::start(&cluster.addresses(), 2, &recorded, &random);
     let buyers = buyers(cluster, "n", &promotions, &random);
-    buyers.sell(100);
-    callers.make(60);
+    buyers.wait_for_sales(100);
+    callers.wait_for_calls(60);
     let began = Instant::now();
     cut(cluster.network(), victim);
-    others_lead(cluster, victim);
+    wait_for_failover(cluster, victim);
     let led = began.elapsed();
-    buyers.sell(100);
+    buyers.wait_for_sales(100);
     acknowledges_nothing(cluster.node(victim), "cut", &promotions);
-    callers.make(60);
+    callers.wait_for_calls(60);
     let lasted = began.elapsed();
     cluster.network().heal();
-    cluster.decides();
-    buyers.sell(100);
-    callers.make(60);
+    cluster.wait_for_leaders();
+    buyers.wait_for_sales(100);
+    callers.wait_for_calls(60);
     cluster.settle();
     for id in &promotions {
         // Whatever happened to the first attempt, the retry succeeds and the buyer has one unit.
         let order = format!("cut-{id}");
         let again = cluster.node(victim).grab(&order, "alice").of(id, 1);
-        again.answer().expect(200);
+        again.response().expect(200);
     }
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
@@ -117,53 +121,53 @@ fn drill(cluster: &Cluster, victim: u64, cut: fn(&Network, u64)) {
         .map(|id| (id, RECORDED_QUANTITY))
         .collect();
     check(&quantities, &calls, STEPS_MAX).expect_linearizable();
-    cluster.has_all(&sold);
+    cluster.assert_has_sales(&sold);
 }
 
 #[test]
-fn a_leader_cut_off_from_its_peers_acknowledges_nothing_and_the_others_go_on() {
+fn an_isolated_leader_acknowledges_nothing_and_the_others_keep_selling() {
     let Some(cluster) = four_hosts() else { return };
-    drill(&cluster, 1, Network::isolate);
+    partition_under_load(&cluster, 1, Network::isolate);
 }
 
 #[test]
-fn a_leader_that_hears_its_peers_and_is_heard_by_none_acknowledges_nothing() {
+fn a_leader_that_cannot_send_acknowledges_nothing() {
     let Some(cluster) = four_hosts() else { return };
-    drill(&cluster, 1, Network::mute);
+    partition_under_load(&cluster, 1, Network::drop_outgoing);
 }
 
 #[test]
-fn a_leader_that_is_heard_and_hears_none_of_its_peers_acknowledges_nothing() {
+fn a_leader_that_cannot_receive_acknowledges_nothing() {
     let Some(cluster) = four_hosts() else { return };
-    drill(&cluster, 2, Network::deafen);
+    partition_under_load(&cluster, 2, Network::drop_incoming);
 }
 
 #[test]
-fn a_data_centre_that_only_one_survivor_does_not_reach_is_not_recovered_from() {
+fn recovery_is_refused_while_one_survivor_still_reaches_the_other_data_centre() {
     let Some(cluster) = four_hosts() else { return };
     for lost in [1, 2] {
-        cluster.network().part(3, lost);
+        cluster.network().disconnect(3, lost);
     }
     // For a moment, node 3 still considers the other nodes reachable.
     wait_until(FAILS_OVER_WITHIN, "recovery is refused for node 4", || {
         let recover = json!({"dc": "b"});
         let refused = cluster.node(3).post("/v1/cluster/recover", &recover);
         assert_eq!(refused.status, 409, "{refused}");
-        let is_why = refused.text.contains("node 4 hears node");
-        is_why.then_some(()).ok_or_else(|| refused.to_string())
+        let has_reason = refused.text.contains("node 4 hears node");
+        has_reason.then_some(()).ok_or_else(|| refused.to_string())
     });
     cluster.network().heal();
-    cluster.decides();
+    cluster.wait_for_leaders();
     let shown = cluster.node(3).get("/v1/cluster").expect(200);
     assert_eq!(shown["incarnation"], 1, "nothing was changed: {shown}");
 }
 
 #[test]
-fn a_node_that_does_not_reach_the_leader_has_others_pass_its_requests_on() {
+fn a_node_that_cannot_reach_the_leader_forwards_through_its_peers() {
     let Some(cluster) = four_hosts() else { return };
     let (leading, cut) = (cluster.node(1), cluster.node(3));
     leading.promotion("A").quantity(100).create();
-    cluster.network().part(1, 3);
+    cluster.network().disconnect(1, 3);
     cut.grab("o-1", "alice")
         .of("A", 1)
         .granted_within(FAILS_OVER_WITHIN);
@@ -173,13 +177,13 @@ fn a_node_that_does_not_reach_the_leader_has_others_pass_its_requests_on() {
             .of("A", 1)
             .granted();
     }
-    assert_eq!(cut.offered("A").view()["remaining"], 81);
+    assert_eq!(cut.promotion_by_id("A").view()["remaining"], 81);
     cluster.network().heal();
     cluster.settle();
 }
 
 #[test]
-fn a_follower_cut_off_says_how_old_its_state_is_and_shows_it_only_when_asked_for_old_state() {
+fn an_isolated_follower_serves_only_stale_reads_and_reports_their_age() {
     let Some(cluster) = four_hosts() else { return };
     let (leading, follower) = (cluster.node(1), cluster.node(4));
     leading.promotion("A").quantity(100).create();
@@ -197,38 +201,55 @@ fn a_follower_cut_off_says_how_old_its_state_is_and_shows_it_only_when_asked_for
         .grab("after", "bob")
         .of("A", 1)
         .granted_within(FAILS_OVER_WITHIN);
-    let view = wait_until(FAILS_OVER_WITHIN, "it knows how long it is alone", || {
-        let view = follower.get(stale).expect(200);
-        let heard = view["stale"]["leader_heard_ms"].as_u64();
-        (heard.is_some_and(|heard| heard >= 1000))
-            .then_some(view.clone())
-            .ok_or_else(|| view.to_string())
-    });
+    let view = wait_until(
+        FAILS_OVER_WITHIN,
+        "the follower reports the time since its last leader contact",
+        || {
+            let view = follower.get(stale).expect(200);
+            let contact_ms = view["stale"]["leader_heard_ms"].as_u64();
+            (contact_ms.is_some_and(|contact_ms| contact_ms >= 1000))
+                .then_some(view.clone())
+                .ok_or_else(|| view.to_string())
+        },
+    );
     let alone_ms = u64::try_from(began.elapsed().as_millis()).expect("not for ever");
-    let heard = view["stale"]["leader_heard_ms"]
+    let contact_ms = view["stale"]["leader_heard_ms"]
         .as_u64()
         .expect("seen above");
-    assert!(heard <= alone_ms + 1000, "alone for {alone_ms} ms: {view}");
-    assert_eq!(view["remaining"], 99, "what it had: {view}");
-    let answer = follower.get(fresh);
-    assert!(refuses(&answer), "a fresh read of a node cut off: {answer}");
+    assert!(
+        contact_ms <= alone_ms + 1000,
+        "alone for {alone_ms} ms: {view}"
+    );
+    assert_eq!(
+        view["remaining"], 99,
+        "expected the state from before the partition: {view}"
+    );
+    let response = follower.get(fresh);
+    assert!(
+        refuses(&response),
+        "a fresh read of a node cut off: {response}"
+    );
     assert_eq!(leading.get(fresh).expect(200)["remaining"], 98);
 
     cluster.network().heal();
     wait_until(FAILS_OVER_WITHIN, "it has caught up", || {
         let view = follower.get(stale).expect(200);
-        let heard = view["stale"]["leader_heard_ms"].as_u64();
-        let current = view["remaining"] == 98 && heard.is_some_and(|heard| heard < 1000);
+        let contact_ms = view["stale"]["leader_heard_ms"].as_u64();
+        let current =
+            view["remaining"] == 98 && contact_ms.is_some_and(|contact_ms| contact_ms < 1000);
         current.then_some(()).ok_or_else(|| view.to_string())
     });
-    let view = wait_until(FAILS_OVER_WITHIN, "fresh reads are answered", || {
-        let answer = follower.get(fresh);
-        if refuses(&answer) {
-            return Err(answer.to_string());
+    let view = wait_until(FAILS_OVER_WITHIN, "fresh reads succeed", || {
+        let response = follower.get(fresh);
+        if refuses(&response) {
+            return Err(response.to_string());
         }
-        Ok(answer.expect(200))
+        Ok(response.expect(200))
     });
-    assert_eq!(view["remaining"], 98, "never old: {view}");
+    assert_eq!(
+        view["remaining"], 98,
+        "a fresh read returned stale state: {view}"
+    );
     println!(
         "healed; the cut was {:?} long",
         Duration::from_millis(alone_ms)
@@ -236,27 +257,28 @@ fn a_follower_cut_off_says_how_old_its_state_is_and_shows_it_only_when_asked_for
 }
 
 #[test]
-fn a_cluster_that_was_recovered_on_both_sides_notices() {
+fn split_brain_is_detected_after_recovery_on_both_sides() {
     let Some(cluster) = four_hosts() else { return };
     for lost in [1, 2] {
-        cluster.network().part(3, lost);
-        cluster.network().part(4, lost);
+        cluster.network().disconnect(3, lost);
+        cluster.network().disconnect(4, lost);
     }
     for (node, dc) in [(1, "a"), (3, "b")] {
-        wait_until(FAILS_OVER_WITHIN, "recovery is taken up", || {
-            let answer = cluster
+        wait_until(FAILS_OVER_WITHIN, "recovery is accepted", || {
+            let response = cluster
                 .node(node)
                 .post("/v1/cluster/recover", &json!({"dc": dc}));
-            let recovered = answer.status == 200;
-            recovered.then_some(()).ok_or_else(|| answer.to_string())
+            let recovered = response.status == 200;
+            recovered.then_some(()).ok_or_else(|| response.to_string())
         });
     }
     cluster.network().heal();
     for (node, others) in [(1, [3, 4]), (3, [1, 2])] {
-        wait_until(FAILS_OVER_WITHIN, "each side meets the other", || {
+        wait_until(FAILS_OVER_WITHIN, "each side detects the other", || {
             let shown = cluster.node(node).get("/v1/cluster").expect(200);
-            let met = shown["second_life"]["node_id"].as_u64();
-            met.filter(|met| others.contains(met))
+            let detected = shown["second_life"]["node_id"].as_u64();
+            detected
+                .filter(|detected| others.contains(detected))
                 .map(drop)
                 .ok_or_else(|| shown["second_life"].to_string())
         });
@@ -272,30 +294,34 @@ fn terms(cluster: &Cluster) -> Vec<u64> {
 }
 
 #[test]
-fn a_node_that_no_peer_can_call_unseats_no_leader() {
+fn a_node_that_receives_nothing_disrupts_no_leader() {
     const ALONE_MS: u64 = 4000;
     let random = Random::from_environment();
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.add(2, "a");
     cluster.add(3, "b");
-    cluster.add_built(Node::builder().number(4, "b").behind_proxy());
+    cluster.add_with(Node::builder().node_id(4, "b").behind_proxy());
     cluster.settle();
     let promotions = cluster.promotions();
     let buyers = buyers(&cluster, "u", &promotions, &random);
-    buyers.sell(50);
+    buyers.wait_for_sales(50);
     let (before, deaf) = (terms(&cluster), cluster.node(4));
     deaf.proxy().cut();
     // It keeps requesting votes over its outgoing connections.
     let stale = format!("/v1/promotions/{}?consistency=stale", promotions[0]);
-    wait_until(FAILS_OVER_WITHIN, "it is alone for long", || {
-        let view = deaf.get(&stale).expect(200);
-        let heard = view["stale"]["leader_heard_ms"].as_u64();
-        (heard.is_some_and(|heard| heard >= ALONE_MS))
-            .then_some(())
-            .ok_or_else(|| view.to_string())
-    });
-    others_lead(&cluster, 4);
-    buyers.sell(50);
+    wait_until(
+        FAILS_OVER_WITHIN,
+        "the node has had no leader contact for several seconds",
+        || {
+            let view = deaf.get(&stale).expect(200);
+            let contact_ms = view["stale"]["leader_heard_ms"].as_u64();
+            (contact_ms.is_some_and(|contact_ms| contact_ms >= ALONE_MS))
+                .then_some(())
+                .ok_or_else(|| view.to_string())
+        },
+    );
+    wait_for_failover(&cluster, 4);
+    buyers.wait_for_sales(50);
     deaf.proxy().heal();
     cluster.settle();
     let (sold, failed) = buyers.stop();
@@ -310,12 +336,12 @@ fn a_node_that_no_peer_can_call_unseats_no_leader() {
         .collect();
     let most = elections.iter().max().expect("groups");
     assert!(*most <= 6, "{elections:?} elections");
-    cluster.has_all(&sold);
-    println!("{elections:?} elections while a node was deaf for {ALONE_MS} ms");
+    cluster.assert_has_sales(&sold);
+    println!("{elections:?} elections while a node received nothing for {ALONE_MS} ms");
 }
 
 #[test]
-fn a_leader_that_was_cut_off_and_leads_again_never_reads_what_it_had_before() {
+fn a_reelected_leader_serves_no_stale_read_after_a_partition() {
     let Some(cluster) = four_hosts() else { return };
     // Use the shards whose planned leader is node 1.
     let shown = cluster.any().get("/v1/cluster").expect(200);
@@ -329,14 +355,14 @@ fn a_leader_that_was_cut_off_and_leads_again_never_reads_what_it_had_before() {
     }
     // The followers receive node 1's proposals and later commit them under a new leader. Node 1
     // learns that only when the network heals.
-    cluster.network().deafen(1);
+    cluster.network().drop_incoming(1);
     std::thread::scope(|scope| {
         for id in &promotions {
             let node = cluster.node(1);
-            scope.spawn(move || node.grab(&format!("late-{id}"), "bob").of(id, 1).answer());
+            scope.spawn(move || node.grab(&format!("late-{id}"), "bob").of(id, 1).response());
         }
     });
-    others_lead(&cluster, 1);
+    wait_for_failover(&cluster, 1);
     for id in &promotions {
         cluster
             .node(2)
@@ -350,9 +376,9 @@ fn a_leader_that_was_cut_off_and_leads_again_never_reads_what_it_had_before() {
         let node = Client::new(&cluster.node(1).http_address());
         let mut old = Vec::new();
         while !stop.load(Ordering::Relaxed) {
-            let answer = node.get(&format!("/v1/promotions/{id}"));
-            if answer.status == 200 && answer.json()["remaining"].as_u64() > Some(60) {
-                old.push(answer);
+            let response = node.get(&format!("/v1/promotions/{id}"));
+            if response.status == 200 && response.json()["remaining"].as_u64() > Some(60) {
+                old.push(response);
             }
         }
         old
@@ -373,7 +399,7 @@ fn a_leader_that_was_cut_off_and_leads_again_never_reads_what_it_had_before() {
     });
     assert!(
         old.is_empty(),
-        "{} reads are old, the first: {}",
+        "{} reads were stale; the first: {}",
         old.len(),
         old[0]
     );

@@ -5,7 +5,7 @@ use qiang_tests::{Cluster, wait_until};
 use serde_json::{Value, json};
 
 #[test]
-fn without_a_majority_nothing_waits_that_would_be_sold_once_there_is_one() {
+fn grabs_queued_without_a_majority_are_not_granted_when_it_returns() {
     let cluster = Cluster::of_four();
     let node = cluster.node(1);
     node.promotion("W").quantity(QUANTITY).create();
@@ -27,19 +27,19 @@ fn without_a_majority_nothing_waits_that_would_be_sold_once_there_is_one() {
     assert!(matches!(early.status, 200 | 504), "{early}");
     // With that many records in flight, these few grabs stay queued instead of forming a log entry.
     for number in 100..110 {
-        let answer = node.post("/v1/grabs", &order(number));
+        let response = node.post("/v1/grabs", &order(number));
         // The node's last internal retry may time out.
-        assert!(matches!(answer.status, 503 | 504), "{answer}");
+        assert!(matches!(response.status, 503 | 504), "{response}");
     }
     // A definite rejection of a later grab shows that none of these is still queued.
-    wait_until(FAILS_OVER_WITHIN, "a grab is refused for good", || {
-        let answer = node.post("/v1/grabs", &order(110));
-        (answer.status == 503)
+    wait_until(FAILS_OVER_WITHIN, "a grab is definitely rejected", || {
+        let response = node.post("/v1/grabs", &order(110));
+        (response.status == 503)
             .then_some(())
-            .ok_or_else(|| answer.to_string())
+            .ok_or_else(|| response.to_string())
     });
     for id in [3, 4] {
-        cluster.node(id).go_on();
+        cluster.node(id).resume();
     }
     cluster.settle();
     let shown = node.get("/v1/promotions/W").expect(200);

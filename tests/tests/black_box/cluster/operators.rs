@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
 /// The visible part of the cluster's desired state, which admin operations change.
-fn document(cluster: &Cluster) -> Value {
+fn desired_state(cluster: &Cluster) -> Value {
     let shown = cluster.any().get("/v1/cluster").expect(200);
     let groups = shown["shards"]
         .as_array()
@@ -33,10 +33,10 @@ fn document(cluster: &Cluster) -> Value {
 /// contains `why`, and changes nothing.
 #[track_caller]
 fn refused(cluster: &Cluster, id: u64, arguments: &[&str], why: &str) {
-    let before = document(cluster);
+    let before = desired_state(cluster);
     qiang(cluster, id, &[&["raft"], arguments].concat()).fails_naming(1, &[why]);
     assert_eq!(
-        document(cluster),
+        desired_state(cluster),
         before,
         "{arguments:?} was refused and changed something"
     );
@@ -44,14 +44,14 @@ fn refused(cluster: &Cluster, id: u64, arguments: &[&str], why: &str) {
 
 /// Waits until a joining node is ready to be added.
 #[track_caller]
-fn waits_to_be_added(node: &Node) {
+fn wait_until_addable(node: &Node) {
     wait_until(STARTS_WITHIN, "the node waits to be added", || {
-        let answer = node.try_get("/readyz").map_err(|error| error.to_string())?;
-        answer
+        let response = node.try_get("/readyz").map_err(|error| error.to_string())?;
+        response
             .text
             .contains("add-node")
             .then_some(())
-            .ok_or_else(|| answer.to_string())
+            .ok_or_else(|| response.to_string())
     });
 }
 
@@ -66,9 +66,9 @@ fn of_three() -> Cluster {
 #[test]
 fn a_node_that_cannot_be_added_is_refused_with_the_reason_and_nothing_changes() {
     let cluster = of_three();
-    let foreign = Node::builder().number(9, "b").start();
-    let nine = cluster.start_beside(Node::builder().number(9, "b"));
-    waits_to_be_added(&nine);
+    let foreign = Node::builder().node_id(9, "b").start();
+    let nine = cluster.start_joining(Node::builder().node_id(9, "b"));
+    wait_until_addable(&nine);
     let nobody = format!("127.0.0.1:{}", free_port());
     let (taken, own) = (cluster.node(2).peer_address(), nine.peer_address());
     let elsewhere = foreign.peer_address();
@@ -100,12 +100,12 @@ fn a_node_that_cannot_be_added_is_refused_with_the_reason_and_nothing_changes() 
 }
 
 #[test]
-fn a_removal_that_would_lose_a_quorum_is_refused_and_who_was_removed_comes_back_only_empty() {
+fn a_removal_that_would_lose_the_quorum_is_refused_and_a_removed_node_rejoins_only_empty() {
     let mut cluster = of_three();
     cluster.any().promotion("A").create();
     cluster.any().grab("o-1", "alice").of("A", 1).granted();
     cluster.node_mut(3).kill();
-    cluster.decides();
+    cluster.wait_for_leaders();
     refused(
         &cluster,
         1,
@@ -127,16 +127,20 @@ fn a_removal_that_would_lose_a_quorum_is_refused_and_who_was_removed_comes_back_
     cluster.any().grab("o-1", "alice").of("A", 1).replayed();
 
     // With its old data, the node stays removed. With an empty disk, it can be added again.
-    let mut old = cluster.give_up(3);
+    let mut old = cluster.detach(3);
     old.launch(false);
-    let ready = wait_until(STARTS_WITHIN, "it knows that it is out", || {
-        let ready = old.try_get("/readyz").map_err(|error| error.to_string())?;
-        ready
-            .text
-            .contains("removed from the cluster")
-            .then_some(ready.clone())
-            .ok_or_else(|| ready.to_string())
-    });
+    let ready = wait_until(
+        STARTS_WITHIN,
+        "the node reports that it is no longer a member",
+        || {
+            let ready = old.try_get("/readyz").map_err(|error| error.to_string())?;
+            ready
+                .text
+                .contains("removed from the cluster")
+                .then_some(ready.clone())
+                .ok_or_else(|| ready.to_string())
+        },
+    );
     assert_eq!(ready.status, 503, "{ready}");
     old.cli(&["raft", "status"])
         .fails_naming(6, &["node 3 is out of the cluster"]);
@@ -147,8 +151,8 @@ fn a_removal_that_would_lose_a_quorum_is_refused_and_who_was_removed_comes_back_
         &["remove-node", "3", "--yes"],
         "node_not_found",
     );
-    let new = cluster.start_beside(Node::builder().number(3, "b"));
-    waits_to_be_added(&new);
+    let new = cluster.start_joining(Node::builder().node_id(3, "b"));
+    wait_until_addable(&new);
     let recover = ["raft", "recover", "--dc", "b", "--yes"];
     new.cli(&["raft", "status"])
         .fails_naming(6, &["node 3 waits to be added"]);
@@ -158,43 +162,47 @@ fn a_removal_that_would_lose_a_quorum_is_refused_and_who_was_removed_comes_back_
     let add = ["raft", "add-node", "3", "--address", &own, "--dc", "b"];
     let added = qiang(&cluster, 1, &add);
     assert!(added.ok().contains("node 3 serves and votes"), "{added}");
-    cluster.take_in(new);
+    cluster.adopt(new);
     cluster.settle();
     let shown = cluster.any().get("/v1/cluster").expect(200);
     assert_eq!(shown["removed"], json!([]), "{shown}");
 
     // The old node 3 must not act as a member now that the id is in use again.
     old.launch(false);
-    wait_until(STARTS_WITHIN, "it knows that it was replaced", || {
-        let ready = old.try_get("/readyz").map_err(|error| error.to_string())?;
-        let knows = ready.text.contains("replaced by another");
-        knows.then_some(()).ok_or_else(|| ready.to_string())
-    });
+    wait_until(
+        STARTS_WITHIN,
+        "the node reports that it was replaced",
+        || {
+            let ready = old.try_get("/readyz").map_err(|error| error.to_string())?;
+            let knows = ready.text.contains("replaced by another");
+            knows.then_some(()).ok_or_else(|| ready.to_string())
+        },
+    );
     old.cli(&recover).fails_naming(1, &["replaced by another"]);
     old.kill();
     cluster.node_mut(1).kill();
-    cluster.decides();
+    cluster.wait_for_leaders();
     cluster.node(3).grab("o-1", "alice").of("A", 1).replayed();
 }
 
 /// Runs `qiang raft` commands concurrently, each against a different node.
-fn at_once(cluster: &Cluster, commands: &[(u64, &[&str])]) -> Vec<Run> {
+fn run_concurrently(cluster: &Cluster, commands: &[(u64, &[&str])]) -> Vec<Run> {
     std::thread::scope(|scope| {
         let ask = |by: u64, command: &[&str]| qiang(cluster, by, &[&["raft"], command].concat());
-        let asked: Vec<_> = commands
+        let threads: Vec<_> = commands
             .iter()
             .map(|(by, command)| scope.spawn(move || ask(*by, command)))
             .collect();
-        asked
+        threads
             .into_iter()
-            .map(|asked| asked.join().expect("a run"))
+            .map(|threads| threads.join().expect("a run"))
             .collect()
     })
 }
 
 /// Asserts that the command either succeeded or was rejected with a reason.
 #[track_caller]
-fn is_clear(run: &Run) {
+fn assert_definite(run: &Run) {
     match run.code {
         Some(0) => {}
         _ => run.fails_naming(1, &["cluster_refused"]),
@@ -202,24 +210,24 @@ fn is_clear(run: &Run) {
 }
 
 #[test]
-fn operators_at_once_each_get_a_clear_answer_and_the_cluster_settles() {
+fn concurrent_admin_operations_each_get_a_definite_result_and_the_cluster_settles() {
     let random = Random::from_environment();
     let mut cluster = Cluster::of_four();
     let promotions = cluster.promotions();
     let buyers = buyers(&cluster, "o", &promotions, &random);
-    buyers.sell(50);
+    buyers.wait_for_sales(50);
     let began = Instant::now();
     let (five, six) = (
-        cluster.start_beside(Node::builder().number(5, "b")),
-        cluster.start_beside(Node::builder().number(6, "a")),
+        cluster.start_joining(Node::builder().node_id(5, "b")),
+        cluster.start_joining(Node::builder().node_id(6, "a")),
     );
-    waits_to_be_added(&five);
-    waits_to_be_added(&six);
+    wait_until_addable(&five);
+    wait_until_addable(&six);
     let (at_five, at_six) = (five.peer_address(), six.peer_address());
     let add_five = ["add-node", "5", "--address", &at_five, "--dc", "b"];
     let add_six = ["add-node", "6", "--address", &at_six, "--dc", "a"];
     // Two operators add the same node, one adds another node, and one rebalances.
-    let runs = at_once(
+    let runs = run_concurrently(
         &cluster,
         &[
             (1, &add_five),
@@ -233,19 +241,19 @@ fn operators_at_once_each_get_a_clear_answer_and_the_cluster_settles() {
     assert_eq!(
         codes,
         [Some(0), Some(1)],
-        "one of them: {} {}",
+        "exactly one must succeed: {} {}",
         runs[0],
         runs[1]
     );
     runs[2].ok();
-    runs.iter().for_each(is_clear);
-    cluster.take_in(five);
-    cluster.take_in(six);
+    runs.iter().for_each(assert_definite);
+    cluster.adopt(five);
+    cluster.adopt(six);
     cluster.settle();
     let added = began.elapsed();
 
     // Remove one node from each data centre while another node is drained.
-    let runs = at_once(
+    let runs = run_concurrently(
         &cluster,
         &[
             (1, &["remove-node", "2", "--yes"]),
@@ -256,14 +264,14 @@ fn operators_at_once_each_get_a_clear_answer_and_the_cluster_settles() {
     );
     runs[0].ok();
     runs[1].ok();
-    runs.iter().for_each(is_clear);
+    runs.iter().for_each(assert_definite);
     for id in [2, 4] {
-        cluster.give_up(id).kill();
+        cluster.detach(id).kill();
     }
     qiang(&cluster, 1, &["raft", "drain", "6", "--undo"]).ok();
     cluster.settle();
     let removed = began.elapsed();
-    buyers.sell(50);
+    buyers.wait_for_sales(50);
     let shown = cluster.any().get("/v1/cluster").expect(200);
     assert_eq!(shown["removed"], json!([2, 4]), "{shown}");
     for group in shown["shards"].as_array().expect("shards") {
@@ -271,12 +279,12 @@ fn operators_at_once_each_get_a_clear_answer_and_the_cluster_settles() {
     }
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
-    cluster.has_all(&sold);
+    cluster.assert_has_sales(&sold);
     println!("two added at once: settled after {added:?}; two removed at once: after {removed:?}");
 }
 
 #[test]
-fn a_node_that_does_not_lead_names_the_one_that_does() {
+fn a_follower_names_the_leader_in_a_response_header() {
     let cluster = of_three();
     cluster.any().promotion("A").create();
     let leader = cluster.leader_of(0);
@@ -286,14 +294,14 @@ fn a_node_that_does_not_lead_names_the_one_that_does() {
         let order = format!("o-{id}");
         let grab = json!({"order_id": order, "pin": "alice", "ip": "203.0.113.9", "channel": "app",
                           "items": [{"promotion_id": "A", "quantity": 1}]});
-        let answers = [node.post("/v1/grabs", &grab), node.get("/v1/promotions/A")];
+        let responses = [node.post("/v1/grabs", &grab), node.get("/v1/promotions/A")];
         let expected = (id != leader).then_some(address.as_str());
-        for answer in answers {
-            assert_eq!(answer.status, 200, "{answer}");
+        for response in responses {
+            assert_eq!(response.status, 200, "{response}");
             assert_eq!(
-                answer.header("qiang-leader"),
+                response.header("qiang-leader"),
                 expected,
-                "node {id}: {answer}"
+                "node {id}: {response}"
             );
         }
     }

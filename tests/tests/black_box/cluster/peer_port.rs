@@ -6,7 +6,7 @@
 mod wire;
 
 use super::buyers;
-use qiang_tests::{Cluster, Node, Random, Raw, RawAnswer, wait_until};
+use qiang_tests::{Cluster, Node, Random, RawConnection, RawRead, wait_until};
 use serde_json::Value;
 use std::fs;
 use std::time::Duration;
@@ -29,11 +29,11 @@ const FRAME_BYTES_MAX: u32 = 64 << 20;
 #[track_caller]
 fn dropped(node: &Node, bytes: &[u8]) -> (String, Vec<String>) {
     let before = warnings(node).len();
-    let mut stranger = Raw::connect(&node.peer_address());
+    let mut stranger = RawConnection::connect(&node.peer_address());
     stranger.send(bytes);
-    let said = match stranger.read(DROPPED_WITHIN) {
-        RawAnswer::Closed(said) => said,
-        other => panic!("not hung up on: {other:?}"),
+    let received = match stranger.read(DROPPED_WITHIN) {
+        RawRead::Closed(received) => received,
+        other => panic!("the connection was not closed: {other:?}"),
     };
     let logged = wait_until(DROPPED_WITHIN, "a line in the log", || {
         let lines = warnings(node).split_off(before);
@@ -41,7 +41,7 @@ fn dropped(node: &Node, bytes: &[u8]) -> (String, Vec<String>) {
             .then_some(lines)
             .ok_or_else(|| node.log())
     });
-    (said, logged)
+    (received, logged)
 }
 
 /// The node's warnings and errors, except those about unreachable peers and elections.
@@ -56,15 +56,15 @@ fn warnings(node: &Node) -> Vec<String> {
 
 /// Asserts that there is exactly one log line, and that it contains `why`.
 #[track_caller]
-fn one_line(logged: &[String], why: &str) {
+fn assert_one_line(logged: &[String], why: &str) {
     let [line] = logged else {
-        panic!("one line is enough: {logged:#?}")
+        panic!("expected exactly one log line: {logged:#?}")
     };
-    assert!(line.contains(why), "does not say {why:?}: {line}");
+    assert!(line.contains(why), "the log line lacks {why:?}: {line}");
 }
 
 /// Changes the declared length of the cluster id in an encoded handshake.
-fn with_a_name_of(hello: &[u8], bytes: u64) -> Vec<u8> {
+fn with_name_length(hello: &[u8], bytes: u64) -> Vec<u8> {
     const LENGTH_AT: usize = 7;
     let (before, after) = (&hello[..LENGTH_AT], &hello[LENGTH_AT + 1..]);
     [before, &[0xfd], &bytes.to_le_bytes(), after].concat()
@@ -80,7 +80,7 @@ fn noise(random: &mut Random) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_no_handshake_is_dropped_with_one_line_and_the_cluster_goes_on() {
+fn an_invalid_handshake_is_dropped_with_one_log_line_and_sales_continue() {
     let mut random = Random::from_environment();
     let cluster = Cluster::of_four();
     let promotions = cluster.promotions();
@@ -95,7 +95,7 @@ fn what_is_no_handshake_is_dropped_with_one_line_and_the_cluster_goes_on() {
             "longer",
         ),
         (
-            "a frame as long as can be said",
+            "the largest possible frame length",
             frame_of_length(u32::MAX),
             "longer",
         ),
@@ -128,18 +128,18 @@ fn what_is_no_handshake_is_dropped_with_one_line_and_the_cluster_goes_on() {
             "no handshake",
         ),
         (
-            "a handshake with a rest",
+            "a handshake with trailing bytes",
             frame(&message(0, 0, &[&whole[..], b"!"].concat())),
             "no handshake",
         ),
         (
             "a name that needs more memory than there is",
-            frame(&message(0, 0, &with_a_name_of(&whole, 1 << 47))),
+            frame(&message(0, 0, &with_name_length(&whole, 1 << 47))),
             "no handshake",
         ),
         (
             "a name longer than anything",
-            frame(&message(0, 0, &with_a_name_of(&whole, u64::MAX))),
+            frame(&message(0, 0, &with_name_length(&whole, u64::MAX))),
             "no handshake",
         ),
         (
@@ -149,22 +149,22 @@ fn what_is_no_handshake_is_dropped_with_one_line_and_the_cluster_goes_on() {
         ),
     ];
     for (name, bytes, why) in &cases {
-        for asked in [node, follower] {
-            let (said, logged) = dropped(asked, bytes);
-            assert_eq!(said, "", "{name} is answered");
-            one_line(&logged, why);
+        for target in [node, follower] {
+            let (received, logged) = dropped(target, bytes);
+            assert_eq!(received, "", "{name} got a response");
+            assert_one_line(&logged, why);
             assert!(logged[0].contains(DROPPED), "{name}: {logged:?}");
         }
     }
     // A silent connection is dropped too, after a timeout.
     let (_, logged) = dropped(node, b"");
-    one_line(&logged, "did not say who it is");
+    assert_one_line(&logged, "did not say who it is");
     let (_, logged) = dropped(node, &frame(&message(0, 0, &whole))[..20]);
-    one_line(&logged, "did not say who it is");
-    buyers.sell(100);
+    assert_one_line(&logged, "did not say who it is");
+    buyers.wait_for_sales(100);
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
-    cluster.has_all(&sold);
+    cluster.assert_has_sales(&sold);
     println!(
         "{} strangers were dropped beside {} sales",
         cases.len() * 2 + 2,
@@ -173,11 +173,11 @@ fn what_is_no_handshake_is_dropped_with_one_line_and_the_cluster_goes_on() {
 }
 
 #[test]
-fn whoever_belongs_elsewhere_is_told_why_and_dropped() {
+fn a_handshake_for_another_cluster_or_version_is_rejected_with_the_reason() {
     let random = Random::from_environment();
     let mut cluster = Cluster::of_four();
     let identity = cluster.node(4).data_dir().join("identity.json");
-    let identity = fs::read_to_string(identity).expect("a text");
+    let identity = fs::read_to_string(identity).expect("a string");
     let identity: Value = serde_json::from_str(&identity).expect("JSON");
     cluster.remove(4);
     let promotions = cluster.promotions();
@@ -230,22 +230,22 @@ fn whoever_belongs_elsewhere_is_told_why_and_dropped() {
         ),
     ];
     for (hello, why) in &cases {
-        let (said, logged) = dropped(node, &hello.framed());
+        let (received, logged) = dropped(node, &hello.framed());
         assert!(
-            said.contains(why),
-            "the other side is not told {why:?}: {said:?}"
+            received.contains(why),
+            "the peer did not receive {why:?}: {received:?}"
         );
-        one_line(&logged, why);
+        assert_one_line(&logged, why);
         assert!(logged[0].contains("was turned away"), "{logged:?}");
     }
-    buyers.sell(100);
+    buyers.wait_for_sales(100);
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
-    cluster.has_all(&sold);
+    cluster.assert_has_sales(&sold);
 }
 
 #[test]
-fn a_peer_that_sends_what_it_may_not_after_its_handshake_is_dropped() {
+fn a_peer_that_sends_a_forbidden_message_after_its_handshake_is_dropped() {
     let random = Random::from_environment();
     let cluster = Cluster::of_four();
     let promotions = cluster.promotions();
@@ -261,7 +261,7 @@ fn a_peer_that_sends_what_it_may_not_after_its_handshake_is_dropped() {
         incarnation: 9,
         ..member.clone()
     };
-    let question = |kind: u8| frame(&message(1, kind, b"\x01"));
+    let request = |kind: u8| frame(&message(1, kind, b"\x01"));
     let cases = [
         (
             "a frame too long by a byte",
@@ -272,25 +272,25 @@ fn a_peer_that_sends_what_it_may_not_after_its_handshake_is_dropped() {
         (
             "a frame with a wrong checksum",
             &member,
-            spoiled(question(1)),
+            spoiled(request(1)),
             "checksum",
         ),
         (
-            "a kind that nobody knows",
+            "an unknown message kind",
             &member,
-            question(200),
+            request(200),
             "unknown kind",
         ),
         // Log entries and votes from a peer that is not a member, and messages on the wrong lane.
         (
             "a stranger's log entries",
             &nobody,
-            question(1),
+            request(1),
             "may not send",
         ),
-        ("a stranger's vote", &nobody, question(2), "may not send"),
+        ("a stranger's vote", &nobody, request(2), "may not send"),
         (
-            "a stranger's further questions",
+            "a second request from a non-member",
             &nobody,
             frame(&[message(1, 10, b""), message(2, 10, b"")].concat()),
             "more than one question",
@@ -298,30 +298,33 @@ fn a_peer_that_sends_what_it_may_not_after_its_handshake_is_dropped() {
         (
             "a stranger's recovery",
             &nobody,
-            question(12),
+            request(12),
             "may not send",
         ),
         (
             "a vote on the lane of recovery",
             &recovery,
-            question(2),
+            request(2),
             "may not send",
         ),
         (
             "recovery on the lane of the log",
             &member,
-            question(12),
+            request(12),
             "may not send",
         ),
     ];
     for (name, hello, bytes, why) in &cases {
-        let (said, logged) = dropped(node, &[hello.framed(), bytes.clone()].concat());
-        assert!(!said.is_empty(), "{name}: the handshake was not taken");
-        one_line(&logged, why);
+        let (received, logged) = dropped(node, &[hello.framed(), bytes.clone()].concat());
+        assert!(
+            !received.is_empty(),
+            "{name}: the handshake was not accepted"
+        );
+        assert_one_line(&logged, why);
     }
     // A request that cannot be decoded gets a response and does not crash the node.
     for kind in 1..=12 {
-        let mut peer = Raw::connect(&node.peer_address());
+        let mut peer = RawConnection::connect(&node.peer_address());
         let lane = if kind == 12 {
             Lane::Recovery
         } else {
@@ -335,20 +338,20 @@ fn a_peer_that_sends_what_it_may_not_after_its_handshake_is_dropped() {
             .send(frame(&message(1, kind, b"\x01\xff\xff\xff")));
         peer.finish_sending();
         assert!(
-            matches!(peer.read(DROPPED_WITHIN), RawAnswer::Closed(_)),
+            matches!(peer.read(DROPPED_WITHIN), RawRead::Closed(_)),
             "kind {kind}"
         );
     }
-    buyers.sell(100);
+    buyers.wait_for_sales(100);
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
-    cluster.has_all(&sold);
+    cluster.assert_has_sales(&sold);
 }
 
 /// A node that runs on an old copy of its data may know no peers, while they still treat it as
 /// their leader. If it executed their forwarded commands, no other replica would have the results.
 #[test]
-fn a_node_decides_nothing_for_whom_it_does_not_know() {
+fn a_node_executes_no_command_forwarded_by_an_unknown_peer() {
     const FORWARD: u8 = 7;
     const STOP_PROMOTION: u8 = 6;
     let cluster = Cluster::of_one(Node::builder());
@@ -360,11 +363,11 @@ fn a_node_decides_nothing_for_whom_it_does_not_know() {
         lane: Lane::Forward,
         ..Hello::of(&cluster, STRANGER)
     };
-    let mut peer = Raw::connect(&node.peer_address());
+    let mut peer = RawConnection::connect(&node.peer_address());
     peer.send(hello.framed())
         .send(frame(&message(1, FORWARD, &stop)));
     peer.finish_sending();
-    assert!(matches!(peer.read(DROPPED_WITHIN), RawAnswer::Closed(_)));
+    assert!(matches!(peer.read(DROPPED_WITHIN), RawRead::Closed(_)));
     let promotion = node.get("/v1/promotions/A").expect(200);
     assert_eq!(promotion["state"], "active");
 }

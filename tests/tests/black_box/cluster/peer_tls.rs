@@ -1,12 +1,12 @@
 //! Mutual TLS between nodes: only peers with a certificate from the cluster's CA are accepted.
 
-use qiang_tests::{Authority, Builder, Cluster, Node, Raw, Run, audit, wait_until};
+use qiang_tests::{Cluster, Node, NodeBuilder, RawConnection, Run, TestCa, audit, wait_until};
 use std::time::Duration;
 
 const WITHIN: Duration = Duration::from_secs(30);
 
 /// Configures a node with a peer certificate from this CA.
-fn vouched_for(authority: &Authority, node: Builder) -> Builder {
+fn with_certificate(authority: &TestCa, node: NodeBuilder) -> NodeBuilder {
     node.env("QIANG_PEER__TLS_CERTIFICATE", &authority.file("node.pem"))
         .env("QIANG_PEER__TLS_KEY", &authority.file("node.key"))
         .env(
@@ -16,17 +16,20 @@ fn vouched_for(authority: &Authority, node: Builder) -> Builder {
 }
 
 /// Starts a node whose join must fail, and waits for it to exit.
-fn join_in_vain(cluster: &Cluster, node: Builder) -> Run {
+fn failed_join(cluster: &Cluster, node: NodeBuilder) -> Run {
     let joins = node.join(&cluster.any().peer_address());
     joins.prepare().serve_and_fail(false)
 }
 
 #[test]
-fn nodes_with_certificates_of_one_authority_are_a_cluster_and_no_others_come_in() {
-    let authority = Authority::new();
-    let mut cluster = Cluster::of_one(vouched_for(&authority, Node::builder()));
+fn only_nodes_with_a_certificate_from_the_cluster_ca_can_join() {
+    let authority = TestCa::new();
+    let mut cluster = Cluster::of_one(with_certificate(&authority, Node::builder()));
     for (id, dc) in [(2, "a"), (3, "b"), (4, "b")] {
-        cluster.add_built(vouched_for(&authority, Node::builder().number(id, dc)));
+        cluster.add_with(with_certificate(
+            &authority,
+            Node::builder().node_id(id, dc),
+        ));
     }
     cluster.settle();
     cluster.any().promotion("A").quantity(100).create();
@@ -35,11 +38,11 @@ fn nodes_with_certificates_of_one_authority_are_a_cluster_and_no_others_come_in(
         node.grab(&order, "alice").of("A", 1).granted();
     }
 
-    let plain = join_in_vain(&cluster, Node::builder().number(5, "a"));
+    let plain = failed_join(&cluster, Node::builder().node_id(5, "a"));
     assert_ne!(plain.code, Some(0), "{}", plain.stderr);
-    let other = Authority::new();
-    let stranger = vouched_for(&other, Node::builder().number(5, "a"));
-    let stranger = join_in_vain(&cluster, stranger);
+    let other = TestCa::new();
+    let stranger = with_certificate(&other, Node::builder().node_id(5, "a"));
+    let stranger = failed_join(&cluster, stranger);
     assert_ne!(stranger.code, Some(0));
     assert!(
         stranger.stderr.contains("certificate"),
@@ -56,7 +59,7 @@ fn nodes_with_certificates_of_one_authority_are_a_cluster_and_no_others_come_in(
             .count()
     };
     let before = dropped();
-    Raw::connect(&node.peer_address()).send("GET / HTTP/1.1\r\nhost: a\r\n\r\n");
+    RawConnection::connect(&node.peer_address()).send("GET / HTTP/1.1\r\nhost: a\r\n\r\n");
     wait_until(WITHIN, "a line in the log", || {
         (dropped() == before + 1)
             .then_some(())
@@ -64,15 +67,15 @@ fn nodes_with_certificates_of_one_authority_are_a_cluster_and_no_others_come_in(
     });
     // The rejected connections did no harm.
     node.grab("o-5", "bob").of("A", 1).granted();
-    assert_eq!(node.offered("A").remaining(), 95);
+    assert_eq!(node.promotion_by_id("A").remaining(), 95);
     // The audit reads flows from this node, so it must catch up with the leader first.
     cluster.settle();
     audit(node);
 }
 
 #[test]
-fn a_certificate_that_cannot_be_used_is_named_before_anything_is_begun() {
-    let authority = Authority::new();
+fn an_unusable_certificate_stops_the_start_and_is_named() {
+    let authority = TestCa::new();
     let key = authority.file("node.key");
     let cases = [
         ("QIANG_PEER__TLS_KEY", "", "peer.tls_key"),
@@ -85,7 +88,7 @@ fn a_certificate_that_cannot_be_used_is_named_before_anything_is_begun() {
         ("QIANG_PEER__TLS_AUTHORITY", &*key, "node.key"),
     ];
     for (variable, value, named) in cases {
-        let node = vouched_for(&authority, Node::builder()).env(variable, value);
+        let node = with_certificate(&authority, Node::builder()).env(variable, value);
         let run = node.prepare().serve_and_fail(true);
         run.fails_naming(2, &[named]);
     }

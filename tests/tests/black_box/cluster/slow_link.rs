@@ -22,11 +22,11 @@ fn promotions(import: usize) -> String {
 }
 
 #[test]
-fn long_lists_of_goods_pass_a_slow_link_and_grabs_go_on() {
+fn large_imports_cross_a_slow_link_and_grabs_continue() {
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.add(2, "a");
     for id in [3, 4] {
-        cluster.add_built(Node::builder().number(id, "b").behind_proxy());
+        cluster.add_with(Node::builder().node_id(id, "b").behind_proxy());
     }
     cluster.settle();
     let node = cluster.node(1);
@@ -43,5 +43,5 @@ fn long_lists_of_goods_pass_a_slow_link_and_grabs_go_on() {
     // The imports have returned, although some of their data may still be in transit.
     let grab = node.grab("o-1", "alice").of("A", 1);
     grab.granted_within(FAILS_OVER_WITHIN);
-    cluster.decides();
+    cluster.wait_for_leaders();
 }

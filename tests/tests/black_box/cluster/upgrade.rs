@@ -24,25 +24,29 @@ fn protocol(node: &Node) -> u64 {
 }
 
 fn format(node: &Node) -> u64 {
-    let text = fs::read_to_string(node.data_dir().join("identity.json")).expect("a text");
+    let text = fs::read_to_string(node.data_dir().join("identity.json")).expect("a string");
     let identity: Value = serde_json::from_str(&text).expect("JSON");
     identity["format"].as_u64().expect("a number")
 }
 
 /// Waits until all nodes use this protocol version, and asserts that their data format matches it.
 #[track_caller]
-fn all_speak(cluster: &Cluster, wanted: u64) {
+fn wait_for_protocol(cluster: &Cluster, wanted: u64) {
     for node in cluster.running() {
-        wait_until(FAILS_OVER_WITHIN, "the node speaks the protocol", || {
-            let spoken = protocol(node);
-            (spoken == wanted).then_some(()).ok_or(spoken.to_string())
-        });
+        wait_until(
+            FAILS_OVER_WITHIN,
+            "the node uses the protocol version",
+            || {
+                let version = protocol(node);
+                (version == wanted).then_some(()).ok_or(version.to_string())
+            },
+        );
         assert_eq!(format(node), wanted, "node {}", node.id());
     }
 }
 
 #[track_caller]
-fn logs(node: &Node, text: &str) {
+fn wait_for_log(node: &Node, text: &str) {
     wait_until(FAILS_OVER_WITHIN, text, || {
         let is_logged = node.log().contains(text);
         is_logged.then_some(()).ok_or("not yet".to_owned())
@@ -51,21 +55,21 @@ fn logs(node: &Node, text: &str) {
 
 /// Does a rolling restart of `nodes` with another binary, following the documented procedure.
 #[track_caller]
-fn roll(cluster: &mut Cluster, buyers: &Buyers, program: &Path, nodes: &[u64]) {
+fn rolling_restart(cluster: &mut Cluster, buyers: &Buyers, program: &Path, nodes: &[u64]) {
     for id in nodes {
         let node = cluster.node_mut(*id);
         assert!(node.stop_gracefully().success());
-        buyers.sell(100);
-        node.run_by(program);
+        buyers.wait_for_sales(100);
+        node.use_binary(program);
         node.restart();
         cluster.settle();
-        buyers.sell(100);
+        buyers.wait_for_sales(100);
     }
 }
 
 /// Makes the cluster write its desired state twice.
 #[track_caller]
-fn change_the_document(cluster: &Cluster) {
+fn change_desired_state(cluster: &Cluster) {
     cluster.node(1).cli(&["raft", "drain", "3"]).ok();
     cluster.node(1).cli(&["raft", "drain", "3", "--undo"]).ok();
 }
@@ -82,49 +86,49 @@ fn has_the_record(node: &Node) -> bool {
 }
 
 #[test]
-fn the_directories_of_a_new_cluster_say_which_protocol_it_speaks() {
+fn the_data_directories_of_a_new_cluster_record_its_protocol_version() {
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.add(2, "a");
-    all_speak(&cluster, 13);
+    wait_for_protocol(&cluster, 13);
 }
 
 #[test]
-#[ignore = "needs another program: ./dev upgrade"]
-fn a_cluster_goes_to_the_next_program_and_back_and_there_for_good() {
+#[ignore = "needs a second binary; run ./dev upgrade"]
+fn a_rolling_upgrade_a_rollback_and_a_final_upgrade_lose_no_grab() {
     const TEN_YEARS_MS: u64 = 315_360_000_000;
     let next = std::env::var_os("NEXT_QIANG").expect("NEXT_QIANG");
     let (this, next) = (binary(), PathBuf::from(next));
     let mut cluster = Cluster::of_four();
     let promotions = cluster.promotions();
-    let spoken = protocol(cluster.any());
+    let version = protocol(cluster.any());
     let buyers = buyers(&cluster, "u", &promotions, &Random::from_environment());
 
     // The leader runs the next version and has detected that one node does not.
-    roll(&mut cluster, &buyers, &next, &[1, 2, 3]);
+    rolling_restart(&mut cluster, &buyers, &next, &[1, 2, 3]);
     let retention = format!("order_retention_ms={TEN_YEARS_MS}");
     config(cluster.node(1), &["set", &retention, "colour=7"]);
-    change_the_document(&cluster);
-    let turned_away = format!("speaks protocol {spoken}, not {}", spoken + 1);
-    logs(cluster.node(4), &turned_away);
-    all_speak(&cluster, spoken);
+    change_desired_state(&cluster);
+    let rejection = format!("speaks protocol {version}, not {}", version + 1);
+    wait_for_log(cluster.node(4), &rejection);
+    wait_for_protocol(&cluster, version);
 
     // Roll all nodes back. Then one node changes the configuration, which has a field that it does
     // not know.
-    roll(&mut cluster, &buyers, &this, &[3]);
-    roll(&mut cluster, &buyers, &next, &[4]);
-    roll(&mut cluster, &buyers, &this, &[1, 2, 4]);
+    rolling_restart(&mut cluster, &buyers, &this, &[3]);
+    rolling_restart(&mut cluster, &buyers, &next, &[4]);
+    rolling_restart(&mut cluster, &buyers, &this, &[1, 2, 4]);
     let kept = config(cluster.node(4), &["set", "grab_concurrency=9000"]);
     assert_eq!(kept["order_retention_ms"], TEN_YEARS_MS, "{kept}");
     assert_eq!(kept["colour"], 7, "{kept}");
-    all_speak(&cluster, spoken);
+    wait_for_protocol(&cluster, version);
     assert!(!has_the_record(cluster.any()));
 
-    roll(&mut cluster, &buyers, &next, &[4, 3, 2, 1]);
-    all_speak(&cluster, spoken + 1);
-    change_the_document(&cluster);
+    rolling_restart(&mut cluster, &buyers, &next, &[4, 3, 2, 1]);
+    wait_for_protocol(&cluster, version + 1);
+    change_desired_state(&cluster);
     for node in cluster.running() {
-        logs(node, MESSAGE);
-        logs(node, FIELD);
+        wait_for_log(node, MESSAGE);
+        wait_for_log(node, FIELD);
         assert!(has_the_record(node), "node {}", node.id());
         assert_eq!(config(node, &["get"])["colour"], 7);
     }
@@ -132,17 +136,17 @@ fn a_cluster_goes_to_the_next_program_and_back_and_there_for_good() {
     // From now on, the old version refuses to start and changes nothing.
     let node = cluster.node_mut(4);
     node.kill();
-    node.run_by(&this);
-    let newer = format!("format version {}", spoken + 1);
+    node.use_binary(&this);
+    let newer = format!("format version {}", version + 1);
     node.serve_and_fail(false).fails_naming(5, &[&newer]);
-    node.run_by(&next);
+    node.use_binary(&next);
     node.restart();
     cluster.settle();
-    buyers.sell(100);
+    buyers.wait_for_sales(100);
 
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
-    cluster.has_all(&sold);
+    cluster.assert_has_sales(&sold);
     let pause_ms = Gap::longest(&sold, |_| String::new()).length.as_millis();
     println!(
         "{} sales, none lost; longest pause: {pause_ms} ms",

@@ -6,20 +6,20 @@ use serde_json::Value;
 use std::time::Instant;
 
 #[test]
-fn with_a_witness_a_lost_data_centre_is_survived_without_anybody_doing_anything() {
+fn with_a_witness_the_cluster_survives_a_lost_data_centre_without_an_operator() {
     let random = Random::from_environment();
     let mut cluster = Cluster::of_four();
     cluster.add(5, "witness");
     cluster.settle();
     let promotions = cluster.promotions();
     let buyers = buyers(&cluster, "w", &promotions, &random);
-    buyers.sell(300);
+    buyers.wait_for_sales(300);
     cluster.node_mut(1).kill();
     cluster.node_mut(2).kill();
     let began = Instant::now();
-    cluster.decides();
+    cluster.wait_for_leaders();
     let decided = began.elapsed();
-    buyers.sell(300);
+    buyers.wait_for_sales(300);
     let shown = cluster.any().get("/v1/cluster").expect(200);
     assert_eq!(
         shown["incarnation"], 1,
@@ -35,12 +35,12 @@ fn with_a_witness_a_lost_data_centre_is_survived_without_anybody_doing_anything(
     });
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
-    cluster.has_all(&sold);
+    cluster.assert_has_sales(&sold);
     // The lost nodes are still members when they return.
     for id in [1, 2] {
         cluster.node_mut(id).restart();
     }
     cluster.settle();
-    cluster.has_all(&sold);
-    println!("a data centre lost beside a witness: every shard decides after {decided:?}");
+    cluster.assert_has_sales(&sold);
+    println!("lost data centre with a witness: every shard accepted writes after {decided:?}");
 }

@@ -3,7 +3,7 @@
 //! Invariant: data goes to stdout and diagnostics to stderr. The exit code alone tells a script
 //! what happened.
 
-use qiang_tests::{Flow, Node, Run, binary, run, run_unread, shard_of};
+use qiang_tests::{Flow, Node, Run, binary, run, run_with_closed_stdout, shard_of};
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
@@ -65,7 +65,7 @@ fn qiang(arguments: &[&str]) -> Run {
 }
 
 #[test]
-fn every_command_explains_itself_with_an_example() {
+fn every_command_has_help_with_an_example() {
     for command in COMMANDS.iter().filter(|command| **command != "help") {
         let mut words: Vec<&str> = command.split_whitespace().collect();
         words.push("--help");
@@ -79,20 +79,20 @@ fn every_command_explains_itself_with_an_example() {
             .filter(|line| !line.contains("Usage:") && line.contains(example.trim_end()))
             .count();
         assert!(examples > 0, "no example of `{example}`: {help}");
-        assert!(help.stderr.is_empty(), "help is data: {help}");
+        assert!(help.stderr.is_empty(), "help must go to stdout: {help}");
         assert!(!text.contains('\u{1b}'), "NO_COLOR is set: {help}");
     }
 }
 
 #[test]
-fn help_that_is_not_read_to_its_end_is_no_error() {
+fn help_written_to_a_closed_pipe_is_not_an_error() {
     for arguments in [&["--help"][..], &["promo", "--help"], &["--version"]] {
-        run_unread(Command::new(binary()).args(arguments)).ok();
+        run_with_closed_stdout(Command::new(binary()).args(arguments)).ok();
     }
 }
 
 #[test]
-fn a_misused_command_line_exits_with_2_and_says_what_is_wrong() {
+fn a_usage_error_exits_with_2_and_names_the_problem() {
     for (arguments, named) in [
         (&["grabb"][..], "grabb"),
         (&["grab", "A:1"], "--order"),
@@ -152,14 +152,17 @@ fn a_misused_command_line_exits_with_2_and_says_what_is_wrong() {
     ] {
         let run = qiang(arguments);
         run.exits(2);
-        let told = run.stderr.to_lowercase().contains(&named.to_lowercase());
-        assert!(told, "stderr does not name {named:?}: {run}");
-        assert!(run.stdout.is_empty(), "diagnostics are no data: {run}");
+        let reported = run.stderr.to_lowercase().contains(&named.to_lowercase());
+        assert!(reported, "stderr does not name {named:?}: {run}");
+        assert!(
+            run.stdout.is_empty(),
+            "diagnostics must go to stderr: {run}"
+        );
     }
 }
 
 #[test]
-fn the_version_is_told() {
+fn the_version_is_printed() {
     let run = qiang(&["--version"]);
     let text = run.ok();
     assert!(
@@ -169,7 +172,7 @@ fn the_version_is_told() {
 }
 
 #[test]
-fn a_node_that_does_not_answer_is_exit_code_3_and_named() {
+fn an_unreachable_node_exits_with_3_and_names_the_address() {
     // The node is never started, so its port is unused.
     let node = Node::builder().prepare();
     let address = node.http_address();
@@ -241,28 +244,28 @@ fn a_sale_can_be_run_from_the_command_line() {
     update(&["--keep", "A:3"]).fails_naming(2, &["items"]);
     let changed = update(&["--keep", "A:1", "--refund", "--no-restock", "--pin", "erin"]);
     assert!(changed.ok().contains("erin"), "{changed}");
-    assert_eq!(node.offered("A").remaining(), 1);
+    assert_eq!(node.promotion_by_id("A").remaining(), 1);
 
     node.cli(&["promo", "update", "A", "--add-quantity", "5"])
         .ok();
-    assert_eq!(node.offered("A").remaining(), 6);
+    assert_eq!(node.promotion_by_id("A").remaining(), 6);
     let limit = ["promo", "update", "A", "--unpaid-per-pin", "2"];
     assert!(node.cli(&limit).ok().contains("unpaid_per_pin"));
     node.cli(&["promo", "stop", "A", "--yes"]).ok();
-    assert_eq!(node.offered("A").state(), "stopped");
+    assert_eq!(node.promotion_by_id("A").state(), "stopped");
     node.cli(&["promo", "resume", "A"]).ok();
-    assert_eq!(node.offered("A").state(), "active");
+    assert_eq!(node.promotion_by_id("A").state(), "active");
     node.cli(&["promo", "call-off", "A"])
         .fails_naming(2, &["--yes"]);
     node.cli(&["promo", "call-off", "A", "--refund", "--yes"])
         .ok();
-    assert_eq!(node.offered("A").number("confirmed"), 0);
+    assert_eq!(node.promotion_by_id("A").number("confirmed"), 0);
     node.cli(&["promo", "delete", "A", "--yes"]).ok();
     grab("o-6", "dave", &["A:1"]).fails_naming(1, &["deleted"]);
 }
 
 #[test]
-fn a_promotion_is_created_from_a_file_and_nothing_besides() {
+fn a_promotion_is_created_from_a_file_which_excludes_other_options() {
     let node = Node::start();
     let file = node.scratch("promotion.json");
     fs::write(&file, r#"{"promotion_id":"A","quantity":3}"#).expect("a scratch file");
@@ -277,18 +280,18 @@ fn a_promotion_is_created_from_a_file_and_nothing_besides() {
 }
 
 #[test]
-fn what_cannot_be_taken_back_is_not_done_when_nobody_can_be_asked() {
+fn an_irreversible_command_needs_yes_without_a_terminal() {
     let node = Node::start();
     node.promotion("A").create();
-    let unasked = node.cli(&["promo", "delete", "A"]);
-    unasked.fails_naming(2, &["--yes"]);
-    assert_eq!(node.offered("A").state(), "active");
+    let unconfirmed = node.cli(&["promo", "delete", "A"]);
+    unconfirmed.fails_naming(2, &["--yes"]);
+    assert_eq!(node.promotion_by_id("A").state(), "active");
     node.cli(&["promo", "delete", "A", "--yes"]).ok();
-    assert_eq!(node.offered("A").state(), "deleted");
+    assert_eq!(node.promotion_by_id("A").state(), "deleted");
 }
 
 #[test]
-fn json_output_is_what_the_routes_say() {
+fn json_output_equals_the_http_response() {
     let node = Node::start();
     node.promotion("A").quantity(5).create();
     node.promotion("B").quantity(5).create();
@@ -312,7 +315,7 @@ fn json_output_is_what_the_routes_say() {
     assert_eq!(order.json(), node.order("o-1").view());
     let promotion = node.cli(&["promo", "get", "A", "-o", "json"]);
     promotion.ok();
-    assert_eq!(promotion.json(), node.offered("A").view());
+    assert_eq!(promotion.json(), node.promotion_by_id("A").view());
     let list = node.cli(&["promo", "list", "-o", "json"]);
     list.ok();
     assert!(
@@ -340,7 +343,7 @@ fn json_output_is_what_the_routes_say() {
 }
 
 #[test]
-fn tables_have_a_head_and_no_colour_when_nobody_looks() {
+fn tables_have_a_header_and_no_colour_without_a_terminal() {
     let node = Node::start();
     node.promotion("A").create();
     let list = node.cli(&["promo", "list"]);
@@ -350,7 +353,7 @@ fn tables_have_a_head_and_no_colour_when_nobody_looks() {
 }
 
 #[test]
-fn flows_are_told_as_lines_of_json() {
+fn flows_are_printed_as_ndjson() {
     let node = Node::start();
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 1).granted();
@@ -375,7 +378,7 @@ fn flows_are_exported_offline_and_verified() {
     node.cli(&["flows", "verify"]).ok();
     let online = node.flows(shard_of("A")).len();
     assert!(node.stop_gracefully().success());
-    let data_dir = node.data_dir().to_str().expect("a plain path").to_owned();
+    let data_dir = node.data_dir().to_str().expect("a UTF-8 path").to_owned();
     let exported = node.cli(&["flows", "export", "--data-dir", &data_dir]);
     let lines: Vec<Value> = exported
         .ok()
@@ -413,7 +416,7 @@ fn completions_are_given_for_the_common_shells() {
 fn every_command_has_a_manual_page() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let folder = home.path().join("share/man1");
-    qiang(&["man-pages", folder.to_str().expect("a plain path")]).ok();
+    qiang(&["man-pages", folder.to_str().expect("a UTF-8 path")]).ok();
     for command in COMMANDS.iter().filter(|command| **command != "help") {
         let name = format!("qiang {command}").trim_end().replace(' ', "-");
         let page = fs::read_to_string(folder.join(format!("{name}.1"))).expect("its page");
@@ -428,7 +431,7 @@ fn every_command_has_a_manual_page() {
 fn a_configuration_file_is_checked_and_its_unknown_keys_are_named() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = home.path().join("node.toml");
-    let path = file.to_str().expect("a plain path");
+    let path = file.to_str().expect("a UTF-8 path");
 
     let printed = qiang(&["serve", "--print-config"]);
     fs::write(&file, printed.ok()).expect("written");
@@ -447,7 +450,7 @@ fn a_configuration_file_is_checked_and_its_unknown_keys_are_named() {
 }
 
 #[test]
-fn a_flag_wins_over_the_environment_and_that_over_the_file() {
+fn flags_override_the_environment_which_overrides_the_file() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = home.path().join("node.toml");
     fs::write(
@@ -455,7 +458,7 @@ fn a_flag_wins_over_the_environment_and_that_over_the_file() {
         "[http]\nlisten = \"127.0.0.1:1111\"\n[node]\ndc = \"file\"\n",
     )
     .expect("written");
-    let path = file.to_str().expect("a plain path");
+    let path = file.to_str().expect("a UTF-8 path");
     let shown = |environment: &[(&str, &str)], flags: &[&str]| {
         let mut command = Command::new(binary());
         command
@@ -492,7 +495,7 @@ fn a_node_starts_from_a_configuration_file() {
     )
     .expect("written");
     let node = Node::builder()
-        .flags(&["--config", file.to_str().expect("a plain path")])
+        .flags(&["--config", file.to_str().expect("a UTF-8 path")])
         .start();
     node.promotion("A").create();
     let log = node.log();
@@ -538,7 +541,7 @@ fn a_port_that_is_taken_is_named() {
 }
 
 #[test]
-fn a_serving_node_is_verified_and_says_what_was_compared() {
+fn a_running_node_is_verified_with_a_json_report() {
     let node = Node::start();
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 1).granted();
@@ -548,17 +551,20 @@ fn a_serving_node_is_verified_and_says_what_was_compared() {
 }
 
 #[test]
-fn a_node_alone_is_a_cluster_that_cannot_spare_it() {
+fn a_single_node_is_a_cluster_that_refuses_to_remove_its_only_node() {
     let node = Node::start();
     let status = node.cli(&["raft", "status"]);
     assert_eq!(status.ok().lines().count(), 2, "{status}");
-    let told = node.cli(&["raft", "status", "--stale", "-o", "json"]);
-    told.ok();
-    let told = told.json();
+    let reported = node.cli(&["raft", "status", "--stale", "-o", "json"]);
+    reported.ok();
+    let reported = reported.json();
     assert_eq!(
-        (&told["nodes"][0]["state"], &told["nodes"][0]["leads"]),
+        (
+            &reported["nodes"][0]["state"],
+            &reported["nodes"][0]["leads"]
+        ),
         (&json!("ready"), &json!(16)),
-        "{told}"
+        "{reported}"
     );
     node.cli(&["raft", "rebalance"]).ok();
     node.cli(&["raft", "drain", "7"])
@@ -567,13 +573,14 @@ fn a_node_alone_is_a_cluster_that_cannot_spare_it() {
         .fails_naming(1, &["recovery_refused"]);
     node.delete("/v1/cluster/nodes/1")
         .refused(409, "cluster_refused");
-    node.delete("/v1/cluster/nodes/1?force=maybe").bad("force");
-    node.get("/v1/cluster?local=perhaps").bad("local");
+    node.delete("/v1/cluster/nodes/1?force=maybe")
+        .invalid_field("force");
+    node.get("/v1/cluster?local=perhaps").invalid_field("local");
     node.post(
         "/v1/cluster/nodes",
         &json!({"node_id": 2, "address": "nowhere", "dc": "a"}),
     )
-    .bad("address");
+    .invalid_field("address");
     node.post("/v1/cluster/shards/16/leader", &json!({"node_id": 1}))
         .refused(404, "shard_not_found");
 }
@@ -584,8 +591,8 @@ fn prices_are_shown_and_an_id_with_a_comma_can_be_cancelled_in_advance() {
     node.promotion("red, XL").price(5900, 3990).create();
     let buyer = ["--pin", "alice", "--ip", "203.0.113.9", "red, XL:1"];
     let grab = |order| node.cli(&[&["grab", "--order", order], &buyer[..]].concat());
-    for told in [grab("o-1"), node.cli(&["order", "get", "o-1"])] {
-        assert!(told.stdout.contains("39.90 CNY"), "{told}");
+    for reported in [grab("o-1"), node.cli(&["order", "get", "o-1"])] {
+        assert!(reported.stdout.contains("39.90 CNY"), "{reported}");
     }
     let cancelled = node.cli(&["order", "cancel", "o-2", "--of", "red, XL"]);
     assert_eq!(cancelled.code, Some(0), "{cancelled}");

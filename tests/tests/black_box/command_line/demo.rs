@@ -4,7 +4,8 @@
 //! Invariant: no node process outlives the demo.
 
 use qiang_tests::{
-    Client, Place, Redis, Run, binary, comes_true, free_neighbours, run, run_unread, wait_until,
+    Client, ClusterPermit, RedisClient, Run, binary, comes_true, free_port_range, run,
+    run_with_closed_stdout, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::{Value, json};
@@ -34,7 +35,7 @@ struct Files {
     home: TempDir,
     /// Chosen at the first start.
     base_port: Option<u16>,
-    _place: Place,
+    _permit: ClusterPermit,
 }
 
 impl Files {
@@ -42,7 +43,7 @@ impl Files {
         Self {
             home: tempfile::tempdir().expect("a temporary directory"),
             base_port: None,
-            _place: Place::take(),
+            _permit: ClusterPermit::acquire(),
         }
     }
 
@@ -60,7 +61,7 @@ impl Demo {
         let (out, err) = (files.home.path().join("out"), files.home.path().join("err"));
         let base_port = *files
             .base_port
-            .get_or_insert_with(|| free_neighbours(nodes + 1));
+            .get_or_insert_with(|| free_port_range(nodes + 1));
         let mut child = Command::new(binary())
             .args(["demo", "-o", "json", "--nodes", &nodes.to_string()])
             .args(["--base-port", &base_port.to_string(), "--data-dir"])
@@ -85,13 +86,13 @@ impl Demo {
         });
         assert_eq!(line.lines().count(), 1, "one line: {line}");
         let ready: Value = serde_json::from_str(&line).expect("a line of JSON");
-        let told = ready["nodes"].as_array().expect("nodes").clone();
-        assert_eq!(told.len(), usize::from(nodes), "{line}");
+        let reported = ready["nodes"].as_array().expect("nodes").clone();
+        assert_eq!(reported.len(), usize::from(nodes), "{line}");
         Self {
             child,
             files: Some(files),
             base_port,
-            nodes: told,
+            nodes: reported,
         }
     }
 
@@ -158,20 +159,24 @@ impl Demo {
     /// Waits until node `via` reports the expected number of shards led by each node. After a stall
     /// of the machine, another node may lead for a while.
     #[track_caller]
-    fn lead(&self, asked: usize, expected: &[(u64, u64)]) {
-        wait_until(READY_WITHIN, "the nodes lead what they should", || {
-            let leads = self.leads(asked);
-            (leads == expected)
-                .then_some(())
-                .ok_or_else(|| format!("{leads:?}"))
-        });
+    fn wait_for_leads(&self, via: usize, expected: &[(u64, u64)]) {
+        wait_until(
+            READY_WITHIN,
+            "each node leads the expected number of shards",
+            || {
+                let leads = self.leads(via);
+                (leads == expected)
+                    .then_some(())
+                    .ok_or_else(|| format!("{leads:?}"))
+            },
+        );
     }
 
     /// The number of shards that each node leads, according to node `via`.
-    fn leads(&self, asked: usize) -> Vec<(u64, u64)> {
-        let cluster = self.cluster(asked);
+    fn leads(&self, via: usize) -> Vec<(u64, u64)> {
+        let cluster = self.cluster(via);
         let nodes = cluster["nodes"].as_array().expect("nodes");
-        let number = |node: &Value, member: &str| node[member].as_u64().expect("a number");
+        let number = |node: &Value, field: &str| node[field].as_u64().expect("a number");
         nodes
             .iter()
             .map(|node| (number(node, "id"), number(node, "leads")))
@@ -182,10 +187,10 @@ impl Demo {
     fn grab_until_granted(&self, id: usize, order: &str, promotion: &str) {
         let client = self.client(id);
         wait_until(FAILS_OVER_WITHIN, "the grab is granted", || {
-            let answer = client.grab(order, "alice").of(promotion, 1).answer();
-            (answer.status == 200)
+            let response = client.grab(order, "alice").of(promotion, 1).response();
+            (response.status == 200)
                 .then_some(())
-                .ok_or_else(|| answer.to_string())
+                .ok_or_else(|| response.to_string())
         });
     }
 
@@ -194,7 +199,7 @@ impl Demo {
             self.child
                 .try_wait()
                 .expect("a child")
-                .ok_or("it runs".to_owned())
+                .ok_or("it is still running".to_owned())
         })
     }
 
@@ -205,7 +210,7 @@ impl Demo {
         assert_eq!(
             status.code(),
             Some(0),
-            "Ctrl-C is how a demo ends: {status}"
+            "a demo must exit with 0 on Ctrl-C: {status}"
         );
         for id in 1..=self.nodes.len() {
             assert!(is_gone(self.pid(id)), "node {id} outlived the demo");
@@ -229,9 +234,9 @@ impl Drop for Demo {
 }
 
 /// A `qiang` process that the test starts itself. It is killed on drop.
-struct Beside(Child);
+struct ExtraProcess(Child);
 
-impl Beside {
+impl ExtraProcess {
     /// Starts `qiang` with `arguments`, writing its output to `log`.
     fn start(arguments: &[String], log: &Path) -> Self {
         let log = File::create(log).expect("a file");
@@ -246,7 +251,7 @@ impl Beside {
     }
 }
 
-impl Drop for Beside {
+impl Drop for ExtraProcess {
     fn drop(&mut self) {
         drop(self.0.kill());
         drop(self.0.wait());
@@ -262,17 +267,17 @@ fn is_gone(pid: Pid) -> bool {
 }
 
 #[test]
-fn a_demo_is_a_cluster_with_promotions_to_grab_and_gone_at_ctrl_c() {
+fn a_demo_is_a_cluster_with_sample_promotions_that_stops_on_ctrl_c() {
     let demo = Demo::start(4);
     for (node, dc) in demo.nodes.iter().zip(["a", "a", "b", "b"]) {
-        for member in ["id", "http", "peer", "pid", "data_dir"] {
-            assert!(!node[member].is_null(), "no {member} in {node}");
+        for field in ["id", "http", "peer", "pid", "data_dir"] {
+            assert!(!node[field].is_null(), "no {field} in {node}");
         }
         assert_eq!(node["dc"], dc, "{node}");
     }
     assert!(
         (1..=4).all(|id| !is_gone(demo.pid(id))),
-        "processes of their own"
+        "each node must be a running process"
     );
     // Nodes share the cores. If each used all of them, they would compete.
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
@@ -283,8 +288,8 @@ fn a_demo_is_a_cluster_with_promotions_to_grab_and_gone_at_ctrl_c() {
         assert!(environment.contains(&share), "node {id}: {environment:?}");
     }
     // Every node reports that one node in data centre a leads all shards.
-    for asked in [1, 4] {
-        demo.lead(asked, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
+    for via in [1, 4] {
+        demo.wait_for_leads(via, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
     }
     let promotions = demo
         .client(1)
@@ -304,8 +309,8 @@ fn the_redis_command_that_a_demo_prints_is_granted_at_the_printed_port() {
         files.home.path().join("out"),
         files.home.path().join("data"),
     );
-    let base_port = free_neighbours(1).to_string();
-    let data = data.to_str().expect("a plain path");
+    let base_port = free_port_range(1).to_string();
+    let data = data.to_str().expect("a UTF-8 path");
     let arguments = [
         "demo",
         "--nodes",
@@ -315,8 +320,8 @@ fn the_redis_command_that_a_demo_prints_is_granted_at_the_printed_port() {
         "--data-dir",
         data,
     ];
-    let _demo = Beside::start(&arguments.map(str::to_owned), &out);
-    let printed = wait_until(READY_WITHIN, "the demo has said what to try", || {
+    let _demo = ExtraProcess::start(&arguments.map(str::to_owned), &out);
+    let printed = wait_until(READY_WITHIN, "the demo has printed its examples", || {
         let printed = read(&out);
         if printed.contains("Ctrl-C stops the demo.") {
             Ok(printed)
@@ -328,8 +333,8 @@ fn the_redis_command_that_a_demo_prints_is_granted_at_the_printed_port() {
         .lines()
         .find_map(|line| line.trim().strip_prefix("redis-cli -p ")?.split_once(' '))
         .unwrap_or_else(|| panic!("no line for redis-cli in {printed}"));
-    let answer = Redis::connect(&format!("127.0.0.1:{port}")).ask(command);
-    assert!(answer.contains(r#""outcome":"granted""#), "{answer}");
+    let response = RedisClient::connect(&format!("127.0.0.1:{port}")).call(command);
+    assert!(response.contains(r#""outcome":"granted""#), "{response}");
     let help = run(Command::new(binary()).args(["demo", "--help"]));
     assert!(help.ok().contains("Redis"), "{help}");
 }
@@ -349,13 +354,16 @@ fn no_node_outlives_a_demo_that_is_killed() {
 }
 
 #[test]
-fn a_demo_of_one_node_ends_with_it_and_says_why() {
+fn a_single_node_demo_exits_when_its_node_dies_and_reports_it() {
     let mut demo = Demo::start(1);
     demo.kill(1);
     let status = demo.wait_end();
     assert_eq!(status.code(), Some(5), "{status}");
-    let told = demo.files().err();
-    assert!(told.contains("node 1"), "says which: {told}");
+    let reported = demo.files().err();
+    assert!(
+        reported.contains("node 1"),
+        "the message does not name the node: {reported}"
+    );
 }
 
 #[test]
@@ -366,25 +374,26 @@ fn a_node_that_is_killed_does_not_end_a_demo_and_comes_back_by_the_printed_comma
     demo.grab_until_granted(2, "o-2", "open");
     demo.client(2).grab("o-1", "alice").of("open", 1).replayed();
 
-    let told = wait_until(ENDS_WITHIN, "the death is reported", || {
-        let told = demo.files().err();
-        let line = told.lines().find(|line| line.contains(" serve "));
-        line.map(|line| line.trim().to_owned()).ok_or(told.clone())
+    let reported = wait_until(ENDS_WITHIN, "the death is reported", || {
+        let reported = demo.files().err();
+        let line = reported.lines().find(|line| line.contains(" serve "));
+        line.map(|line| line.trim().to_owned())
+            .ok_or(reported.clone())
     });
     // Splitting at spaces works, because the test's folder needs no shell quoting.
-    let arguments: Vec<String> = told.split(' ').skip(1).map(str::to_owned).collect();
+    let arguments: Vec<String> = reported.split(' ').skip(1).map(str::to_owned).collect();
     assert!(
         arguments.contains(&"--node-id".to_owned()),
-        "a command line: {told}"
+        "a command line: {reported}"
     );
-    let _back = Beside::start(&arguments, &demo.files().home.path().join("back.log"));
-    demo.lead(2, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
+    let _back = ExtraProcess::start(&arguments, &demo.files().home.path().join("back.log"));
+    demo.wait_for_leads(2, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
     demo.client(1).grab("o-2", "alice").of("open", 1).replayed();
     demo.stop();
 }
 
 #[test]
-fn a_demo_comes_back_on_its_data_with_as_many_nodes_as_before() {
+fn a_demo_restarts_on_its_data_only_with_the_same_number_of_nodes() {
     let demo = Demo::start(2);
     demo.client(2).grab("o-1", "alice").of("open", 1).granted();
     let revision = demo.cluster(1)["revision"].clone();
@@ -421,22 +430,22 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
     ];
     assert_eq!(columns, expected, "{status}");
     assert_eq!(status.stdout.lines().count(), 5, "{status}");
-    let told = demo.status(3, &["-o", "json"]);
-    assert_eq!(told.json()["revision"], demo.cluster(3)["revision"]);
+    let reported = demo.status(3, &["-o", "json"]);
+    assert_eq!(reported.json()["revision"], demo.cluster(3)["revision"]);
 
     demo.raft(3, &["drain", "1"]).ok();
-    demo.lead(1, &[(1, 0), (2, 16), (3, 0), (4, 0)]);
+    demo.wait_for_leads(1, &[(1, 0), (2, 16), (3, 0), (4, 0)]);
     demo.raft(3, &["drain", "1"])
         .fails_naming(1, &["cluster_refused"]);
     demo.raft(3, &["drain", "1", "--undo"]).ok();
     demo.raft(1, &["move-leaders", "--dc", "b"]).ok();
-    demo.lead(4, &[(1, 0), (2, 0), (3, 16), (4, 0)]);
+    demo.wait_for_leads(4, &[(1, 0), (2, 0), (3, 16), (4, 0)]);
     demo.raft(1, &["move-leaders", "--dc", "nowhere"])
         .fails_naming(1, &["nowhere"]);
     let moved = demo.raft(2, &["transfer-leader", "3", "1"]);
     assert_eq!(moved.ok().trim(), "node 1 leads all shards");
     assert!(moved.stderr.contains("16 of 16 shards"), "{moved}");
-    demo.lead(4, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
+    demo.wait_for_leads(4, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
     assert_eq!(demo.cluster(4)["shards"][3]["leader"], 1);
     demo.raft(2, &["transfer-leader", "3", "9"])
         .fails_naming(1, &["node_not_found"]);
@@ -450,7 +459,7 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
     let all = (0..16).map(|number: u8| json!(number.to_string()));
     assert!(moved.eq(all), "{planned}");
     demo.raft(2, &["rebalance"]).ok();
-    demo.lead(4, &[(1, 0), (2, 0), (3, 16), (4, 0)]);
+    demo.wait_for_leads(4, &[(1, 0), (2, 0), (3, 16), (4, 0)]);
     let nothing = demo.raft(2, &["rebalance", "--dry-run", "-o", "json"]);
     assert_eq!(nothing.json()["moves"], json!([]));
     demo.client(1).grab("o-1", "alice").of("open", 1).granted();
@@ -459,8 +468,8 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
         demo.raft(2, &["transfer-leader", "0", "4", "--no-wait"])
             .if_ok()
     });
-    let says_why = to_the_dead.stderr.contains("node 4 is unreachable");
-    assert!(says_why, "{to_the_dead}");
+    let has_reason = to_the_dead.stderr.contains("node 4 is unreachable");
+    assert!(has_reason, "{to_the_dead}");
     demo.stop();
 }
 
@@ -485,7 +494,7 @@ fn a_node_is_added_to_a_demo_and_another_removed() {
         "--dc",
         "b",
         "--data-dir",
-        data.to_str().expect("a plain path"),
+        data.to_str().expect("a UTF-8 path"),
         "--listen",
         &http,
         "--peer-listen",
@@ -494,12 +503,12 @@ fn a_node_is_added_to_a_demo_and_another_removed() {
         join,
     ];
     let serve: Vec<String> = serve.iter().map(|word| (*word).to_owned()).collect();
-    let _five = Beside::start(&serve, &demo.files().home.path().join("five.log"));
+    let _five = ExtraProcess::start(&serve, &demo.files().home.path().join("five.log"));
     let client = Client::new(&http);
     wait_until(READY_WITHIN, "node 5 waits to be added", || {
         match client.try_get("/readyz") {
-            Ok(answer) if answer.text.contains("add-node") => Ok(()),
-            Ok(answer) => Err(answer.to_string()),
+            Ok(response) if response.text.contains("add-node") => Ok(()),
+            Ok(response) => Err(response.to_string()),
             Err(error) => Err(error.to_string()),
         }
     });
@@ -507,7 +516,10 @@ fn a_node_is_added_to_a_demo_and_another_removed() {
     add(&["--dc", "c"]).fails_naming(1, &["third"]);
     let added = add(&["--dc", "b"]);
     assert!(added.ok().contains("node 5 serves"), "{added}");
-    assert!(added.stderr.contains("groups"), "says how far: {added}");
+    assert!(
+        added.stderr.contains("groups"),
+        "no progress was printed: {added}"
+    );
     client.get("/readyz");
     client.grab("o-1", "alice").of("open", 1).granted();
     add(&["--dc", "b"]).fails_naming(1, &["already a member"]);
@@ -538,7 +550,7 @@ fn a_lost_data_centre_is_shown_and_recovered_from_the_command_line() {
     // A script that closes the pipe early gets the same exit code and message.
     let mut status_unread = Command::new(binary());
     status_unread.args(["raft", "status", "--server", demo.address(3)]);
-    run_unread(&mut status_unread).fails_naming(6, &["2 of 2 groups"]);
+    run_with_closed_stdout(&mut status_unread).fails_naming(6, &["2 of 2 groups"]);
     let silent = status
         .stdout
         .lines()
@@ -550,9 +562,13 @@ fn a_lost_data_centre_is_shown_and_recovered_from_the_command_line() {
         .fails_naming(2, &["nodes 1 and 2", "--yes"]);
     let recovered = demo.raft(3, &["recover", "--dc", "b", "--yes", "-o", "json"]);
     recovered.ok();
-    let told = recovered.json();
+    let reported = recovered.json();
     assert_eq!(
-        (&told["survivors"], &told["abandoned"], &told["groups"]),
+        (
+            &reported["survivors"],
+            &reported["abandoned"],
+            &reported["groups"]
+        ),
         (&json!([3, 4]), &json!([1, 2]), &json!(17)),
         "{recovered}"
     );
@@ -563,7 +579,7 @@ fn a_lost_data_centre_is_shown_and_recovered_from_the_command_line() {
 }
 
 #[test]
-fn a_replica_tells_what_it_has_and_how_far_behind_it_is() {
+fn a_stale_read_returns_the_replica_state_and_its_lag() {
     let demo = Demo::start(2);
     demo.client(1).grab("o-1", "alice").of("open", 1).granted();
     let path = "/v1/promotions/open?consistency=stale";
@@ -584,6 +600,6 @@ fn a_replica_tells_what_it_has_and_how_far_behind_it_is() {
         .refused(404, "promotion_not_found");
     client
         .get("/v1/promotions/open?consistency=fresh")
-        .bad("consistency");
+        .invalid_field("consistency");
     demo.stop();
 }

@@ -62,9 +62,9 @@ fn a_wrong_line_fails_alone_and_is_named_by_its_number() {
     assert_eq!(named, ["quantity", "taken"], "{results:?}");
     let statuses: Vec<&Value> = results.iter().map(|result| &result["status"]).collect();
     assert_eq!(statuses, [201, 400, 409, 400, 201]);
-    assert_eq!(node.offered("C").view()["remaining"], 3);
-    node.offered("B")
-        .answer()
+    assert_eq!(node.promotion_by_id("C").view()["remaining"], 3);
+    node.promotion_by_id("B")
+        .response()
         .refused(404, "promotion_not_found");
 }
 
@@ -77,12 +77,12 @@ fn importing_the_same_again_leaves_everything_as_it_is() {
         [(1, "created"), (2, "created")]
     );
     node.grab("o-1", "alice").of("A", 2).granted();
-    let before = node.offered("A").view();
+    let before = node.promotion_by_id("A").view();
     assert_eq!(
         told(&import(&node, "", &lines)),
         [(1, "exists"), (2, "exists")]
     );
-    assert_eq!(node.offered("A").view(), before);
+    assert_eq!(node.promotion_by_id("A").view(), before);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_dry_run_says_what_an_import_would_and_changes_nothing() {
     let node = Node::start();
     node.promotion("old").quantity(5).create();
     node.promotion("gone").create();
-    node.offered("gone").delete().expect(200);
+    node.promotion_by_id("gone").delete().expect(200);
     let lines = [
         offer("new", 1),
         offer("old", 5),
@@ -112,8 +112,8 @@ fn a_dry_run_says_what_an_import_would_and_changes_nothing() {
         (7, "invalid_request"),
     ];
     assert_eq!(told(&foreseen), expected, "{foreseen:?}");
-    node.offered("new")
-        .answer()
+    node.promotion_by_id("new")
+        .response()
         .refused(404, "promotion_not_found");
     let imported = import(&node, "", &lines);
     let refusals = |results: &[Value]| results[2..].to_vec();
@@ -135,15 +135,15 @@ fn an_import_has_as_many_lines_and_bytes_as_it_may_and_otherwise_does_nothing() 
     assert!(results.iter().all(|result| result["outcome"] == "created"));
     let more = format!("{}\n{}", offer("first", 1), many.join("\n"));
     node.post_text("/v1/promotions/import", &more)
-        .bad("8192 lines");
+        .invalid_field("8192 lines");
     let long = format!("{}\n{}", offer("first", 1), " ".repeat(1 << 20));
     node.post_text("/v1/promotions/import", &long)
         .refused(400, "body_too_large");
-    node.offered("first")
-        .answer()
+    node.promotion_by_id("first")
+        .response()
         .refused(404, "promotion_not_found");
     node.post_text("/v1/promotions/import?dry_run=maybe", "")
-        .bad("dry_run");
+        .invalid_field("dry_run");
 }
 
 #[test]
@@ -207,10 +207,10 @@ fn the_command_imports_the_whole_file_also_when_nobody_reads_the_results() {
     lines[8500] = "no JSON".to_owned();
     fs::write(&file, lines.join("\n")).expect("a scratch file");
     for (format, told) in [("table", "8999 created"), ("json", "8999 there already")] {
-        let unread = node.cli_unread(&["promo", "import", name, "-o", format]);
+        let unread = node.cli_with_closed_stdout(&["promo", "import", name, "-o", format]);
         unread.fails_naming(1, &[told, "1 refused"]);
     }
-    assert_eq!(node.offered("P-8999").view()["remaining"], 1);
+    assert_eq!(node.promotion_by_id("P-8999").view()["remaining"], 1);
 }
 
 #[test]
@@ -223,5 +223,5 @@ fn the_command_reads_from_stdin() {
         .args([binary(), file])
         .env("QIANG_SERVER", node.http_address()));
     assert!(imported.ok().contains("created"), "{imported}");
-    assert_eq!(node.offered("A").view()["remaining"], 1);
+    assert_eq!(node.promotion_by_id("A").view()["remaining"], 1);
 }

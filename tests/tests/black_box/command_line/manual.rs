@@ -4,7 +4,7 @@
 //! A block directly below an `sh` block is the expected output, with the placeholders of
 //! `readme.rs`. In that output, a line that starts with a space continues the previous line.
 
-use qiang_tests::{Authority, Node, Run, binary, matches_printed, run, skip, wait_until};
+use qiang_tests::{Node, Run, TestCa, binary, matches_printed, run, skip, wait_until};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -59,7 +59,7 @@ struct Sandbox {
     /// Addresses that the page prints, each with the address that replaces it.
     addresses: Vec<(&'static str, String)>,
     /// The working directory, which contains `authority.pem`.
-    authority: Authority,
+    authority: TestCa,
     node: Node,
 }
 
@@ -68,7 +68,7 @@ impl Sandbox {
         let node = Node::start();
         Self {
             addresses: vec![("127.0.0.1:7400", node.http_address())],
-            authority: Authority::new(),
+            authority: TestCa::new(),
             node,
         }
     }
@@ -143,7 +143,7 @@ fn the_authentication_example_works_as_printed() {
 fn the_cluster_api_examples_work_as_printed() {
     let mut sandbox = Sandbox::new();
     let mut fifth = Node::builder()
-        .number(5, "a")
+        .node_id(5, "a")
         .join(&sandbox.node.peer_address())
         .prepare();
     fifth.launch(false);

@@ -16,7 +16,8 @@
 //! - A command must exit with 0, unless its output ends with a line such as `# exits with 1`.
 
 use qiang_tests::{
-    Block, Place, Step, Walk, binary, comes_true, free_neighbours, matches_printed, run, wait_until,
+    Block, ClusterPermit, DocExamples, Step, binary, comes_true, free_port_range, matches_printed,
+    run, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs::{self, File};
@@ -46,7 +47,7 @@ fn read(page: &str) -> String {
 
 #[track_caller]
 fn walk_page(page: &'static str) {
-    let walk = Walk::parse(&read(page));
+    let walk = DocExamples::parse(&read(page));
     assert!(
         walk.blocks.iter().any(|block| block.serving),
         "{page} has no `console serving` block that starts a demo"
@@ -102,7 +103,7 @@ struct Reader {
     home: TempDir,
     base_port: u16,
     serving: Vec<Child>,
-    _place: Place,
+    _permit: ClusterPermit,
 }
 
 impl Reader {
@@ -110,9 +111,9 @@ impl Reader {
         Self {
             page,
             home: tempfile::tempdir().expect("a temporary directory"),
-            base_port: free_neighbours(PORTS),
+            base_port: free_port_range(PORTS),
             serving: Vec::new(),
-            _place: Place::take(),
+            _permit: ClusterPermit::acquire(),
         }
     }
 

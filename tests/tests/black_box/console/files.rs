@@ -2,15 +2,15 @@
 //!
 //! Invariant: the page uses only routes that the node has, and contacts no other host.
 
-use qiang_tests::{Answer, Node, Raw};
+use qiang_tests::{Node, RawConnection, Response};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Long enough for a busy machine.
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 
 #[test]
-fn the_console_is_served_with_all_that_it_refers_to() {
+fn the_console_is_served_with_every_file_that_it_references() {
     let node = Node::start();
     let files = files(&node);
     assert!(files.len() > 10, "{:?}", files.keys());
@@ -33,17 +33,17 @@ fn the_console_is_served_with_all_that_it_refers_to() {
 }
 
 #[test]
-fn the_root_leads_to_the_console() {
+fn the_root_redirects_to_the_console() {
     let node = Node::start();
-    let answer = raw(&node, "GET", "/");
-    assert_eq!(answer.status, 302, "{answer}");
-    assert_eq!(answer.header("location"), Some("console"));
+    let response = raw(&node, "GET", "/");
+    assert_eq!(response.status, 302, "{response}");
+    assert_eq!(response.header("location"), Some("console"));
     let page = node.get("/");
     assert_eq!((page.status, page.text), (200, node.get("/console").text));
 }
 
 #[test]
-fn the_console_is_only_read() {
+fn the_console_files_are_read_only() {
     let node = Node::start();
     for path in ["/", "/console", "/console/main.js"] {
         let refused = node.post_text(path, "");
@@ -75,15 +75,15 @@ fn every_request_of_the_console_has_its_route() {
     let files = files(&node);
     let elsewhere = files.iter().filter(|(path, _)| !path.ends_with("/api.js"));
     for (path, file) in elsewhere {
-        assert!(!file.text.contains("fetch("), "{path} asks by itself");
+        assert!(!file.text.contains("fetch("), "{path} calls fetch directly");
     }
     let requests = requests(&files["/console/base/api.js"].text);
     assert!(requests.len() > 15, "{requests:?}");
     for (method, path) in requests {
         // A route lists its allowed methods when it gets any other method.
-        let answer = raw(&node, "OPTIONS", &path);
-        answer.refused(405, "method_not_allowed");
-        let allowed = answer.header("allow").unwrap_or_default();
+        let response = raw(&node, "OPTIONS", &path);
+        response.refused(405, "method_not_allowed");
+        let allowed = response.header("allow").unwrap_or_default();
         assert!(
             allowed.split(", ").any(|allowed| allowed == method),
             "{method} {path}: {allowed}"
@@ -92,7 +92,7 @@ fn every_request_of_the_console_has_its_route() {
 }
 
 /// Fetches the page and every file that it references, directly or indirectly, keyed by path.
-pub(super) fn files(node: &Node) -> BTreeMap<String, Answer> {
+pub(super) fn files(node: &Node) -> BTreeMap<String, Response> {
     let mut files = BTreeMap::new();
     let mut wanted = vec!["/console".to_owned()];
     while let Some(path) = wanted.pop() {
@@ -125,9 +125,9 @@ fn referred(path: &str, text: &str) -> Option<String> {
 /// Extracts the method and path of every `ask(…)` call in a script. Interpolated values become `1`,
 /// and query strings are dropped.
 fn requests(script: &str) -> Vec<(String, String)> {
-    let asked = script.split("ask(\"").skip(1);
-    let request = |asked: &str| {
-        let (method, rest) = asked.split_once("\", `").expect("a method and a path");
+    let call = script.split("ask(\"").skip(1);
+    let request = |call: &str| {
+        let (method, rest) = call.split_once("\", `").expect("a method and a path");
         let (path, _) = rest.split_once('`').expect("the end of a path");
         let (path, _) = path.split_once('?').unwrap_or((path, ""));
         let mut parts = path.split("${");
@@ -142,13 +142,13 @@ fn requests(script: &str) -> Vec<(String, String)> {
             filled.fold(first, |path, part| path + "1" + part),
         )
     };
-    asked.map(request).collect()
+    call.map(request).collect()
 }
 
-fn raw(node: &Node, method: &str, path: &str) -> Answer {
-    let mut connection = Raw::connect(&node.http_address());
+fn raw(node: &Node, method: &str, path: &str) -> Response {
+    let mut connection = RawConnection::connect(&node.http_address());
     connection
         .request(method, path, "")
-        .read(ANSWER_WITHIN)
-        .answer()
+        .read(RESPONSE_WITHIN)
+        .response()
 }

@@ -3,11 +3,11 @@
 use qiang_tests::{Browser, Node};
 use serde_json::json;
 
-const MEANT: &str = "Yes, this is what I mean";
+const CONFIRMATION: &str = "Yes, this is what I mean";
 
 #[test]
 fn a_browser_shows_every_view_in_the_language_that_was_chosen() {
-    let Some(page) = Browser::speaking("de,en") else {
+    let Some(page) = Browser::with_language("de,en") else {
         return;
     };
     let node = Node::start();
@@ -53,7 +53,7 @@ fn a_browser_shows_every_view_in_the_language_that_was_chosen() {
 
 #[test]
 fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
-    let Some(page) = Browser::speaking("en") else {
+    let Some(page) = Browser::with_language("en") else {
         return;
     };
     let node = Node::start();
@@ -74,19 +74,19 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
     page.sees("It has no start").sees("no limit per account");
     page.sees("CN¥19.99, is above the usual price, CN¥9.90");
     // A confirmation does not carry over to changed values.
-    page.press(MEANT)
+    page.press(CONFIRMATION)
         .fill("Starts", "2020-11-11T00:00")
         .press("Create")
         .sees("Its start, 2020-11-11 00:00:00, was");
-    node.offered("tea")
-        .answer()
+    node.promotion_by_id("tea")
+        .response()
         .refused(404, "promotion_not_found");
 
     page.fill("Starts", "2099-11-11T20:00")
         .fill("Usual price", "29")
         .fill("Per account (pin)", "1");
     page.press("Create").sees("Sale price CN¥19.99");
-    let tea = node.offered("tea").view();
+    let tea = node.promotion_by_id("tea").view();
     assert_eq!(tea["starts_at"], "2099-11-11T12:00:00.000Z");
     assert_eq!(tea["sku_ids"], json!(["红色-XL", "2", "3"]));
     assert_eq!(tea["price"]["promotion_cents"], 1999);
@@ -99,15 +99,17 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
     page.fill("Promotion id", "tea-2")
         .press("Create")
         .sees("Starts 2099-11-11 00:00:00");
-    let copy = node.offered("tea-2").view();
-    for member in ["quantity", "sku_ids", "price", "limits", "channels"] {
-        assert_eq!(copy[member], tea[member], "{member}");
+    let copy = node.promotion_by_id("tea-2").view();
+    for field in ["quantity", "sku_ids", "price", "limits", "channels"] {
+        assert_eq!(copy[field], tea[field], "{field}");
     }
     page.press("Change")
         .fill("Sale price", "25")
         .press("Save")
         .sees("rises from CN¥19.99 to CN¥25.00");
-    page.press(MEANT).press("Save").sees("Sale price CN¥25.00");
+    page.press(CONFIRMATION)
+        .press("Save")
+        .sees("Sale price CN¥25.00");
 
     page.press("Promotions").sees("Starts tea scheduled");
     page.fill("Order", "earliest")
@@ -122,7 +124,7 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
 #[test]
 fn orders_and_sales_are_corrected_without_undoing_what_others_did() {
     const ORDER: &str = "gid://shop/Order/#1?a=+";
-    let Some(page) = Browser::speaking("en") else {
+    let Some(page) = Browser::with_language("en") else {
         return;
     };
     let node = Node::start();
@@ -171,8 +173,8 @@ fn orders_and_sales_are_corrected_without_undoing_what_others_did() {
 }
 
 #[test]
-fn a_duplicate_lasts_as_long_as_its_model_and_takes_no_sku_that_has_lost_digits() {
-    let Some(page) = Browser::speaking("en") else {
+fn a_duplicate_keeps_the_duration_of_the_original_and_rejects_truncated_skus() {
+    let Some(page) = Browser::with_language("en") else {
         return;
     };
     let node = Node::start();

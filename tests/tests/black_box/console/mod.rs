@@ -1,7 +1,7 @@
 //! The web console: its files, its translations, and user workflows in a browser.
 
-mod bad_night;
 mod files;
 mod forms;
+mod outages;
 mod sale;
-mod texts;
+mod translations;

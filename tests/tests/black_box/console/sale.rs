@@ -10,8 +10,8 @@ use std::time::Duration;
 const SPREADSHEET: &[u8] = include_bytes!("sale.gbk.csv");
 
 #[test]
-fn a_sale_is_prepared_from_a_spreadsheet_and_the_page_tells_when_it_sold_out() {
-    let Some(page) = Browser::speaking("zh-CN") else {
+fn a_sale_is_imported_from_a_spreadsheet_and_the_page_shows_when_it_sold_out() {
+    let Some(page) = Browser::with_language("zh-CN") else {
         return;
     };
     let node = Node::start();
@@ -34,7 +34,7 @@ fn a_sale_is_prepared_from_a_spreadsheet_and_the_page_tells_when_it_sold_out() {
         .press("创建")
         .sees("2 个已创建 · 1 行有误");
     assert_eq!(
-        node.offered("tea").view()["starts_at"],
+        node.promotion_by_id("tea").view()["starts_at"],
         "2099-11-10T16:00:00.000Z"
     );
 
@@ -81,7 +81,7 @@ fn a_sale_is_prepared_from_a_spreadsheet_and_the_page_tells_when_it_sold_out() {
 #[test]
 fn every_column_of_the_template_is_read_in_both_languages() {
     const ROW: &str = "tea,Tea,5,2099-11-11 00:00,2099-11-12 00:00,1,1,29,19,100\n";
-    let Some(page) = Browser::speaking("en") else {
+    let Some(page) = Browser::with_language("en") else {
         return;
     };
     let node = Node::start();
@@ -103,7 +103,7 @@ fn every_column_of_the_template_is_read_in_both_languages() {
 fn the_preview_has_times_and_money_as_the_file_means_them() {
     const FILE: &[u8] =
         b"id,quantity,start,original price,sale price\ntea,5,2099-11-11 00:00,29,19\n";
-    let Some(page) = Browser::speaking("en") else {
+    let Some(page) = Browser::with_language("en") else {
         return;
     };
     let node = Node::start();

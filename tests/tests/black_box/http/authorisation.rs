@@ -3,7 +3,7 @@
 //!
 //! Invariant: an unauthorised request changes nothing, and no token is ever printed.
 
-use qiang_tests::{Answer, Client, Node, Raw, Run, binary, run, wait_until};
+use qiang_tests::{Client, Node, RawConnection, Response, Run, binary, run, wait_until};
 use serde_json::json;
 use std::fs;
 use std::process::Command;
@@ -14,7 +14,7 @@ const ADMIN: &str = "admin-0123456789abcdef0123456789abcdef";
 const WRONG: &str = "wrong-0123456789abcdef0123456789abcdef";
 
 /// Long enough for a busy machine.
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 
@@ -59,7 +59,7 @@ const FOR_ADMINS: [(&str, &str); 16] = [
 ];
 
 /// A node with a token for each role.
-fn guarded() -> Node {
+fn node_with_tokens() -> Node {
     Node::builder()
         .env("QIANG_HTTP__CLIENT_TOKENS", CLIENT)
         .env("QIANG_HTTP__ADMIN_TOKENS", ADMIN)
@@ -69,7 +69,7 @@ fn guarded() -> Node {
 /// Sends a request with an invalid or empty body, so that it has no effect even if it is
 /// authorised.
 #[track_caller]
-fn ask(client: &Client, method: &str, path: &str) -> Answer {
+fn ask(client: &Client, method: &str, path: &str) -> Response {
     match method {
         "GET" => client.get(path),
         "DELETE" => client.delete(path),
@@ -80,26 +80,26 @@ fn ask(client: &Client, method: &str, path: &str) -> Answer {
 }
 
 #[track_caller]
-fn unauthorised(answer: &Answer) {
-    answer.refused(401, "unauthorised");
-    assert_eq!(answer.header("www-authenticate"), Some("Bearer"));
+fn unauthorised(response: &Response) {
+    response.refused(401, "unauthorised");
+    assert_eq!(response.header("www-authenticate"), Some("Bearer"));
 }
 
 #[test]
-fn every_route_asks_for_the_token_of_its_role() {
-    let node = guarded();
-    let (client, admin) = (node.showing(CLIENT), node.showing(ADMIN));
+fn every_route_requires_the_token_of_its_role() {
+    let node = node_with_tokens();
+    let (client, admin) = (node.with_token(CLIENT), node.with_token(ADMIN));
     admin.promotion("A").create();
     let routes = FOR_CLIENTS.iter().chain(&FOR_ADMINS);
     for (method, path) in routes {
         unauthorised(&ask(&node, method, path));
-        unauthorised(&ask(&node.showing(WRONG), method, path));
-        let answer = ask(&admin, method, path);
-        assert!(![401, 403].contains(&answer.status), "{answer}");
+        unauthorised(&ask(&node.with_token(WRONG), method, path));
+        let response = ask(&admin, method, path);
+        assert!(![401, 403].contains(&response.status), "{response}");
     }
     for (method, path) in FOR_CLIENTS {
-        let answer = ask(&client, method, path);
-        assert!(![401, 403].contains(&answer.status), "{answer}");
+        let response = ask(&client, method, path);
+        assert!(![401, 403].contains(&response.status), "{response}");
     }
     for (method, path) in FOR_ADMINS {
         ask(&client, method, path).refused(403, "forbidden");
@@ -107,8 +107,8 @@ fn every_route_asks_for_the_token_of_its_role() {
 }
 
 #[test]
-fn health_needs_no_token_and_what_does_not_exist_is_told_to_everybody() {
-    let node = guarded();
+fn health_checks_and_unknown_routes_need_no_token() {
+    let node = node_with_tokens();
     assert_eq!(node.get("/livez").status, 200);
     assert_eq!(node.get("/readyz").status, 200);
     node.get("/nowhere").refused(404, "not_found");
@@ -116,14 +116,14 @@ fn health_needs_no_token_and_what_does_not_exist_is_told_to_everybody() {
 }
 
 #[test]
-fn without_tokens_a_page_of_another_site_reads_at_most() {
+fn without_tokens_a_cross_site_request_can_only_read() {
     let node = Node::start();
     node.promotion("A").create();
     let ask = |method: &str, path: &str, site: &str| {
-        let mut connection = Raw::connect(&node.http_address());
+        let mut connection = RawConnection::connect(&node.http_address());
         let head = format!("{method} {path} HTTP/1.1\r\nhost: node\r\nsec-fetch-site: {site}\r\n");
         connection.send(head + "content-length: 0\r\n\r\n");
-        connection.read(ANSWER_WITHIN).answer()
+        connection.read(RESPONSE_WITHIN).response()
     };
     let stop = "/v1/promotions/A/stop";
     ask("POST", stop, "cross-site").refused(403, "foreign_page");
@@ -133,17 +133,17 @@ fn without_tokens_a_page_of_another_site_reads_at_most() {
 }
 
 /// Sends a `POST` with exactly these headers.
-fn post_with(node: &Node, path: &str, headers: &str, body: &str) -> Answer {
-    let mut connection = Raw::connect(&node.http_address());
+fn post_with(node: &Node, path: &str, headers: &str, body: &str) -> Response {
+    let mut connection = RawConnection::connect(&node.http_address());
     let length = body.len();
     connection.send(format!(
         "POST {path} HTTP/1.1\r\n{headers}\r\ncontent-length: {length}\r\n\r\n{body}"
     ));
-    connection.read(ANSWER_WITHIN).answer()
+    connection.read(RESPONSE_WITHIN).response()
 }
 
 #[test]
-fn without_tokens_a_page_of_another_origin_changes_nothing_where_its_browser_says_no_more() {
+fn without_tokens_a_foreign_origin_header_blocks_writes() {
     let node = Node::start();
     node.promotion("A").create();
     let grab = r#"{"order_id":"o-1","pin":"alice","ip":"203.0.113.9","channel":"app","items":[{"promotion_id":"A","quantity":1}]}"#;
@@ -154,7 +154,7 @@ fn without_tokens_a_page_of_another_origin_changes_nothing_where_its_browser_say
             post_with(&node, path, &headers, body).refused(403, "foreign_page");
         }
     }
-    assert_eq!(node.offered("A").remaining(), 100);
+    assert_eq!(node.promotion_by_id("A").remaining(), 100);
     for (path, body) in changes {
         let headers = "host: node:7400\r\norigin: http://node:7400";
         post_with(&node, path, headers, body).expect(200);
@@ -165,8 +165,8 @@ fn without_tokens_a_page_of_another_origin_changes_nothing_where_its_browser_say
 
 #[test]
 fn with_a_token_a_gateway_may_send_any_host_and_origin() {
-    let node = guarded();
-    node.showing(ADMIN).promotion("A").create();
+    let node = node_with_tokens();
+    node.with_token(ADMIN).promotion("A").create();
     for host in ["qiang_backend", "shop.example"] {
         let headers = format!(
             "host: {host}\r\norigin: http://office.example\r\nauthorization: Bearer {ADMIN}"
@@ -177,17 +177,20 @@ fn with_a_token_a_gateway_may_send_any_host_and_origin() {
 
 #[test]
 fn a_grab_without_a_token_takes_nothing_however_large_it_is() {
-    let node = guarded();
-    let admin = node.showing(ADMIN);
+    let node = node_with_tokens();
+    let admin = node.with_token(ADMIN);
     admin.promotion("A").quantity(10).create();
-    unauthorised(&node.grab("o-1", "alice").of("A", 1).answer());
+    unauthorised(&node.grab("o-1", "alice").of("A", 1).response());
     // This is more than a node buffers of a body, but the response must still arrive.
     let large = " ".repeat(900_000);
     unauthorised(&node.post_text("/v1/grabs", &large));
-    admin.order("o-1").answer().refused(404, "order_not_found");
-    let client = node.showing(CLIENT);
+    admin
+        .order("o-1")
+        .response()
+        .refused(404, "order_not_found");
+    let client = node.with_token(CLIENT);
     client.grab("o-1", "alice").of("A", 1).granted();
-    assert_eq!(client.offered("A").remaining(), 9);
+    assert_eq!(client.promotion_by_id("A").remaining(), 9);
 }
 
 #[test]
@@ -200,30 +203,32 @@ fn tokens_are_rotated_while_the_node_sells() {
         .env("QIANG_HTTP__CLIENT_TOKENS", &format!("@{}", file.display()))
         .env("QIANG_HTTP__ADMIN_TOKENS", ADMIN)
         .start();
-    node.showing(ADMIN).promotion("A").create();
-    let (old, new) = (node.showing(CLIENT), node.showing(WRONG));
+    node.with_token(ADMIN).promotion("A").create();
+    let (old, new) = (node.with_token(CLIENT), node.with_token(WRONG));
     old.grab("o-1", "alice").of("A", 1).granted();
-    unauthorised(&new.grab("o-2", "alice").of("A", 1).answer());
+    unauthorised(&new.grab("o-2", "alice").of("A", 1).response());
 
-    let knows = |client: &Client, known: bool| {
-        wait_until(RENEWED_WITHIN, "the tokens of the file count", || {
-            let answer = client.get("/v1/promotions/A");
+    let wait_for_token = |client: &Client, known: bool| {
+        wait_until(RENEWED_WITHIN, "the token file is reloaded", || {
+            let response = client.get("/v1/promotions/A");
             let expected = if known { 200 } else { 401 };
-            (answer.status == expected).then_some(()).ok_or(answer.text)
+            (response.status == expected)
+                .then_some(())
+                .ok_or(response.text)
         });
     };
     write(&[CLIENT, WRONG]);
-    node.hang_up();
-    knows(&new, true);
+    node.send_sighup();
+    wait_for_token(&new, true);
     old.grab("o-3", "alice").of("A", 1).granted();
     write(&[WRONG]);
-    node.hang_up();
-    knows(&old, false);
+    node.send_sighup();
+    wait_for_token(&old, false);
     new.grab("o-4", "alice").of("A", 1).granted();
 
     // An invalid token file is logged and leaves the current tokens in effect.
     write(&["short"]);
-    node.hang_up();
+    node.send_sighup();
     wait_until(RENEWED_WITHIN, "a line in the log", || {
         let log = node.log();
         log.contains("stay as they were").then_some(()).ok_or(log)
@@ -233,22 +238,22 @@ fn tokens_are_rotated_while_the_node_sells() {
 }
 
 #[test]
-fn with_tokens_every_address_is_served_and_the_log_says_what_is_read_on_the_way() {
+fn with_tokens_a_public_address_is_served_and_the_log_warns_of_plaintext() {
     let node = Node::builder()
         .public()
         .env("QIANG_HTTP__ADMIN_TOKENS", ADMIN)
         .start();
     assert!(node.log().contains("tokens travel in the clear"));
-    let admin = node.showing(ADMIN);
+    let admin = node.with_token(ADMIN);
     admin.promotion("A").create();
     // The node advertises a reachable address, not 0.0.0.0.
     let cluster = admin.get("/v1/cluster").expect(200);
-    let told = cluster["nodes"][0]["http_address"].as_str();
-    assert_eq!(told, Some(&*node.http_address()), "{cluster}");
+    let reported = cluster["nodes"][0]["http_address"].as_str();
+    assert_eq!(reported, Some(&*node.http_address()), "{cluster}");
 }
 
 #[test]
-fn tokens_that_cannot_be_used_are_named_and_not_shown_before_anything_is_begun() {
+fn invalid_tokens_stop_the_start_and_are_not_printed() {
     let clients = "QIANG_HTTP__CLIENT_TOKENS";
     let cases = [
         (clients, "0123456789abcdef", "16 characters"),
@@ -276,8 +281,8 @@ fn tokens_that_cannot_be_used_are_named_and_not_shown_before_anything_is_begun()
 }
 
 #[test]
-fn the_command_line_shows_its_token_and_ends_with_4_where_it_is_not_enough() {
-    let node = guarded();
+fn the_command_line_sends_its_token_and_exits_with_4_if_it_is_rejected() {
+    let node = node_with_tokens();
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = home.path().join("token");
     fs::write(&file, format!("{ADMIN}\n")).expect("written");
@@ -287,30 +292,30 @@ fn the_command_line_shows_its_token_and_ends_with_4_where_it_is_not_enough() {
         .fails_naming(4, &["unauthorised", "--token"]);
     node.cli(&["promo", "list", "--token", WRONG])
         .fails_naming(4, &["unauthorised"]);
-    node.cli_showing(&in_file, &["promo", "create", "A", "--quantity", "3"])
+    node.cli_with_token(&in_file, &["promo", "create", "A", "--quantity", "3"])
         .ok();
     let grab = [
         "grab", "--order", "o-1", "--pin", "alice", "--ip", "::1", "A:1",
     ];
-    node.cli_showing(CLIENT, &grab).ok();
-    node.cli_showing(CLIENT, &["promo", "stop", "A"])
+    node.cli_with_token(CLIENT, &grab).ok();
+    node.cli_with_token(CLIENT, &["promo", "stop", "A"])
         .fails_naming(4, &["forbidden"]);
     // A flag overrides the environment.
-    node.cli_showing(CLIENT, &["promo", "stop", "A", "--token", ADMIN])
+    node.cli_with_token(CLIENT, &["promo", "stop", "A", "--token", ADMIN])
         .ok();
     // Commands that stream their response use a different code path.
     let backup = home.path().join("backup");
-    let backup = backup.to_str().expect("a plain path");
-    node.cli_showing(ADMIN, &["raft", "snapshot", "save", backup])
+    let backup = backup.to_str().expect("a UTF-8 path");
+    node.cli_with_token(ADMIN, &["raft", "snapshot", "save", backup])
         .ok();
-    node.cli_showing(ADMIN, &["flows", "verify"]).ok();
+    node.cli_with_token(ADMIN, &["flows", "verify"]).ok();
 }
 
 #[test]
-fn printed_settings_and_complaints_about_a_file_show_no_token() {
+fn printed_settings_and_file_errors_contain_no_token() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = home.path().join("node.toml");
-    let path = file.to_str().expect("a plain path");
+    let path = file.to_str().expect("a UTF-8 path");
     let qiang = |arguments: &[&str]| -> Run {
         let run = run(Command::new(binary())
             .args(arguments)

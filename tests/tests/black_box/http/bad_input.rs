@@ -22,16 +22,19 @@ impl Untouched {
             .rate(3_600_000, 1_000_000)
             .create();
         node.grab("held", "alice").of("A", 1).granted();
-        let view = without_attempts(node.offered("A").view());
-        let flows = moving_flows(&node);
+        let view = without_attempts(node.promotion_by_id("A").view());
+        let flows = business_flows(&node);
         Self { node, view, flows }
     }
 
     /// Asserts that the promotion and its flows are unchanged, and that the node still grants.
     #[track_caller]
     fn is_unchanged(&self) {
-        assert_eq!(without_attempts(self.node.offered("A").view()), self.view);
-        assert_eq!(moving_flows(&self.node), self.flows);
+        assert_eq!(
+            without_attempts(self.node.promotion_by_id("A").view()),
+            self.view
+        );
+        assert_eq!(business_flows(&self.node), self.flows);
         self.node.grab("held", "alice").of("A", 1).replayed();
         self.node.grab("fresh", "bob").of("A", 1).granted();
     }
@@ -43,11 +46,11 @@ fn without_attempts(mut view: Value) -> Value {
     view
 }
 
-fn moving_flows(node: &Node) -> usize {
+fn business_flows(node: &Node) -> usize {
     let flows = node.flows(shard_of("A"));
     flows
         .iter()
-        .filter(|flow| flow.kind != qiang_tests::Kind::Other)
+        .filter(|flow| flow.kind != qiang_tests::FlowKind::Other)
         .count()
 }
 
@@ -59,8 +62,8 @@ fn grab() -> Value {
 /// A valid grab with one field replaced.
 fn with(pointer: &str, value: Value) -> Value {
     let mut body = grab();
-    let (parent, member) = pointer.rsplit_once('/').expect("a pointer to a member");
-    body.pointer_mut(parent).expect("the parent exists")[member] = value;
+    let (parent, field_name) = pointer.rsplit_once('/').expect("a pointer to a member");
+    body.pointer_mut(parent).expect("the parent exists")[field_name] = value;
     body
 }
 
@@ -75,7 +78,7 @@ fn invalid_grab_is_rejected_and_changes_nothing() {
         ("channel", with("/channel", json!(1))),
         ("promotion_id", with("/items/0/promotion_id", json!(long))),
     ] {
-        untouched.node.post("/v1/grabs", &body).bad(field);
+        untouched.node.post("/v1/grabs", &body).invalid_field(field);
     }
     untouched.is_unchanged();
 }
@@ -92,7 +95,7 @@ fn ids_of_64_bytes_with_every_allowed_byte_are_fine() {
 }
 
 #[test]
-fn what_is_not_json_is_refused() {
+fn a_body_that_is_not_json_is_refused() {
     let untouched = Untouched::start();
     let node = &untouched.node;
     for body in [
@@ -122,13 +125,15 @@ fn invalid_promotion_is_rejected_and_not_created() {
     let bad_offset = node
         .promotion("B")
         .with("starts_at", "2030-01-01T00:00:00+25:00");
-    bad_offset.answer().bad("starts_at");
-    node.promotion("a\nb").answer().bad("promotion_id");
+    bad_offset.response().invalid_field("starts_at");
+    node.promotion("a\nb")
+        .response()
+        .invalid_field("promotion_id");
     let repeated_field = r#"{"promotion_id":"B","quantity":1,"quantity":2}"#;
     node.post_text("/v1/promotions", repeated_field)
-        .bad("quantity");
-    node.offered("B")
-        .answer()
+        .invalid_field("quantity");
+    node.promotion_by_id("B")
+        .response()
         .refused(404, "promotion_not_found");
     untouched.is_unchanged();
 }
@@ -136,9 +141,10 @@ fn invalid_promotion_is_rejected_and_not_created() {
 #[test]
 fn invalid_promotion_change_is_rejected_and_changes_nothing() {
     let untouched = Untouched::start();
-    let sale = untouched.node.offered("A");
-    sale.patch(&json!({"remaining": 5})).bad("remaining");
-    sale.patch(&json!({"title": 5})).bad("title");
+    let sale = untouched.node.promotion_by_id("A");
+    sale.patch(&json!({"remaining": 5}))
+        .invalid_field("remaining");
+    sale.patch(&json!({"title": 5})).invalid_field("title");
     sale.patch(&json!({"add_quantity": -10}))
         .refused(409, "insufficient_remaining");
     untouched.is_unchanged();
@@ -150,7 +156,7 @@ fn an_end_before_the_start_is_refused_in_a_change_too() {
     let sale = node.promotion("A").starts_in_ms(3_600_000).create();
     let before = sale.view();
     sale.patch(&json!({"ends_at": rfc3339(1_800_000)}))
-        .bad("ends_at");
+        .invalid_field("ends_at");
     assert_eq!(sale.view(), before);
 }
 
@@ -160,16 +166,19 @@ fn bad_ids_in_paths_and_queries_are_named() {
     node.promotion("A").create();
     let long = "x".repeat(129);
     for id in [long.as_str(), "a%20", "a%0Ab", "a%00b", "%ff"] {
-        node.get(&format!("/v1/orders/{id}")).bad("order_id");
+        node.get(&format!("/v1/orders/{id}"))
+            .invalid_field("order_id");
         node.post_text(&format!("/v1/orders/{id}/confirm"), "")
-            .bad("order_id");
+            .invalid_field("order_id");
         node.get(&format!("/v1/promotions/{id}"))
-            .bad("promotion_id");
+            .invalid_field("promotion_id");
         node.get(&format!("/v1/orders/o-1?promotion_id={id}"))
-            .bad("promotion_id");
+            .invalid_field("promotion_id");
     }
-    node.get("/v1/orders/o-1?promotion=A").bad("promotion");
-    node.get("/v1/promotions?after=a%0Ab").bad("after");
+    node.get("/v1/orders/o-1?promotion=A")
+        .invalid_field("promotion");
+    node.get("/v1/promotions?after=a%0Ab")
+        .invalid_field("after");
 }
 
 #[test]
@@ -199,7 +208,7 @@ fn unknown_routes_are_not_found() {
 }
 
 #[test]
-fn a_wrong_method_is_told_which_are_allowed() {
+fn a_wrong_method_gets_the_list_of_allowed_methods() {
     let node = Node::start();
     let cases = [
         ("GET", "/v1/grabs", "POST"),
@@ -220,21 +229,21 @@ fn a_wrong_method_is_told_which_are_allowed() {
         ("POST", "/v1/cluster", "GET"),
     ];
     for (method, path, allowed) in cases {
-        let answer = match method {
+        let response = match method {
             "GET" => node.get(path),
             "DELETE" => node.delete(path),
             "PUT" => node.put(path, &json!({})),
             _ => node.post(path, &json!({})),
         };
-        answer.problem(405);
-        let mut allow: Vec<&str> = answer
+        response.problem(405);
+        let mut allow: Vec<&str> = response
             .header("allow")
-            .unwrap_or_else(|| panic!("no Allow: {answer}"))
+            .unwrap_or_else(|| panic!("no Allow: {response}"))
             .split(',')
             .map(str::trim)
             .filter(|method| *method != "HEAD" && *method != "OPTIONS")
             .collect();
         allow.sort_unstable();
-        assert_eq!(allow.join(", "), allowed, "{answer}");
+        assert_eq!(allow.join(", "), allowed, "{response}");
     }
 }

@@ -2,24 +2,24 @@
 //!
 //! Invariant: the only plaintext that the node sends is the `tls_required` error.
 
-use qiang_tests::{Authority, Builder, Node, Raw, RawAnswer, Run, wait_until};
+use qiang_tests::{Node, NodeBuilder, RawConnection, RawRead, Run, TestCa, wait_until};
 use std::fs;
 use std::time::{Duration, Instant};
 
 const TOKEN: &str = "admin-0123456789abcdef0123456789abcdef";
 
 /// Long enough for any response that should be immediate.
-const AT_ONCE: Duration = Duration::from_secs(5);
+const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
 
 /// Long enough for a start on a loaded machine.
 const WITHIN: Duration = Duration::from_mins(1);
 
 /// The start of a TLS handshake record that is never completed.
-const BEGUN: &[u8] = b"\x16\x03\x01\x02\x00\x01";
+const PARTIAL_HANDSHAKE: &[u8] = b"\x16\x03\x01\x02\x00\x01";
 
 /// Starts a node with a certificate from `authority`, and waits until it serves over TLS.
 #[track_caller]
-fn start(authority: &Authority, node: Builder) -> Node {
+fn start(authority: &TestCa, node: NodeBuilder) -> Node {
     let mut node = node
         .env("QIANG_HTTP__TLS_CERTIFICATE", &authority.file("node.pem"))
         .env("QIANG_HTTP__TLS_KEY", &authority.file("node.key"))
@@ -27,7 +27,7 @@ fn start(authority: &Authority, node: Builder) -> Node {
         .prepare();
     node.launch(true);
     wait_until(WITHIN, "the node takes a promotion over TLS", || {
-        secured(
+        cli_over_tls(
             &node,
             authority,
             &["promo", "create", "A", "--quantity", "9"],
@@ -39,26 +39,27 @@ fn start(authority: &Authority, node: Builder) -> Node {
 
 /// Runs `qiang ARGUMENTS` over TLS, trusting `authority`.
 #[track_caller]
-fn secured(node: &Node, authority: &Authority, arguments: &[&str]) -> Run {
+fn cli_over_tls(node: &Node, authority: &TestCa, arguments: &[&str]) -> Run {
     let server = format!("https://{}", node.http_address());
     let authority = authority.file("authority.pem");
     let common = ["--server", &server, "--ca", &authority];
-    node.cli_showing(TOKEN, &[arguments, &common].concat())
+    node.cli_with_token(TOKEN, &[arguments, &common].concat())
 }
 
 #[test]
-fn who_trusts_the_authority_is_served_and_nobody_else_sends_a_token() {
-    let authority = Authority::new();
+fn only_a_client_that_trusts_the_ca_connects_and_sends_its_token() {
+    let authority = TestCa::new();
     let node = start(&authority, Node::builder());
     assert!(!node.log().contains("in the clear"), "{}", node.log());
-    secured(&node, &authority, &["promo", "get", "A"]).ok();
-    let stranger = Authority::new();
-    secured(&node, &stranger, &["promo", "get", "A"]).fails_naming(3, &["certificate", "--ca"]);
+    cli_over_tls(&node, &authority, &["promo", "get", "A"]).ok();
+    let stranger = TestCa::new();
+    cli_over_tls(&node, &stranger, &["promo", "get", "A"])
+        .fails_naming(3, &["certificate", "--ca"]);
     // Use a host name that is not in the certificate.
     let elsewhere = node.http_address().replace("127.0.0.1", "localhost");
     let elsewhere = format!("https://{elsewhere}");
     let ca = authority.file("authority.pem");
-    node.cli_showing(
+    node.cli_with_token(
         TOKEN,
         &["promo", "list", "--server", &elsewhere, "--ca", &ca],
     )
@@ -66,95 +67,90 @@ fn who_trusts_the_authority_is_served_and_nobody_else_sends_a_token() {
 }
 
 #[test]
-fn plain_http_is_told_that_tls_is_spoken_here() {
-    let authority = Authority::new();
+fn plain_http_on_the_tls_port_gets_tls_required() {
+    let authority = TestCa::new();
     let node = start(&authority, Node::builder());
-    let mut plain = Raw::connect(&node.http_address());
+    let mut plain = RawConnection::connect(&node.http_address());
     plain.request("GET", "/v1/promotions/A", "");
-    let answer = plain.read(AT_ONCE).answer();
-    answer.refused(400, "tls_required");
-    node.cli_showing(TOKEN, &["promo", "get", "A"])
+    let response = plain.read(RESPONSE_WITHIN).response();
+    response.refused(400, "tls_required");
+    node.cli_with_token(TOKEN, &["promo", "get", "A"])
         .fails_naming(2, &["tls_required", "https://"]);
     // The opposite case: a TLS client and a plaintext server.
     let plain = Node::start();
-    secured(&plain, &authority, &["promo", "list"]).fails_naming(3, &["does not answer in TLS"]);
+    cli_over_tls(&plain, &authority, &["promo", "list"])
+        .fails_naming(3, &["does not answer in TLS"]);
 }
 
 #[test]
-fn who_never_ends_a_handshake_holds_a_connection_no_longer_than_a_slow_request() {
-    let authority = Authority::new();
+fn an_unfinished_handshake_times_out_like_a_slow_request() {
+    let authority = TestCa::new();
     let node = Node::builder()
         .env("QIANG_HTTP__HEADER_TIMEOUT_MS", "1000")
         .env("QIANG_HTTP__CONNECTIONS_MAX", "4");
     let node = start(&authority, node);
     let began = Instant::now();
     let begin = |bytes: &[u8]| {
-        let mut slow = Raw::connect(&node.http_address());
+        let mut slow = RawConnection::connect(&node.http_address());
         slow.send(bytes);
         slow
     };
     // The last connection sends nothing.
-    for mut slow in [BEGUN, BEGUN, BEGUN, b""].map(begin) {
-        if let RawAnswer::Silent(_) = slow.read(AT_ONCE) {
+    for mut slow in [PARTIAL_HANDSHAKE, PARTIAL_HANDSHAKE, PARTIAL_HANDSHAKE, b""].map(begin) {
+        if let RawRead::Silent(_) = slow.read(RESPONSE_WITHIN) {
             panic!("kept open for {:?}", began.elapsed());
         }
     }
-    wait_until(AT_ONCE, "others are served", || {
-        secured(&node, &authority, &["promo", "get", "A"]).if_ok()
+    wait_until(RESPONSE_WITHIN, "other clients are served", || {
+        cli_over_tls(&node, &authority, &["promo", "get", "A"]).if_ok()
     });
 }
 
 #[test]
-fn a_renewed_certificate_is_shown_without_a_restart() {
-    let (authority, next) = (Authority::new(), Authority::new());
+fn a_renewed_certificate_is_served_without_a_restart() {
+    let (authority, next) = (TestCa::new(), TestCa::new());
     let node = start(&authority, Node::builder());
     for name in ["node.pem", "node.key"] {
         fs::copy(next.file(name), authority.file(name)).expect("copied");
     }
-    node.hang_up();
-    wait_until(AT_ONCE, "the new certificate is shown", || {
-        secured(&node, &next, &["promo", "get", "A"]).if_ok()
+    node.send_sighup();
+    wait_until(RESPONSE_WITHIN, "the new certificate is served", || {
+        cli_over_tls(&node, &next, &["promo", "get", "A"]).if_ok()
     });
 }
 
 #[test]
-fn a_certificate_that_has_expired_or_is_another_hosts_does_not_take_the_place_of_a_good_one() {
-    let authority = Authority::new();
+fn an_expired_or_wrong_host_certificate_does_not_replace_a_valid_one() {
+    let authority = TestCa::new();
     let node = start(&authority, Node::builder());
     for (next, why) in [
-        (
-            Authority::issuing("127.0.0.1", 2020),
-            "expired at 2020-01-01",
-        ),
-        (
-            Authority::issuing("other.example", 4000),
-            "not for 127.0.0.1",
-        ),
+        (TestCa::for_host("127.0.0.1", 2020), "expired at 2020-01-01"),
+        (TestCa::for_host("other.example", 4000), "not for 127.0.0.1"),
     ] {
         for name in ["node.pem", "node.key"] {
             fs::copy(next.file(name), authority.file(name)).expect("copied");
         }
-        node.hang_up();
-        says(&node, why);
-        secured(&node, &authority, &["promo", "get", "A"]).ok();
+        node.send_sighup();
+        wait_for_log(&node, why);
+        cli_over_tls(&node, &authority, &["promo", "get", "A"]).ok();
     }
 }
 
 #[test]
-fn a_node_starts_with_a_certificate_that_has_expired_and_says_so() {
-    let authority = Authority::issuing("127.0.0.1", 2020);
+fn a_node_starts_with_an_expired_certificate_and_logs_a_warning() {
+    let authority = TestCa::for_host("127.0.0.1", 2020);
     let mut node = Node::builder()
         .env("QIANG_HTTP__TLS_CERTIFICATE", &authority.file("node.pem"))
         .env("QIANG_HTTP__TLS_KEY", &authority.file("node.key"))
         .prepare();
     node.launch(true);
-    says(&node, "expired at 2020-01-01");
-    node.hang_up();
-    says(&node, "were read again");
+    wait_for_log(&node, "expired at 2020-01-01");
+    node.send_sighup();
+    wait_for_log(&node, "were read again");
 }
 
 #[track_caller]
-fn says(node: &Node, text: &str) {
+fn wait_for_log(node: &Node, text: &str) {
     wait_until(WITHIN / 4, text, || {
         let log = node.log();
         log.contains(text).then_some(()).ok_or(log)
@@ -162,8 +158,8 @@ fn says(node: &Node, text: &str) {
 }
 
 #[test]
-fn a_certificate_that_cannot_be_used_is_named_before_anything_is_begun() {
-    let (authority, other) = (Authority::new(), Authority::new());
+fn an_unusable_certificate_stops_the_start_and_is_named() {
+    let (authority, other) = (TestCa::new(), TestCa::new());
     let (certificate, key) = (authority.file("node.pem"), authority.file("node.key"));
     let strange_key = other.file("node.key");
     let cases = [

@@ -15,16 +15,16 @@ fn a_serving_node_is_alive_and_ready() {
 }
 
 #[test]
-fn whether_a_node_should_get_traffic_is_an_exit_code() {
+fn the_health_command_reports_readiness_in_its_exit_code() {
     let mut node = Node::start();
     assert_eq!(node.cli(&["health"]).ok(), "ready\n");
     // This node is alive, but has not been added to the cluster.
     let mut waiting = Node::builder()
-        .number(2, "b")
+        .node_id(2, "b")
         .join(&node.peer_address())
         .prepare();
     waiting.launch(false);
-    wait_until(Duration::from_secs(30), "the second node answers", || {
+    wait_until(Duration::from_secs(30), "the second node responds", || {
         waiting.cli(&["health", "--live"]).if_ok()
     });
     waiting.cli(&["health"]).fails_naming(6, &["add-node"]);
@@ -35,13 +35,13 @@ fn whether_a_node_should_get_traffic_is_an_exit_code() {
 }
 
 #[test]
-fn a_node_has_no_huge_pages_of_which_it_uses_little() {
+fn a_node_disables_transparent_huge_pages() {
     let node = Node::start();
     assert_ne!(node.may_have_huge_pages(), Some(true));
 }
 
 #[test]
-fn a_node_that_says_it_is_ready_takes_the_first_write_of_every_shard() {
+fn a_ready_node_accepts_the_first_write_on_every_shard() {
     let promotions: Vec<String> = (0..SHARDS).map(|shard| id_on_shard("P", shard)).collect();
     // Start several nodes at once, because startup races show on a busy machine.
     std::thread::scope(|scope| {
@@ -118,18 +118,18 @@ fn samples(page: &str) -> BTreeMap<String, f64> {
 }
 
 #[test]
-fn metrics_count_what_was_granted_and_what_was_refused() {
+fn metrics_count_granted_and_rejected_grabs() {
     let node = Node::start();
     node.promotion("A").quantity(3).create();
     let page = |node: &Node| {
-        let answer = node.get("/metrics");
-        assert_eq!(answer.status, 200, "{answer}");
-        let media = answer.header("content-type").unwrap_or_default();
+        let response = node.get("/metrics");
+        assert_eq!(response.status, 200, "{response}");
+        let media = response.header("content-type").unwrap_or_default();
         assert!(
             media.starts_with("text/plain") || media.starts_with("application/openmetrics-text"),
             "{media}"
         );
-        samples(&answer.text)
+        samples(&response.text)
     };
     let grown = |before: &BTreeMap<String, f64>, after: &BTreeMap<String, f64>, words: &[&str]| {
         let sum = |page: &BTreeMap<String, f64>| -> f64 {
@@ -144,7 +144,7 @@ fn metrics_count_what_was_granted_and_what_was_refused() {
     for number in 0..5 {
         node.grab(&format!("o-{number}"), "alice")
             .of("A", 1)
-            .answer();
+            .response();
     }
     let after = page(&node);
     let exactly = |words: &[&str], expected: f64| {
@@ -159,7 +159,7 @@ fn metrics_count_what_was_granted_and_what_was_refused() {
     for name in after.keys() {
         assert!(
             name.starts_with("qiang_"),
-            "a metric of ours says so: {name}"
+            "the metric lacks the qiang_ prefix: {name}"
         );
     }
 }

@@ -2,9 +2,9 @@
 
 mod authorisation;
 mod bad_input;
-mod both_ways;
 mod client_tls;
 mod connections;
+mod disconnects;
+mod fast_path;
 mod health;
-mod leaving;
 mod openapi;

@@ -23,10 +23,10 @@ const SAVES: usize = 5;
 
 /// The check stops after this many of a buyer's carts are absent. A cart on other shards may be in
 /// the backup although an earlier one is not.
-const CARTS_CUT: usize = 20;
+const ABSENT_CARTS_MAX: usize = 20;
 
-fn shown(path: &Path) -> &str {
-    path.to_str().expect("a plain path")
+fn path_str(path: &Path) -> &str {
+    path.to_str().expect("a UTF-8 path")
 }
 
 fn offline(arguments: &[&str]) -> Run {
@@ -39,14 +39,14 @@ fn offline(arguments: &[&str]) -> Run {
 
 #[track_caller]
 fn save(node: &Node, file: &Path) -> Value {
-    let saved = node.cli(&["raft", "snapshot", "save", shown(file), "-o", "json"]);
+    let saved = node.cli(&["raft", "snapshot", "save", path_str(file), "-o", "json"]);
     saved.ok();
     saved.json()
 }
 
 fn restore(file: &Path, data_dir: &Path) -> Run {
-    let arguments = ["raft", "snapshot", "restore", shown(file), "--data-dir"];
-    offline(&[&arguments[..], &[shown(data_dir), "-o", "json"]].concat())
+    let arguments = ["raft", "snapshot", "restore", path_str(file), "--data-dir"];
+    offline(&[&arguments[..], &[path_str(data_dir), "-o", "json"]].concat())
 }
 
 /// Restores `file` into `data_dir` and starts a node on it.
@@ -74,7 +74,7 @@ fn saved() -> (Node, PathBuf) {
 }
 
 #[test]
-fn what_was_granted_before_a_backup_is_there_after_a_restore() {
+fn orders_granted_before_a_backup_exist_after_a_restore() {
     let mut node = Node::start();
     let (first, second) = (id_on_shard("P", 3), id_on_shard("Q", 11));
     node.promotion(&first).quantity(100).per_pin(2).create();
@@ -91,17 +91,17 @@ fn what_was_granted_before_a_backup_is_there_after_a_restore() {
     node.cli(&["config", "set", "grab_concurrency=777"]).ok();
     let cluster = node.get("/v1/cluster").json();
 
-    let flows = node.flow_answer(3, None, "");
+    let flows = node.flow_response(3, None, "");
     let history = flows.header("qiang-history").expect("a history");
     let known = format!("&history={history}");
 
     let file = node.scratch("backup.qiang");
-    let told = save(&node, &file);
-    assert_eq!(told["cluster_id"], cluster["cluster_id"]);
+    let reported = save(&node, &file);
+    assert_eq!(reported["cluster_id"], cluster["cluster_id"]);
     node.grab("later", "erin").of(&first, 1).granted();
     node.kill();
 
-    let status = offline(&["raft", "snapshot", "status", shown(&file), "-o", "json"]);
+    let status = offline(&["raft", "snapshot", "status", path_str(&file), "-o", "json"]);
     status.ok();
     let status = status.json();
     assert_eq!(status["cluster_id"], cluster["cluster_id"]);
@@ -118,13 +118,13 @@ fn what_was_granted_before_a_backup_is_there_after_a_restore() {
     );
     // Each log is listed once, so the sizes add up to the file's size minus its header and
     // checksums.
-    let table = offline(&["raft", "snapshot", "status", shown(&file)]);
+    let table = offline(&["raft", "snapshot", "status", path_str(&file)]);
     let rows = table.ok().lines().skip(2).take_while(|row| !row.is_empty());
     let rows: Vec<Vec<&str>> = rows.map(|row| row.split_whitespace().collect()).collect();
     let names: Vec<&str> = rows.iter().map(|row| row[0]).collect();
     assert_eq!(names, ["sales", "meta"], "{table}");
     let bytes = [0, 1].map(|log| rows[log][3].parse::<u64>().expect("bytes"));
-    let framing = told["bytes"].as_u64().expect("bytes") - bytes.iter().sum::<u64>();
+    let framing = reported["bytes"].as_u64().expect("bytes") - bytes.iter().sum::<u64>();
     assert!(framing < 300, "{table}");
     assert_eq!(status["logs"][0]["bytes"], bytes[0]);
 
@@ -132,8 +132,8 @@ fn what_was_granted_before_a_backup_is_there_after_a_restore() {
     let data_dir = home.path().join("deep/new");
     let mut again = restored(&file, &data_dir);
     for _ in 0..2 {
-        assert_eq!(again.offered(&first).remaining(), 97);
-        assert_eq!(again.offered(&second).remaining(), 46);
+        assert_eq!(again.promotion_by_id(&first).remaining(), 97);
+        assert_eq!(again.promotion_by_id(&second).remaining(), 46);
         again.grab("held", "alice").of(&first, 2).replayed();
         again
             .grab("cart", "bob")
@@ -153,11 +153,11 @@ fn what_was_granted_before_a_backup_is_there_after_a_restore() {
         again.restart();
     }
     // The restored cluster reuses cursor values, so it must reject the old history id.
-    let refused = again.flow_answer(3, None, &known).json();
+    let refused = again.flow_response(3, None, &known).json();
     assert_eq!(refused["code"], "other_history");
-    assert_eq!(again.order("later").answer().status, 404);
+    assert_eq!(again.order("later").response().status, 404);
     again.grab("later", "erin").of(&first, 1).granted();
-    assert_eq!(again.offered(&first).remaining(), 96);
+    assert_eq!(again.promotion_by_id(&first).remaining(), 96);
 
     let shown_now = again.get("/v1/cluster").json();
     assert_ne!(shown_now["cluster_id"], cluster["cluster_id"]);
@@ -167,7 +167,7 @@ fn what_was_granted_before_a_backup_is_there_after_a_restore() {
     let nothing = ["nothing was compared", &first];
     again.cli(&["flows", "verify"]).fails_naming(6, &nothing);
     assert!(again.stop_gracefully().success());
-    let verify = ["flows", "verify", "--data-dir", shown(&data_dir)];
+    let verify = ["flows", "verify", "--data-dir", path_str(&data_dir)];
     offline(&verify).fails_naming(6, &nothing);
     let export = [
         "flows",
@@ -175,7 +175,7 @@ fn what_was_granted_before_a_backup_is_there_after_a_restore() {
         "--shard",
         "3",
         "--data-dir",
-        shown(&data_dir),
+        path_str(&data_dir),
     ];
     let export = offline(&export);
     let begins_at = Flow::parse_all(export.ok()).remove(0).json["at"].clone();
@@ -184,31 +184,31 @@ fn what_was_granted_before_a_backup_is_there_after_a_restore() {
 }
 
 #[test]
-fn what_is_restored_has_nothing_to_compare_and_says_so() {
+fn verifying_a_restored_directory_reports_that_nothing_was_compared() {
     let (_node, file) = saved();
     let home = tempfile::tempdir().expect("a temporary directory");
     let data_dir = home.path().join("new");
     restore(&file, &data_dir).ok();
-    let verify = offline(&["flows", "verify", "--data-dir", shown(&data_dir)]);
+    let verify = offline(&["flows", "verify", "--data-dir", path_str(&data_dir)]);
     verify.fails_naming(6, &["nothing was compared"]);
 }
 
 #[test]
-fn carts_that_are_granted_meanwhile_are_whole_or_not_there() {
+fn carts_granted_during_a_backup_are_restored_atomically() {
     let node = Node::start();
     let shards = cart_promotions(&node);
     let clients = [(); 4].map(|()| node.deref().clone());
-    let files = save_amid_carts(&clients, &shards, &node);
+    let files = save_under_load(&clients, &shards, &node);
     check_restored_carts(&files, &shards);
 }
 
 #[test]
-fn a_follower_saves_a_cluster_whose_leaders_are_elsewhere() {
+fn a_follower_takes_a_consistent_backup_of_the_cluster() {
     let cluster = Cluster::of_four();
     let shards = cart_promotions(cluster.node(1));
     let clients = [1, 2, 3, 4].map(|id| cluster.node(id).deref().clone());
     // Node 3 is in the data centre that leads nothing.
-    let files = save_amid_carts(&clients, &shards, cluster.node(3));
+    let files = save_under_load(&clients, &shards, cluster.node(3));
     check_restored_carts(&files, &shards);
 }
 
@@ -223,7 +223,7 @@ fn cart_promotions(client: &Client) -> [String; 3] {
 
 /// Takes several backups from `node` while four buyers grab carts that span two shards.
 #[track_caller]
-fn save_amid_carts(clients: &[Client; 4], shards: &[String; 3], node: &Node) -> Vec<PathBuf> {
+fn save_under_load(clients: &[Client; 4], shards: &[String; 3], node: &Node) -> Vec<PathBuf> {
     let (stop, granted) = (AtomicBool::new(false), AtomicU64::new(0));
     thread::scope(|scope| {
         for (buyer, client) in clients.iter().enumerate() {
@@ -236,8 +236,8 @@ fn save_amid_carts(clients: &[Client; 4], shards: &[String; 3], node: &Node) -> 
                     let order = format!("{buyer}-{number}");
                     // Every shard is the primary of some carts and the secondary of others.
                     let at = (buyer + number) % 3;
-                    let (home, guest) = (&shards[at], &shards[(at + 1) % 3]);
-                    let cart = client.grab(&order, "p").of(home, 1).of(guest, 1);
+                    let (home, secondary) = (&shards[at], &shards[(at + 1) % 3]);
+                    let cart = client.grab(&order, "p").of(home, 1).of(secondary, 1);
                     cart.granted_within(SETTLES_WITHIN);
                     match number % 3 {
                         0 => drop(client.order(&order).at(home).confirm()),
@@ -301,24 +301,28 @@ fn check_carts(node: &Node, shards: &[String; 3]) {
     for buyer in 0..4 {
         let mut absent = 0;
         for number in 0.. {
-            if absent == CARTS_CUT {
+            if absent == ABSENT_CARTS_MAX {
                 break;
             }
             let order = format!("{buyer}-{number}");
             let at = (buyer + number) % 3;
             let state = |shard: &String| {
-                let answer = node.order(&order).at(shard).answer();
-                match answer.status {
+                let response = node.order(&order).at(shard).response();
+                match response.status {
                     404 => "not there".to_owned(),
-                    _ => answer.json()["state"].as_str().unwrap_or("?").to_owned(),
+                    _ => response.json()["state"].as_str().unwrap_or("?").to_owned(),
                 }
             };
-            let states = wait_until(SETTLES_WITHIN, "a cart is whole", || {
-                let states = [state(&shards[at]), state(&shards[(at + 1) % 3])];
-                (states[0] == states[1])
-                    .then(|| states[0].clone())
-                    .ok_or_else(|| format!("{order}: {states:?}"))
-            });
+            let states = wait_until(
+                SETTLES_WITHIN,
+                "the cart has the same state on both shards",
+                || {
+                    let states = [state(&shards[at]), state(&shards[(at + 1) % 3])];
+                    (states[0] == states[1])
+                        .then(|| states[0].clone())
+                        .ok_or_else(|| format!("{order}: {states:?}"))
+                },
+            );
             if states == "not there" {
                 absent += 1;
             } else {
@@ -329,24 +333,26 @@ fn check_carts(node: &Node, shards: &[String; 3]) {
     assert!(carts >= CARTS_BEFORE, "{carts} carts were restored");
     let held: BTreeSet<i64> = shards
         .iter()
-        .map(|id| node.offered(id).number("original") - node.offered(id).remaining())
+        .map(|id| {
+            node.promotion_by_id(id).number("original") - node.promotion_by_id(id).remaining()
+        })
         .collect();
     assert!(held.iter().all(|units| *units > 0), "{held:?}");
 }
 
 #[test]
-fn a_file_that_was_cut_or_damaged_is_refused_and_nothing_is_made_of_it() {
+fn a_truncated_or_damaged_backup_is_refused_and_creates_nothing() {
     let (node, file) = saved();
     let whole = fs::read(&file).expect("a backup");
     let home = tempfile::tempdir().expect("a temporary directory");
     let data_dir = home.path().join("new");
-    let refused = |what: &str, bytes: &[u8], told: &str| {
+    let refused = |what: &str, bytes: &[u8], reported: &str| {
         let path = node.scratch(what);
         fs::write(&path, bytes).expect("written");
-        let status = offline(&["raft", "snapshot", "status", shown(&path)]);
-        status.fails_naming(6, &[shown(&path), told]);
+        let status = offline(&["raft", "snapshot", "status", path_str(&path)]);
+        status.fails_naming(6, &[path_str(&path), reported]);
         assert!(status.stdout.is_empty(), "{status}");
-        restore(&path, &data_dir).fails_naming(6, &[shown(&path), told]);
+        restore(&path, &data_dir).fails_naming(6, &[path_str(&path), reported]);
         assert!(!data_dir.exists(), "{what} left something behind");
     };
     for end in [0, 5, 11, 200, whole.len() / 2, whole.len() - 1] {
@@ -358,7 +364,7 @@ fn a_file_that_was_cut_or_damaged_is_refused_and_nothing_is_made_of_it() {
         refused(
             "damaged.qiang",
             &damaged,
-            shown(&node.scratch("damaged.qiang")),
+            path_str(&node.scratch("damaged.qiang")),
         );
     }
     let mut newer = whole.clone();
@@ -370,22 +376,23 @@ fn a_file_that_was_cut_or_damaged_is_refused_and_nothing_is_made_of_it() {
         "not a backup",
     );
     let absent = node.scratch("absent.qiang");
-    offline(&["raft", "snapshot", "status", shown(&absent)]).fails_naming(5, &[shown(&absent)]);
-    restore(&absent, &data_dir).fails_naming(5, &[shown(&absent)]);
+    offline(&["raft", "snapshot", "status", path_str(&absent)])
+        .fails_naming(5, &[path_str(&absent)]);
+    restore(&absent, &data_dir).fails_naming(5, &[path_str(&absent)]);
     assert!(!data_dir.exists());
 }
 
 #[test]
-fn nothing_that_exists_is_overwritten() {
+fn backup_and_restore_overwrite_no_existing_data() {
     let (node, file) = saved();
     let before = fs::read(&file).expect("a backup");
-    let save_again = ["raft", "snapshot", "save", shown(&file)];
+    let save_again = ["raft", "snapshot", "save", path_str(&file)];
     node.cli(&save_again)
-        .fails_naming(2, &[shown(&file), "--yes"]);
+        .fails_naming(2, &[path_str(&file), "--yes"]);
     assert_eq!(fs::read(&file).expect("a backup"), before);
     node.cli(&[&save_again[..], &["--yes"]].concat()).ok();
 
-    restore(&file, node.data_dir()).fails_naming(2, &[shown(node.data_dir())]);
+    restore(&file, node.data_dir()).fails_naming(2, &[path_str(node.data_dir())]);
     let home = tempfile::tempdir().expect("a temporary directory");
     fs::write(home.path().join("thesis.txt"), "ten years of work").expect("a file");
     restore(&file, home.path()).fails_naming(2, &["thesis.txt"]);
@@ -394,11 +401,11 @@ fn nothing_that_exists_is_overwritten() {
 }
 
 #[test]
-fn an_empty_directory_that_exists_is_taken() {
+fn a_restore_accepts_an_existing_empty_directory() {
     let (_node, file) = saved();
     let home = tempfile::tempdir().expect("a temporary directory");
     let again = restored(&file, home.path());
-    assert_eq!(again.offered("A").remaining(), 60);
+    assert_eq!(again.promotion_by_id("A").remaining(), 60);
 }
 
 #[test]
@@ -406,7 +413,7 @@ fn a_save_that_fails_leaves_no_file() {
     let (mut node, _) = saved();
     node.kill();
     let file = node.scratch("never.qiang");
-    let save = ["raft", "snapshot", "save", shown(&file)];
+    let save = ["raft", "snapshot", "save", path_str(&file)];
     node.cli(&save).fails_naming(3, &[&node.http_address()]);
     let folder = file.parent().expect("a folder");
     let left = fs::read_dir(folder).expect("a folder").filter_map(|entry| {
@@ -415,12 +422,12 @@ fn a_save_that_fails_leaves_no_file() {
     });
     assert_eq!(left.count(), 0);
     let nowhere = node.scratch("no-such-folder").join("backup.qiang");
-    node.cli(&["raft", "snapshot", "save", shown(&nowhere)])
-        .fails_naming(2, &[shown(&nowhere)]);
+    node.cli(&["raft", "snapshot", "save", path_str(&nowhere)])
+        .fails_naming(2, &[path_str(&nowhere)]);
 }
 
 #[test]
-fn a_restore_in_an_impossible_data_centre_is_refused() {
+fn a_restore_with_invalid_node_settings_is_refused() {
     let (_node, file) = saved();
     let home = tempfile::tempdir().expect("a temporary directory");
     let data_dir = home.path().join("new");
@@ -434,9 +441,9 @@ fn a_restore_in_an_impossible_data_centre_is_refused() {
             "raft",
             "snapshot",
             "restore",
-            shown(&file),
+            path_str(&file),
             "--data-dir",
-            shown(&data_dir),
+            path_str(&data_dir),
         ];
         offline(&[&arguments[..], &[flag, value]].concat()).exits(2);
         assert!(!data_dir.exists(), "{flag} {value}");

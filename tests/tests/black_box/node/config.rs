@@ -11,46 +11,46 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The documented time for a change to take effect on every node.
-const IN_FORCE_WITHIN: Duration = Duration::from_secs(1);
+const IN_EFFECT_WITHIN: Duration = Duration::from_secs(1);
 
 /// Long enough for a start on a busy machine.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
-fn document(node: &Client) -> Value {
+fn read_config(node: &Client) -> Value {
     node.get("/v1/config").expect(200)
 }
 
 /// Updates some fields of the current configuration.
 #[track_caller]
-fn change(node: &Client, members: &Value) -> Value {
-    let mut next = document(node);
-    for (member, value) in members.as_object().expect("an object") {
-        next[member] = value.clone();
+fn change(node: &Client, fields: &Value) -> Value {
+    let mut next = read_config(node);
+    for (field, value) in fields.as_object().expect("an object") {
+        next[field] = value.clone();
     }
     node.put("/v1/config", &next).expect(200)
 }
 
-fn version(document: &Value) -> u64 {
-    document["version"]
+fn version(read_config: &Value) -> u64 {
+    read_config["version"]
         .as_u64()
-        .unwrap_or_else(|| panic!("no version in {document}"))
+        .unwrap_or_else(|| panic!("no version in {read_config}"))
 }
 
 #[test]
-fn the_configuration_is_put_by_compare_and_set() {
+fn the_configuration_is_updated_by_compare_and_set() {
     let node = Node::start();
-    let first = document(&node);
+    let first = read_config(&node);
     let mut next = first.clone();
     next["grab_concurrency"] = 123.into();
     let put = node.put("/v1/config", &next).expect(200);
     assert!(version(&put) > version(&first), "{put}");
     assert_eq!(put["grab_concurrency"], 123);
-    assert_eq!(document(&node), put);
+    assert_eq!(read_config(&node), put);
 
     // An update based on the first version is now stale.
     next["grab_concurrency"] = 456.into();
     node.put("/v1/config", &next).problem(409);
-    assert_eq!(document(&node), put);
+    assert_eq!(read_config(&node), put);
     next["version"] = put["version"].clone();
     let third = node.put("/v1/config", &next).expect(200);
     assert_eq!(third["grab_concurrency"], 456);
@@ -60,9 +60,9 @@ fn the_configuration_is_put_by_compare_and_set() {
 fn later_version(folder: &Path) -> PathBuf {
     const KNOWN: &[u8] = b"degraded_percent";
     let mut program = fs::read(binary()).expect("the program");
-    let places = program.windows(KNOWN.len()).enumerate();
-    let places = places.filter(|(_, name)| *name == KNOWN).map(|(at, _)| at);
-    for at in places.collect::<Vec<usize>>() {
+    let offsets = program.windows(KNOWN.len()).enumerate();
+    let offsets = offsets.filter(|(_, name)| *name == KNOWN).map(|(at, _)| at);
+    for at in offsets.collect::<Vec<usize>>() {
         program[at..at + KNOWN.len()].copy_from_slice(b"degraded_permill");
     }
     let path = folder.join("qiang-later");
@@ -72,12 +72,12 @@ fn later_version(folder: &Path) -> PathBuf {
 }
 
 #[test]
-fn what_a_later_version_has_put_is_in_force_as_far_as_it_is_known_and_the_rest_stays() {
+fn known_fields_from_a_newer_version_take_effect_and_unknown_ones_are_kept() {
     const TEN_YEARS_MS: u64 = 315_360_000_000;
     let mut node = Node::start();
     let folder = tempfile::tempdir().expect("a temporary directory");
     node.stop_gracefully();
-    node.run_by(&later_version(folder.path()));
+    node.use_binary(&later_version(folder.path()));
     node.restart();
     // Use the CLI, because the newer version's responses do not match this version's OpenAPI
     // document.
@@ -90,7 +90,7 @@ fn what_a_later_version_has_put_is_in_force_as_far_as_it_is_known_and_the_rest_s
     assert_eq!(put["degraded_permill"], 70, "{put}");
 
     node.stop_gracefully();
-    node.run_by(&binary());
+    node.use_binary(&binary());
     node.restart();
     let shown = wait_until(STARTS_WITHIN, "the configuration is known", || {
         let shown = config(&node, &["get"]);
@@ -105,7 +105,7 @@ fn what_a_later_version_has_put_is_in_force_as_far_as_it_is_known_and_the_rest_s
     let whole = folder.path().join("config.json");
     let text = json!({"version": changed["version"], "grab_concurrency": 8}).to_string();
     fs::write(&whole, text).expect("written");
-    let whole = whole.to_str().expect("a plain path");
+    let whole = whole.to_str().expect("a UTF-8 path");
     let replaced = config(&node, &["set", "--file", whole]);
     assert_eq!(replaced["degraded_permill"], 70, "{replaced}");
     node.cli(&["config", "set", "degraded_permill=71"])
@@ -113,10 +113,10 @@ fn what_a_later_version_has_put_is_in_force_as_far_as_it_is_known_and_the_rest_s
 }
 
 #[test]
-fn of_many_who_replace_one_version_exactly_one_wins() {
+fn exactly_one_of_several_concurrent_updates_wins() {
     let node = Node::start();
-    let first = document(&node);
-    let answers: Vec<u16> = std::thread::scope(|scope| {
+    let first = read_config(&node);
+    let responses: Vec<u16> = std::thread::scope(|scope| {
         let operators: Vec<_> = (0..8)
             .map(|operator| {
                 let (node, mut next) = (&node, first.clone());
@@ -130,29 +130,29 @@ fn of_many_who_replace_one_version_exactly_one_wins() {
             .collect()
     });
     assert_eq!(
-        answers.iter().filter(|status| **status == 200).count(),
+        responses.iter().filter(|status| **status == 200).count(),
         1,
-        "{answers:?}"
+        "{responses:?}"
     );
     assert_eq!(
-        answers.iter().filter(|status| **status == 409).count(),
+        responses.iter().filter(|status| **status == 409).count(),
         7,
-        "{answers:?}"
+        "{responses:?}"
     );
 }
 
 #[test]
 fn invalid_configuration_is_rejected_and_changes_nothing() {
     let node = Node::start();
-    let first = document(&node);
+    let first = read_config(&node);
     let mut next = first.clone();
     next["rate"] = json!(5);
-    node.put("/v1/config", &next).bad("rate");
-    assert_eq!(document(&node), first);
+    node.put("/v1/config", &next).invalid_field("rate");
+    assert_eq!(read_config(&node), first);
 }
 
 #[test]
-fn history_tells_every_version_and_rollback_brings_one_back() {
+fn history_lists_every_version_and_rollback_restores_one() {
     let mut node = Node::start();
     let one = change(&node, &json!({"grab_concurrency": 111}));
     let two = change(&node, &json!({"grab_concurrency": 222}));
@@ -160,13 +160,13 @@ fn history_tells_every_version_and_rollback_brings_one_back() {
     let versions = history["versions"]
         .as_array()
         .unwrap_or_else(|| panic!("no versions: {history}"));
-    let told = |wanted: &Value| {
+    let reported = |wanted: &Value| {
         versions.iter().any(|old| {
             old["version"] == wanted["version"]
                 && old["grab_concurrency"] == wanted["grab_concurrency"]
         })
     };
-    assert!(told(&one) && told(&two), "{history}");
+    assert!(reported(&one) && reported(&two), "{history}");
 
     let back = node
         .post("/v1/config/rollback", &json!({"version": version(&one)}))
@@ -176,18 +176,19 @@ fn history_tells_every_version_and_rollback_brings_one_back() {
         version(&back) > version(&two),
         "a rollback is a new version: {back}"
     );
-    assert_eq!(document(&node), back);
+    assert_eq!(read_config(&node), back);
     node.post("/v1/config/rollback", &json!({"version": 4711}))
         .problem(404);
-    node.post("/v1/config/rollback", &json!({})).bad("version");
+    node.post("/v1/config/rollback", &json!({}))
+        .invalid_field("version");
 
     node.kill();
     node.restart();
-    assert_eq!(document(&node), back, "a configuration survives a kill");
+    assert_eq!(read_config(&node), back, "a configuration survives a kill");
 }
 
 #[test]
-fn a_restarted_node_is_ready_only_with_the_configuration_in_force() {
+fn a_restarted_node_is_ready_only_once_the_configuration_is_in_effect() {
     let rate = json!({"window_ms": 3_600_000, "attempts": 1});
     // Start several nodes at once, because startup races show on a busy machine.
     std::thread::scope(|scope| {
@@ -199,7 +200,11 @@ fn a_restarted_node_is_ready_only_with_the_configuration_in_force() {
                 for number in 0..4 {
                     node.kill();
                     node.restart();
-                    assert_eq!(document(&node), put, "right after readyz said yes");
+                    assert_eq!(
+                        read_config(&node),
+                        put,
+                        "immediately after readyz returned 200"
+                    );
                     // The configuration allows one attempt per window. The defaults would allow any
                     // number.
                     node.grab(&format!("o-{number}"), "alice")
@@ -214,7 +219,7 @@ fn a_restarted_node_is_ready_only_with_the_configuration_in_force() {
 }
 
 #[test]
-fn a_default_rate_is_in_force_within_a_second_where_a_promotion_has_none() {
+fn a_default_rate_limit_takes_effect_within_a_second_for_promotions_without_one() {
     let node = Node::start();
     node.promotion("A").create();
     node.promotion("own").rate(3_600_000, 1_000_000).create();
@@ -223,16 +228,16 @@ fn a_default_rate_is_in_force_within_a_second_where_a_promotion_has_none() {
         &json!({"rate": {"window_ms": 3_600_000, "attempts": 2}}),
     );
     let mut number = 0;
-    wait_until(IN_FORCE_WITHIN, "grabs of A are limited", || {
+    wait_until(IN_EFFECT_WITHIN, "grabs of A are limited", || {
         number += 1;
-        let answer = node
+        let response = node
             .grab(&format!("o-{number}"), "alice")
             .of("A", 1)
-            .answer();
-        match answer.status {
-            429 => Ok(answer.refused(429, "rate_limited")),
-            200 => Err(answer.text),
-            _ => panic!("{answer}"),
+            .response();
+        match response.status {
+            429 => Ok(response.refused(429, "rate_limited")),
+            200 => Err(response.text),
+            _ => panic!("{response}"),
         }
     });
     for number in 0..5 {
@@ -241,14 +246,14 @@ fn a_default_rate_is_in_force_within_a_second_where_a_promotion_has_none() {
             .granted();
     }
     change(&node, &json!({"rate": null}));
-    wait_until(IN_FORCE_WITHIN, "grabs of A are free again", || {
-        let answer = node.grab("free", "alice").of("A", 1).answer();
-        (answer.status == 200).then_some(()).ok_or(answer.text)
+    wait_until(IN_EFFECT_WITHIN, "grabs of A are free again", || {
+        let response = node.grab("free", "alice").of("A", 1).response();
+        (response.status == 200).then_some(()).ok_or(response.text)
     });
 }
 
 #[test]
-fn degraded_lowers_the_windows_within_a_second() {
+fn degraded_mode_lowers_rate_limits_within_a_second() {
     let node = Node::start();
     change(&node, &json!({"degraded_percent": 1}));
     node.promotion("A")
@@ -259,35 +264,35 @@ fn degraded_lowers_the_windows_within_a_second() {
     let mut grab = || {
         number += 1;
         let grab = node.grab(&format!("o-{number}"), "alice");
-        grab.of("A", 1).answer()
+        grab.of("A", 1).response()
     };
     for _ in 0..11 {
         grab().expect(200);
     }
     change(&node, &json!({"degraded": true}));
-    wait_until(IN_FORCE_WITHIN, "ten of a thousand are used up", || {
-        let answer = grab();
-        match answer.status {
-            429 => Ok(answer.refused(429, "rate_limited")),
-            _ => Err(answer.text),
+    wait_until(IN_EFFECT_WITHIN, "ten of a thousand are used up", || {
+        let response = grab();
+        match response.status {
+            429 => Ok(response.refused(429, "rate_limited")),
+            _ => Err(response.text),
         }
     });
     assert!(
         node.get("/metrics").text.contains("degraded"),
-        "the metrics say so"
+        "the metrics do not mention degraded mode"
     );
     change(&node, &json!({"degraded": false, "rate": null}));
-    node.offered("A")
+    node.promotion_by_id("A")
         .patch(&json!({"rate": {"window_ms": 3_600_000, "attempts": 1_000_000}}))
         .expect(200);
-    wait_until(IN_FORCE_WITHIN, "attempts are as before", || {
-        let answer = node.grab("o-0", "alice").of("A", 1).answer();
-        (answer.status == 200).then_some(()).ok_or(answer.text)
+    wait_until(IN_EFFECT_WITHIN, "attempts are as before", || {
+        let response = node.grab("o-0", "alice").of("A", 1).response();
+        (response.status == 200).then_some(()).ok_or(response.text)
     });
 }
 
 #[test]
-fn more_grabs_at_once_than_allowed_are_refused_before_anything_is_done() {
+fn grabs_over_the_concurrency_limit_are_rejected_without_effect() {
     let node = Node::start();
     node.promotion("A").quantity(1_000_000).create();
     change(&node, &json!({"grab_concurrency": 1}));
@@ -306,26 +311,26 @@ fn more_grabs_at_once_than_allowed_are_refused_before_anything_is_done() {
                     let grab = client
                         .grab(&format!("o-{buyer}-{number}"), "alice")
                         .of("A", 1);
-                    let answer = grab.answer();
-                    if answer.status != 429 {
-                        answer.expect(200);
+                    let response = grab.response();
+                    if response.status != 429 {
+                        response.expect(200);
                         continue;
                     }
-                    answer.refused(429, "overloaded");
-                    let wait = answer
+                    response.refused(429, "overloaded");
+                    let wait = response
                         .header("retry-after")
                         .and_then(|seconds| seconds.parse::<u64>().ok());
                     assert!(
                         wait.is_some_and(|wait| wait >= 1),
                         "Retry-After: {:?}",
-                        answer.headers
+                        response.headers
                     );
                     refused.store(true, Ordering::Relaxed);
                     let granted = wait_until(
                         Duration::from_secs(10),
-                        "the refused grab is let in",
+                        "the rejected grab is admitted",
                         || {
-                            let again = grab.answer();
+                            let again = grab.response();
                             match again.status {
                                 200 => Ok(again.json()),
                                 _ => Err(again.text),
@@ -334,7 +339,7 @@ fn more_grabs_at_once_than_allowed_are_refused_before_anything_is_done() {
                     );
                     assert_eq!(
                         granted["replayed"], false,
-                        "refused before anything was done"
+                        "the rejected attempt must have had no effect"
                     );
                 }
             });
@@ -352,7 +357,7 @@ fn the_command_line_changes_the_configuration() {
     let node = Node::start();
     node.cli(&["config", "set", "grab_concurrency=321", "degraded=true"])
         .ok();
-    let now = document(&node);
+    let now = read_config(&node);
     assert_eq!(
         (&now["grab_concurrency"], &now["degraded"]),
         (&json!(321), &json!(true))
@@ -363,9 +368,9 @@ fn the_command_line_changes_the_configuration() {
         .fails_naming(2, &["rate", "an object with window_ms and attempts"]);
     node.cli(&["config", "set", "grab_concurrency=1", "--version", "0"])
         .exits(1);
-    let before = version(&document(&node)).to_string();
+    let before = version(&read_config(&node)).to_string();
     node.cli(&["config", "set", "grab_concurrency=999"]).ok();
     assert!(node.cli(&["config", "history"]).ok().contains("321"));
     node.cli(&["config", "rollback", &before, "--yes"]).ok();
-    assert_eq!(document(&node)["grab_concurrency"], 321);
+    assert_eq!(read_config(&node)["grab_concurrency"], 321);
 }

@@ -3,7 +3,9 @@
 //!
 //! Invariant: a refused start changes nothing in the directory.
 
-use qiang_tests::{Flow, Kind, Node, Random, Run, audit, binary, run, shard_of, skip, wait_until};
+use qiang_tests::{
+    Flow, FlowKind, Node, Random, Run, audit, binary, run, shard_of, skip, wait_until,
+};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -48,21 +50,21 @@ fn refused_naming(run: &Run, parts: &[&str]) {
     assert!(run.stdout.is_empty(), "diagnostics belong on stderr: {run}");
 }
 
-fn shown(path: &Path) -> &str {
-    path.to_str().expect("a plain path")
+fn path_str(path: &Path) -> &str {
+    path.to_str().expect("a UTF-8 path")
 }
 
 #[test]
-fn a_directory_in_use_is_refused_and_its_owner_goes_on() {
+fn a_directory_in_use_is_refused_and_its_owner_keeps_running() {
     let node = Node::start();
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 1).granted();
     let second = Node::builder().data_dir(node.data_dir()).prepare();
     refused_naming(
         &second.serve_and_fail(false),
-        &[shown(node.data_dir()), "in use"],
+        &[path_str(node.data_dir()), "in use"],
     );
-    refused_naming(&second.serve_and_fail(true), &[shown(node.data_dir())]);
+    refused_naming(&second.serve_and_fail(true), &[path_str(node.data_dir())]);
     node.grab("o-2", "alice").of("A", 1).granted();
     audit(&node);
 }
@@ -72,8 +74,8 @@ fn offline_commands_refuse_a_directory_in_use() {
     let node = Node::start();
     node.promotion("A").create();
     for command in ["verify", "rebuild"] {
-        let run = node.cli(&["flows", command, "--data-dir", shown(node.data_dir())]);
-        run.fails_naming(5, &[shown(node.data_dir())]);
+        let run = node.cli(&["flows", command, "--data-dir", path_str(node.data_dir())]);
+        run.fails_naming(5, &[path_str(node.data_dir())]);
     }
     node.grab("o-1", "alice").of("A", 1).granted();
 }
@@ -88,7 +90,7 @@ fn a_second_bootstrap_of_the_same_data_is_refused_or_harmless() {
     let ended = wait_until(Duration::from_mins(1), "it serves or it refuses", || {
         if node
             .try_get("/readyz")
-            .is_ok_and(|answer| answer.status == 200)
+            .is_ok_and(|response| response.status == 200)
         {
             return Ok(false);
         }
@@ -102,18 +104,18 @@ fn a_second_bootstrap_of_the_same_data_is_refused_or_harmless() {
         assert_eq!(node.wait_exit().code(), Some(5), "{}", node.log());
         node.restart();
     }
-    assert_eq!(node.offered("A").remaining(), 4);
+    assert_eq!(node.promotion_by_id("A").remaining(), 4);
     assert_eq!(node.order("o-1").state(), "held");
 }
 
 #[test]
-fn a_start_without_bootstrap_on_nothing_says_what_to_do() {
+fn a_first_start_without_bootstrap_explains_what_to_do() {
     let node = Node::builder().prepare();
     let run = node.serve_and_fail(false);
     assert!(matches!(run.code, Some(2 | 5)), "{run}");
     assert!(
         run.stderr.contains("--bootstrap"),
-        "says what to do next: {run}"
+        "the error does not suggest --bootstrap: {run}"
     );
     assert!(
         !node.data_dir().exists() || data(node.data_dir()).is_empty(),
@@ -127,7 +129,7 @@ fn a_directory_of_another_node_is_refused() {
     node.promotion("A").create();
     assert!(node.stop_gracefully().success());
     let before = data(node.data_dir());
-    let data_dir = shown(node.data_dir()).to_owned();
+    let data_dir = path_str(node.data_dir()).to_owned();
     let other = run(Command::new(binary())
         .args([
             "serve",
@@ -142,7 +144,7 @@ fn a_directory_of_another_node_is_refused() {
     refused_naming(&other, &[&data_dir]);
     assert_eq!(data(node.data_dir()), before);
     node.restart();
-    assert_eq!(node.offered("A").remaining(), 100);
+    assert_eq!(node.promotion_by_id("A").remaining(), 100);
 }
 
 #[test]
@@ -151,7 +153,7 @@ fn a_file_in_the_place_of_the_directory_is_refused() {
     let path = home.path().join("data");
     fs::write(&path, "not a directory").expect("a file");
     let node = Node::builder().data_dir(&path).prepare();
-    refused_naming(&node.serve_and_fail(true), &[shown(&path)]);
+    refused_naming(&node.serve_and_fail(true), &[path_str(&path)]);
     assert_eq!(
         fs::read(&path).expect("it is still there"),
         b"not a directory"
@@ -165,7 +167,7 @@ fn a_directory_with_something_else_in_it_is_not_taken_over() {
     fs::create_dir(&path).expect("a directory");
     fs::write(path.join("thesis.txt"), "ten years of work").expect("a file");
     let node = Node::builder().data_dir(&path).prepare();
-    refused_naming(&node.serve_and_fail(true), &[shown(&path)]);
+    refused_naming(&node.serve_and_fail(true), &[path_str(&path)]);
     assert_eq!(contents(&path).len(), 1);
 }
 
@@ -177,7 +179,7 @@ fn a_directory_that_cannot_be_written_is_refused() {
         return;
     }
     let node = Node::builder().data_dir(blocked).prepare();
-    refused_naming(&node.serve_and_fail(true), &[shown(blocked)]);
+    refused_naming(&node.serve_and_fail(true), &[path_str(blocked)]);
 }
 
 /// Kills a node that has some data, applies `damage` to its directory, and returns the node and its
@@ -206,12 +208,12 @@ fn start_after(damage: impl FnOnce(&Path)) -> (Node, Run) {
 }
 
 /// Changes one field of `identity.json`, which records the directory's owner and format.
-fn rewrite_identity(data_dir: &Path, member: &str, value: Value) -> PathBuf {
+fn rewrite_identity(data_dir: &Path, field: &str, value: Value) -> PathBuf {
     let file = data_dir.join("identity.json");
     let text = fs::read_to_string(&file).expect("an identity");
     let mut identity: Value = serde_json::from_str(&text).expect("an identity is JSON");
-    assert!(!identity[member].is_null(), "no {member} in {identity}");
-    identity[member] = value;
+    assert!(!identity[field].is_null(), "no {field} in {identity}");
+    identity[field] = value;
     fs::write(&file, identity.to_string()).expect("written");
     file
 }
@@ -221,7 +223,7 @@ fn a_directory_of_a_newer_format_is_refused() {
     let mut file = PathBuf::new();
     let (_node, run) =
         start_after(|data_dir| file = rewrite_identity(data_dir, "format", json!(4000)));
-    refused_naming(&run, &[shown(&file), "4000"]);
+    refused_naming(&run, &[path_str(&file), "4000"]);
 }
 
 #[test]
@@ -231,31 +233,31 @@ fn a_damaged_identity_is_refused() {
         file = data_dir.join("identity.json");
         fs::write(&file, b"\x00\xff garbage").expect("written");
     });
-    refused_naming(&run, &[shown(&file)]);
+    refused_naming(&run, &[path_str(&file)]);
 }
 
 #[test]
 fn a_damaged_record_is_named_and_never_skipped() {
     let mut file = PathBuf::new();
     let (node, run) = start_after(|data_dir| file = damage_record(data_dir, b"o-25"));
-    refused_naming(&run, &[shown(&file)]);
-    let verify = node.cli(&["flows", "verify", "--data-dir", shown(node.data_dir())]);
-    verify.fails_naming(5, &[shown(&file)]);
+    refused_naming(&run, &[path_str(&file)]);
+    let verify = node.cli(&["flows", "verify", "--data-dir", path_str(node.data_dir())]);
+    verify.fails_naming(5, &[path_str(&file)]);
 }
 
 /// The ids of the granted orders in the output of `qiang flows export`.
 fn granted(export: &Run) -> BTreeSet<String> {
     let flows = Flow::parse_all(&export.stdout).into_iter();
-    let granted = flows.filter(|flow| flow.kind == Kind::Granted);
+    let granted = flows.filter(|flow| flow.kind == FlowKind::Granted);
     granted
         .filter_map(|flow| flow.order_id().map(str::to_owned))
         .collect()
 }
 
 #[test]
-fn of_damaged_data_everything_that_is_whole_is_given_and_what_is_missing_is_named() {
+fn salvage_exports_every_intact_flow_and_reports_the_missing_ones() {
     let (node, run) = start_after(|data_dir| drop(damage_record(data_dir, b"o-25")));
-    let data_dir = shown(node.data_dir());
+    let data_dir = path_str(node.data_dir());
     run.fails_naming(5, &["flows export --salvage"]);
     let export = node.cli(&["flows", "export", "--data-dir", data_dir]);
     export.fails_naming(5, &["flows export --salvage"]);
@@ -269,13 +271,13 @@ fn of_damaged_data_everything_that_is_whole_is_given_and_what_is_missing_is_name
 
     let rebuilt = node.cli(&["flows", "rebuild", "--data-dir", data_dir, "-o", "json"]);
     rebuilt.fails_naming(5, &["1 log entries are missing"]);
-    let told: Value = serde_json::from_str(&rebuilt.stdout).expect("JSON");
-    assert_eq!(told["promotions"][0]["granted"], 25, "{rebuilt}");
-    assert_eq!(told["ok"], false);
+    let reported: Value = serde_json::from_str(&rebuilt.stdout).expect("JSON");
+    assert_eq!(reported["promotions"][0]["granted"], 25, "{rebuilt}");
+    assert_eq!(reported["ok"], false);
 }
 
 #[test]
-fn of_a_directory_without_its_database_the_newest_snapshot_is_told() {
+fn without_the_database_a_rebuild_uses_the_newest_snapshot() {
     let mut node = Node::builder()
         .env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "10")
         .start();
@@ -292,23 +294,25 @@ fn of_a_directory_without_its_database_the_newest_snapshot_is_told() {
     });
     node.kill();
     fs::remove_dir_all(node.data_dir().join("db")).expect("deleted");
-    let data_dir = shown(node.data_dir());
+    let data_dir = path_str(node.data_dir());
 
     let refused = node.serve_and_fail(false);
     refused_naming(&refused, &["db/CURRENT is missing", "`qiang flows rebuild"]);
     assert!(!refused.stderr.contains("--salvage"), "{refused}");
     let file = node.scratch("flows.ndjson");
     let export = ["flows", "export", "--salvage", "--data-dir", data_dir];
-    let export = node.cli(&[&export[..], &["--out", shown(&file)]].concat());
+    let export = node.cli(&[&export[..], &["--out", path_str(&file)]].concat());
     refused_naming(&export, &["no flow is left", "`qiang flows rebuild"]);
     assert!(!file.exists());
 
     let file = node.scratch("states.ndjson");
     let rebuild = ["flows", "rebuild", "--data-dir", data_dir, "-o", "json"];
-    let rebuilt = node.cli(&[&rebuild[..], &["--out", shown(&file)]].concat());
+    let rebuilt = node.cli(&[&rebuild[..], &["--out", path_str(&file)]].concat());
     rebuilt.fails_naming(5, &["all log entries from", "from the snapshot of entry"]);
-    let told: Value = serde_json::from_str(&rebuilt.stdout).expect("JSON");
-    let granted = told["promotions"][0]["granted"].as_u64().expect("a number");
+    let reported: Value = serde_json::from_str(&rebuilt.stdout).expect("JSON");
+    let granted = reported["promotions"][0]["granted"]
+        .as_u64()
+        .expect("a number");
     assert!((1..=50).contains(&granted), "{rebuilt}");
     let states = fs::read_to_string(&file).expect("written");
     let mut states = states.lines().map(|line| {
@@ -324,7 +328,7 @@ fn of_a_directory_without_its_database_the_newest_snapshot_is_told() {
 }
 
 #[test]
-fn of_a_log_without_its_end_the_last_cursor_and_the_missing_file_are_told() {
+fn a_truncated_log_reports_the_last_cursor_and_the_missing_file() {
     let mut node = Node::start();
     node.promotion("A").create();
     node.grab("kept", "alice").of("A", 1).granted();
@@ -341,7 +345,7 @@ fn of_a_log_without_its_end_the_last_cursor_and_the_missing_file_are_told() {
 
     let missing = format!("{} is missing", log.display());
     refused_naming(&node.serve_and_fail(false), &[&missing]);
-    let data_dir = shown(node.data_dir());
+    let data_dir = path_str(node.data_dir());
     let salvaged = node.cli(&["flows", "export", "--salvage", "--data-dir", data_dir]);
     let shard = shard_of("A");
     let end = format!("shard {shard}: the last flow that is left has cursor {last}");
@@ -349,12 +353,12 @@ fn of_a_log_without_its_end_the_last_cursor_and_the_missing_file_are_told() {
     assert_eq!(granted(&salvaged), BTreeSet::from(["kept".to_owned()]));
     let rebuilt = node.cli(&["flows", "rebuild", "--data-dir", data_dir, "-o", "json"]);
     rebuilt.fails_naming(5, &["all log entries from"]);
-    let told: Value = serde_json::from_str(&rebuilt.stdout).expect("JSON");
-    assert_eq!(told["promotions"][0]["granted"], 1, "{rebuilt}");
+    let reported: Value = serde_json::from_str(&rebuilt.stdout).expect("JSON");
+    assert_eq!(reported["promotions"][0]["granted"], 1, "{rebuilt}");
 }
 
 #[test]
-fn what_root_does_offline_leaves_the_directory_to_its_owner() {
+fn offline_commands_run_as_root_keep_the_owner_of_the_directory() {
     const OWNER: u32 = 65_534;
     let home = tempfile::tempdir().expect("a temporary directory");
     let restored = home.path().join("restored");
@@ -367,7 +371,8 @@ fn what_root_does_offline_leaves_the_directory_to_its_owner() {
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 1).granted();
     let backup = home.path().join("backup");
-    node.cli(&["raft", "snapshot", "save", shown(&backup)]).ok();
+    node.cli(&["raft", "snapshot", "save", path_str(&backup)])
+        .ok();
     assert!(node.stop_gracefully().success());
     let data_dir = node.data_dir().to_owned();
     let paths = || contents(&data_dir).into_keys().chain(folders(&data_dir));
@@ -376,11 +381,18 @@ fn what_root_does_offline_leaves_the_directory_to_its_owner() {
     }
     fs::remove_file(data_dir.join("lock")).expect("a lock");
     for command in ["verify", "rebuild", "export"] {
-        node.cli(&["flows", command, "--data-dir", shown(&data_dir)])
+        node.cli(&["flows", command, "--data-dir", path_str(&data_dir)])
             .ok();
     }
-    let restore = ["raft", "snapshot", "restore", shown(&backup), "--data-dir"];
-    node.cli(&[&restore[..], &[shown(&restored)]].concat()).ok();
+    let restore = [
+        "raft",
+        "snapshot",
+        "restore",
+        path_str(&backup),
+        "--data-dir",
+    ];
+    node.cli(&[&restore[..], &[path_str(&restored)]].concat())
+        .ok();
     let made = contents(&restored).into_keys().chain(folders(&restored));
     for path in paths().chain(made) {
         let owner = fs::metadata(&path).expect("it is there").uid();
@@ -425,10 +437,10 @@ fn a_newest_write_ahead_file_that_is_lost_emptied_or_cut_stops_the_node() {
     for harm in harms {
         let (node, run) = start_after(|data_dir| harm(&newest_log(data_dir)));
         let database = node.data_dir().join("db");
-        refused_naming(&run, &[shown(&database), "operations.md"]);
-        refused_naming(&node.serve_and_fail(true), &[shown(&database)]);
-        let verify = node.cli(&["flows", "verify", "--data-dir", shown(node.data_dir())]);
-        verify.fails_naming(5, &[shown(&database)]);
+        refused_naming(&run, &[path_str(&database), "operations.md"]);
+        refused_naming(&node.serve_and_fail(true), &[path_str(&database)]);
+        let verify = node.cli(&["flows", "verify", "--data-dir", path_str(node.data_dir())]);
+        verify.fails_naming(5, &[path_str(&database)]);
     }
 }
 
@@ -436,7 +448,7 @@ fn a_newest_write_ahead_file_that_is_lost_emptied_or_cut_stops_the_node() {
 fn one_flipped_bit_in_the_last_grab_stops_the_node() {
     let mut file = PathBuf::new();
     let (_node, run) = start_after(|data_dir| file = damage_record(data_dir, b"o-49"));
-    refused_naming(&run, &[shown(&file)]);
+    refused_naming(&run, &[path_str(&file)]);
 }
 
 #[test]
@@ -466,7 +478,7 @@ fn a_database_or_a_snapshot_of_another_cluster_is_refused_by_name() {
         put = folder.join(snapshot.file_name().expect("a name"));
         fs::copy(&snapshot, &put).expect("copied");
     });
-    refused_naming(&run, &[shown(&put), "belongs to node 1 of cluster"]);
+    refused_naming(&run, &[path_str(&put), "belongs to node 1 of cluster"]);
 
     other.kill();
     let (node, run) = start_after(|data_dir| {
@@ -478,11 +490,11 @@ fn a_database_or_a_snapshot_of_another_cluster_is_refused_by_name() {
         }
     });
     let database = node.data_dir().join("db");
-    refused_naming(&run, &[shown(&database), "belongs to node 1 of cluster"]);
+    refused_naming(&run, &[path_str(&database), "belongs to node 1 of cluster"]);
 }
 
 #[test]
-fn a_first_start_that_is_killed_at_any_time_is_followed_by_a_whole_shop() {
+fn a_node_killed_at_any_point_of_its_first_start_works_after_a_restart() {
     let random = Random::from_environment();
     let mut moments = random.fork(0);
     for _ in 0..12 {

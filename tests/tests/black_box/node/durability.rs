@@ -5,7 +5,7 @@
 //! match the flows.
 
 use qiang_tests::{
-    Acknowledged, Answer, Audit, Client, Load, Node, Random, Raw, audit, instant_at,
+    Acknowledged, Audit, Client, Load, Node, Random, RawConnection, Response, audit, instant_at,
     parse_rfc3339_ms, shard_of, wait_until, wait_until_by,
 };
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ const BUYERS: u64 = 4;
 
 /// Creates promotions on several shards: some with ample stock, one that sells out, and one with
 /// limits.
-fn open_the_shop(client: &Client) -> Vec<String> {
+fn create_promotions(client: &Client) -> Vec<String> {
     let ids: Vec<String> = (0..6).map(|number| format!("P{number}")).collect();
     for id in &ids[..4] {
         client.promotion(id).quantity(10_000_000).create();
@@ -37,9 +37,9 @@ fn open_the_shop(client: &Client) -> Vec<String> {
 fn twenty_kills_under_load_lose_nothing_and_grant_nothing_twice() {
     let random = Random::from_environment();
     let mut node = Node::start();
-    let promotions = open_the_shop(&node);
+    let promotions = create_promotions(&node);
     let mut all: Vec<Acknowledged> = Vec::new();
-    let mut learnt: Vec<(Value, bool)> = Vec::new();
+    let mut retried: Vec<(Value, bool)> = Vec::new();
     let mut rounds = random.fork(1000);
     for round in 0..KILLS {
         let load = Load::start(
@@ -50,7 +50,7 @@ fn twenty_kills_under_load_lose_nothing_and_grant_nothing_twice() {
             &random.fork(round),
         );
         let enough = usize::try_from(20 + rounds.below(600)).expect("a small number");
-        wait_until(Duration::from_mins(1), "the load is under way", || {
+        wait_until(Duration::from_mins(1), "the load is running", || {
             let count = load.acknowledged();
             (count >= enough)
                 .then_some(())
@@ -65,18 +65,18 @@ fn twenty_kills_under_load_lose_nothing_and_grant_nothing_twice() {
             still_held(&node, one);
         }
         all.extend(acknowledged);
-        let folded = audit(&node);
+        let audited = audit(&node);
         for one in &all {
-            folded_once(&folded, one);
+            assert_in_flows(&audited, one);
         }
         // Retry the grabs with an unknown outcome. A retry must not reserve units twice.
         for body in unknown {
-            let answer = node.post("/v1/grabs", &body);
+            let response = node.post("/v1/grabs", &body);
             assert!(
-                matches!(answer.status, 200 | 409),
-                "round {round}: {answer}"
+                matches!(response.status, 200 | 409),
+                "round {round}: {response}"
             );
-            learnt.push((body, answer.status == 200));
+            retried.push((body, response.status == 200));
         }
         for one in all.iter().rev().take(20) {
             replayed_as_before(&node.post("/v1/grabs", &one.body), one);
@@ -84,13 +84,13 @@ fn twenty_kills_under_load_lose_nothing_and_grant_nothing_twice() {
         node.cli(&["flows", "verify"]).ok();
     }
     assert!(all.len() >= 20 * 20, "{} acknowledged in all", all.len());
-    every_cart_is_whole_or_not_at_all(&node, &learnt);
+    assert_carts_atomic(&node, &retried);
     eprintln!("{} acknowledged grabs survived {KILLS} kills", all.len());
 }
 
 #[track_caller]
 fn verified_offline(data_dir: &Path, node: &Node) {
-    let data_dir = data_dir.to_str().expect("a plain path");
+    let data_dir = data_dir.to_str().expect("a UTF-8 path");
     node.cli(&["flows", "verify", "--data-dir", data_dir]).ok();
 }
 
@@ -103,11 +103,11 @@ fn still_held(node: &Node, one: &Acknowledged) {
 }
 
 #[track_caller]
-fn folded_once(folded: &Audit, one: &Acknowledged) {
+fn assert_in_flows(audited: &Audit, one: &Acknowledged) {
     let items = one.body["items"].as_array().expect("items");
     for item in items {
         let promotion = item["promotion_id"].as_str().expect("an id");
-        let held = folded.order(promotion, one.order_id());
+        let held = audited.order(promotion, one.order_id());
         let held =
             held.unwrap_or_else(|| panic!("acknowledged but not in the flows: {}", one.body));
         let units: i64 = held
@@ -126,29 +126,29 @@ fn folded_once(folded: &Audit, one: &Acknowledged) {
 }
 
 #[track_caller]
-fn replayed_as_before(answer: &Answer, one: &Acknowledged) {
-    let body = answer.expect(200);
+fn replayed_as_before(response: &Response, one: &Acknowledged) {
+    let body = response.expect(200);
     assert_eq!(
         (&body["replayed"], &body["pay_by"]),
         (&json!(true), &json!(one.pay_by)),
-        "{answer}"
+        "{response}"
     );
 }
 
 /// Asserts that each grab that a kill interrupted holds all its items or none, as the result of its
 /// retry says.
-fn every_cart_is_whole_or_not_at_all(node: &Node, learnt: &[(Value, bool)]) {
+fn assert_carts_atomic(node: &Node, retried: &[(Value, bool)]) {
     wait_until(
         Duration::from_secs(30),
         "all shards agree on every cart",
         || {
-            let folded = audit(node);
-            let torn = learnt.iter().find(|(body, granted)| {
+            let audited = audit(node);
+            let torn = retried.iter().find(|(body, granted)| {
                 let order = body["order_id"].as_str().expect("an id");
                 let items = body["items"].as_array().expect("items");
                 items.iter().any(|item| {
                     let promotion = item["promotion_id"].as_str().expect("an id");
-                    let held = folded
+                    let held = audited
                         .order(promotion, order)
                         .is_some_and(|part| part.state == "held");
                     held != *granted
@@ -156,7 +156,7 @@ fn every_cart_is_whole_or_not_at_all(node: &Node, learnt: &[(Value, bool)]) {
             });
             torn.map_or(Ok(()), |(body, granted)| {
                 Err(format!(
-                    "granted: {granted}, yet not on every shard so: {body}"
+                    "granted is {granted}, but some shard disagrees: {body}"
                 ))
             })
         },
@@ -185,7 +185,9 @@ fn every_kind_of_change_survives_a_kill() {
         .cancel_with(&json!({"reason": "user", "promotion_ids": ["A"]}))
         .expect(200);
     let everything = |node: &Node| {
-        let mut seen: Vec<Value> = ["A", "stopped"].map(|id| node.offered(id).view()).into();
+        let mut seen: Vec<Value> = ["A", "stopped"]
+            .map(|id| node.promotion_by_id(id).view())
+            .into();
         for view in &mut seen {
             view["attempts"] = Value::Null;
         }
@@ -220,7 +222,7 @@ fn every_kind_of_change_survives_a_kill() {
 /// The fast path rejects grabs of a sold-out promotion without the shard, unless their order id or
 /// buyer is already known.
 #[test]
-fn who_was_met_before_a_kill_is_known_when_nothing_remains() {
+fn known_orders_and_buyers_take_precedence_over_sold_out_after_a_kill() {
     let mut node = Node::start();
     node.promotion("A").quantity(3).per_pin(2).create();
     node.grab("o-1", "alice").of("A", 2).granted();
@@ -243,13 +245,13 @@ fn who_was_met_before_a_kill_is_known_when_nothing_remains() {
         node.kill();
         node.restart();
     }
-    let before = node.offered("A").number("attempts");
+    let before = node.promotion_by_id("A").number("attempts");
     for _ in 0..10 {
         node.grab("o-3", "carol")
             .of("A", 1)
             .refused(409, "sold_out");
     }
-    let after = node.offered("A").number("attempts");
+    let after = node.promotion_by_id("A").number("attempts");
     assert_eq!(after, before + 10, "every refusal is an attempt");
     node.order("o-2").at("A").cancel("user").expect(200);
     node.grab("o-3", "carol").of("A", 1).granted();
@@ -257,12 +259,12 @@ fn who_was_met_before_a_kill_is_known_when_nothing_remains() {
 }
 
 #[test]
-fn a_drain_answers_what_is_in_flight_and_ends_well() {
+fn a_graceful_shutdown_completes_in_flight_requests() {
     let mut node = Node::start();
     node.promotion("A").create();
     let body = node.grab("o-1", "alice").of("A", 1).body().to_string();
     let (first, rest) = body.split_at(20);
-    let mut slow = Raw::connect(node.address());
+    let mut slow = RawConnection::connect(node.address());
     slow.send(format!(
         "POST /v1/grabs HTTP/1.1\r\nhost: test\r\ncontent-length: {}\r\n\r\n{first}",
         body.len()
@@ -270,31 +272,31 @@ fn a_drain_answers_what_is_in_flight_and_ends_well() {
     // Once a request on a second connection completes, the node has also read our partial request.
     node.grab("o-2", "bob").of("A", 1).granted();
 
-    node.ask_to_stop();
+    node.send_sigterm();
     let within = Duration::from_secs(10);
-    wait_until(within, "readyz says that the node drains", || {
+    wait_until(within, "readyz reports the shutdown", || {
         match node.try_get("/readyz") {
-            Ok(answer) if answer.status == 503 => Ok(()),
-            Ok(answer) => Err(answer.to_string()),
+            Ok(response) if response.status == 503 => Ok(()),
+            Ok(response) => Err(response.to_string()),
             Err(error) => Err(error.to_string()),
         }
     });
     slow.send(rest);
-    let answer = slow.read(within).answer();
+    let response = slow.read(within).response();
     assert_eq!(
-        answer.expect(200)["outcome"],
+        response.expect(200)["outcome"],
         "granted",
-        "accepted before the drain: answered"
+        "a request accepted before the shutdown must complete"
     );
     let status = node.wait_exit();
     assert!(status.success(), "{status}");
     node.restart();
     assert_eq!(node.order("o-1").state(), "held");
-    assert_eq!(node.offered("A").remaining(), 98);
+    assert_eq!(node.promotion_by_id("A").remaining(), 98);
 }
 
 #[test]
-fn a_drain_does_not_wait_for_idle_connections_or_waiting_readers() {
+fn a_graceful_shutdown_does_not_wait_for_idle_connections_or_long_polls() {
     let mut node = Node::start();
     node.promotion("A").create();
     let last = node
@@ -302,8 +304,8 @@ fn a_drain_does_not_wait_for_idle_connections_or_waiting_readers() {
         .last()
         .expect("the creation")
         .cursor;
-    let _idle = Raw::connect(node.address());
-    let mut reader = Raw::connect(node.address());
+    let _idle = RawConnection::connect(node.address());
+    let mut reader = RawConnection::connect(node.address());
     let path = format!(
         "/v1/flows?shard={}&after={last}&wait_ms=30000",
         shard_of("A")
@@ -321,10 +323,10 @@ fn a_drain_does_not_wait_for_idle_connections_or_waiting_readers() {
 }
 
 #[test]
-fn a_drain_under_load_loses_no_acknowledged_grab() {
+fn a_graceful_shutdown_under_load_loses_no_acknowledged_grab() {
     let random = Random::from_environment();
     let mut node = Node::start();
-    let promotions = open_the_shop(&node);
+    let promotions = create_promotions(&node);
     let mut all = Vec::new();
     for round in 0..3 {
         let load = Load::start(
@@ -334,7 +336,7 @@ fn a_drain_under_load_loses_no_acknowledged_grab() {
             BUYERS,
             &random.fork(round),
         );
-        wait_until(Duration::from_mins(1), "the load is under way", || {
+        wait_until(Duration::from_mins(1), "the load is running", || {
             let count = load.acknowledged();
             (count >= 300)
                 .then_some(())
@@ -346,15 +348,15 @@ fn a_drain_under_load_loses_no_acknowledged_grab() {
         all.extend(acknowledged);
         verified_offline(node.data_dir(), &node);
         node.restart();
-        let folded = audit(&node);
+        let audited = audit(&node);
         for one in &all {
-            folded_once(&folded, one);
+            assert_in_flows(&audited, one);
         }
     }
 }
 
 #[test]
-fn a_node_that_stood_still_goes_on_where_it_was() {
+fn a_paused_node_resumes_and_expires_overdue_orders() {
     let node = Node::start();
     node.promotion("A").payment_timeout_ms(1000).create();
     let granted = node.grab("o-1", "alice").of("A", 1).granted();
@@ -366,25 +368,25 @@ fn a_node_that_stood_still_goes_on_where_it_was() {
     let late = due + Duration::from_secs(3);
     wait_until_by(
         late + Duration::from_secs(1),
-        "the node sleeps over a deadline",
+        "the deadline passes while the node is paused",
         || {
             (Instant::now() > late)
                 .then_some(())
                 .ok_or("not yet".to_owned())
         },
     );
-    node.go_on();
+    node.resume();
     wait_until(Duration::from_secs(10), "o-1 is returned", || {
         let state = node.order("o-1").state();
         (state == "returned").then_some(()).ok_or(state)
     });
     node.grab("o-2", "alice").of("A", 1).granted();
-    assert_eq!(node.offered("A").remaining(), 99);
+    assert_eq!(node.promotion_by_id("A").remaining(), 99);
     audit(&node);
 }
 
 #[test]
-fn a_start_from_a_snapshot_is_a_start_from_all_flows() {
+fn a_start_from_a_snapshot_equals_a_replay_of_all_flows() {
     let random = Random::from_environment();
     let mut node = Node::builder()
         .env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "1500")
@@ -419,7 +421,7 @@ fn a_start_from_a_snapshot_is_a_start_from_all_flows() {
         "the restart had a snapshot to start from"
     );
     let counters = |node: &Node| {
-        let mut view = node.offered("A").view();
+        let mut view = node.promotion_by_id("A").view();
         view["attempts"] = Value::Null;
         view
     };
@@ -449,7 +451,7 @@ fn a_start_from_a_snapshot_is_a_start_from_all_flows() {
     );
     assert!(node.stop_gracefully().success());
     assert!(delete_snapshots(node.data_dir()) > 0);
-    let data_dir = node.data_dir().to_str().expect("a plain path").to_owned();
+    let data_dir = node.data_dir().to_str().expect("a UTF-8 path").to_owned();
     node.cli(&["flows", "rebuild", "--data-dir", &data_dir])
         .ok();
     node.restart();
@@ -465,7 +467,7 @@ fn a_start_from_a_snapshot_is_a_start_from_all_flows() {
 fn counters_are_rebuilt_from_the_flows_alone() {
     let random = Random::from_environment();
     let mut node = Node::start();
-    let promotions = open_the_shop(&node);
+    let promotions = create_promotions(&node);
     let load = Load::start(&node, "r", &promotions, BUYERS, &random);
     wait_until(Duration::from_mins(1), "some grabs", || {
         let count = load.acknowledged();
@@ -490,7 +492,7 @@ fn counters_are_rebuilt_from_the_flows_alone() {
         promotions
             .iter()
             .map(|id| {
-                let mut view = node.offered(id).view();
+                let mut view = node.promotion_by_id(id).view();
                 view["attempts"] = Value::Null;
                 view
             })
@@ -500,7 +502,7 @@ fn counters_are_rebuilt_from_the_flows_alone() {
     assert!(node.stop_gracefully().success());
 
     let deleted = delete_snapshots(node.data_dir());
-    let data_dir = node.data_dir().to_str().expect("a plain path").to_owned();
+    let data_dir = node.data_dir().to_str().expect("a UTF-8 path").to_owned();
     let rebuilt = node.cli(&["flows", "rebuild", "--data-dir", &data_dir]);
     rebuilt.ok();
     eprintln!(
@@ -517,11 +519,11 @@ fn counters_are_rebuilt_from_the_flows_alone() {
 }
 
 #[track_caller]
-fn replayed_or_returned(answer: &Answer) {
-    if answer.status == 200 {
-        assert_eq!(answer.json()["replayed"], true, "{answer}");
+fn replayed_or_returned(response: &Response) {
+    if response.status == 200 {
+        assert_eq!(response.json()["replayed"], true, "{response}");
     } else {
-        answer.refused(409, "order_returned");
+        response.refused(409, "order_returned");
     }
 }
 

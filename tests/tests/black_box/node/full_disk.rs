@@ -10,27 +10,27 @@ use std::time::Duration;
 
 /// Sends a batch of grabs. Returns the grabs and their results.
 fn grab_many(node: &Node, round: usize) -> (Vec<Value>, Vec<Value>) {
-    const IN_ONE: usize = 4000;
-    let grabs: Vec<Value> = (0..IN_ONE)
+    const BATCH_SIZE: usize = 4000;
+    let grabs: Vec<Value> = (0..BATCH_SIZE)
         .map(|number| {
             node.grab(&format!("o-{round}-{number}"), &format!("pin-{number}"))
                 .of("A", 1)
                 .body()
         })
         .collect();
-    let answer = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
-    let results = match answer.status {
-        200 => answer.json()["results"]
+    let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
+    let results = match response.status {
+        200 => response.json()["results"]
             .as_array()
             .expect("results")
             .clone(),
-        _ => vec![answer.problem(503); IN_ONE],
+        _ => vec![response.problem(503); BATCH_SIZE],
     };
     (grabs, results)
 }
 
 #[test]
-fn a_full_disk_refuses_grabs_says_why_and_loses_nothing() {
+fn a_full_disk_refuses_grabs_with_a_reason_and_loses_nothing() {
     let disk = match SmallDisk::mount(256) {
         Ok(disk) => disk,
         Err(why) => {
@@ -79,21 +79,27 @@ fn a_full_disk_refuses_grabs_says_why_and_loses_nothing() {
         .refused(503, "unavailable");
     let ready = node.get("/readyz");
     assert_eq!(ready.status, 503, "{ready}");
-    let says_why = |text: &str| {
+    let mentions_full_disk = |text: &str| {
         let text = text.to_lowercase();
         text.contains("no space") || text.contains("disk")
     };
-    assert!(says_why(&ready.text), "readyz does not say why: {ready}");
-    assert!(says_why(&node.log()), "the log does not say why");
+    assert!(
+        mentions_full_disk(&ready.text),
+        "readyz does not mention the full disk: {ready}"
+    );
+    assert!(
+        mentions_full_disk(&node.log()),
+        "the log does not mention the full disk"
+    );
     assert_eq!(node.get("/livez").status, 200, "alive, but not ready");
 
     node.stop_gracefully();
     fs::remove_file(filler).expect("space is made");
     node.restart();
-    let folded = audit(&node);
+    let audited = audit(&node);
     for order in &granted {
         assert!(
-            folded.order("A", order).is_some(),
+            audited.order("A", order).is_some(),
             "{order} was acknowledged and is gone"
         );
     }
@@ -118,15 +124,15 @@ fn a_start_on_a_full_disk_is_refused_with_the_reason() {
     let data = disk.path().join("data");
     let node = Node::builder().data_dir(&data).prepare();
     let run = node.serve_and_fail(true);
-    run.fails_naming(5, &[data.to_str().expect("a plain path")]);
+    run.fails_naming(5, &[data.to_str().expect("a UTF-8 path")]);
     assert!(
         run.stderr.to_lowercase().contains("space"),
-        "says why: {run}"
+        "the error does not mention space: {run}"
     );
 }
 
 #[test]
-fn a_snapshot_that_finds_no_room_costs_nothing_but_the_snapshot() {
+fn a_snapshot_that_runs_out_of_space_fails_without_stopping_the_node() {
     let disk = match SmallDisk::mount(160) {
         Ok(disk) => disk,
         Err(why) => return skip(&why),
@@ -139,7 +145,7 @@ fn a_snapshot_that_finds_no_room_costs_nothing_but_the_snapshot() {
     node.promotion("A").quantity(10).create();
     let filler = disk.fill();
     let backup = node.scratch("backup");
-    let backup = backup.to_str().expect("a plain path");
+    let backup = backup.to_str().expect("a UTF-8 path");
     let saved = node.cli(&["raft", "snapshot", "save", backup]);
     saved.fails_naming(5, &["no space"]);
     fs::remove_file(filler).expect("space is made");

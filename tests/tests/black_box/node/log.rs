@@ -1,6 +1,6 @@
 //! Logging: no setting hides errors by accident, and an unprotected peer port causes a warning.
 
-use qiang_tests::{Authority, Node, Run, binary, run, wait_until};
+use qiang_tests::{Node, Run, TestCa, binary, run, wait_until};
 use std::process::Command;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn check(settings: &str) -> Run {
 }
 
 #[test]
-fn levels_are_words_that_are_checked() {
+fn log_levels_are_validated() {
     let level = |level| check(&format!("log.level = {level:?}"));
     for wrong in [
         "warning",
@@ -37,7 +37,7 @@ fn levels_are_words_that_are_checked() {
 }
 
 #[test]
-fn errors_are_told_where_only_another_module_has_a_level() {
+fn errors_are_logged_when_only_another_module_has_a_level() {
     let tokens = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(&tokens, "a".repeat(32)).expect("room for it");
     let node = Node::builder()
@@ -48,8 +48,8 @@ fn errors_are_told_where_only_another_module_has_a_level() {
         )
         .start();
     drop(tokens);
-    node.hang_up();
-    wait_until(Duration::from_mins(1), "the missing file is told", || {
+    node.send_sighup();
+    wait_until(Duration::from_mins(1), "the missing file is logged", || {
         node.log().contains("ERROR").then_some(()).ok_or(node.log())
     });
 }
@@ -58,7 +58,7 @@ fn errors_are_told_where_only_another_module_has_a_level() {
 fn a_check_warns_of_a_peer_port_on_a_network_without_tls() {
     let open = "[peer]\nlisten = '192.0.2.1:7500'\n";
     check(open).fails_naming(0, &["192.0.2.1:7500", "without TLS"]);
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let files = [
         ("certificate", "node.pem"),
         ("key", "node.key"),

@@ -5,5 +5,5 @@ mod config;
 mod data_directory;
 mod durability;
 mod full_disk;
+mod legacy_format;
 mod log;
-mod old_logs;

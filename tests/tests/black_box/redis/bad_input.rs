@@ -2,7 +2,7 @@
 //! served.
 
 use super::serving;
-use qiang_tests::{Node, Redis, binary, run, wait_until};
+use qiang_tests::{Node, RedisClient, binary, run, wait_until};
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 use std::process::Command;
@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 const CLOSED_WITHIN: Duration = Duration::from_secs(20);
 
 /// A node that waits a second for the rest of a command.
-fn impatient() -> (Node, String) {
+fn with_short_timeouts() -> (Node, String) {
     serving(Node::builder().env("QIANG_HTTP__HEADER_TIMEOUT_MS", "1000"))
 }
 
 #[test]
-fn what_is_no_command_ends_the_connection_with_an_error() {
+fn a_protocol_error_closes_the_connection_with_an_error_reply() {
     let (_node, address) = serving(Node::builder());
     for wrong in [
         "*2\r\n$4\r\nECHO\r\n$536870912\r\n",
@@ -26,7 +26,7 @@ fn what_is_no_command_ends_the_connection_with_an_error() {
         "\x16\x03\x01\r\nPING\r\n",
         "POST /v1/grabs HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\nPING\r\n",
     ] {
-        let mut redis = Redis::connect(&address);
+        let mut redis = RedisClient::connect(&address);
         // The trailing bytes are never read, but the client must still get both replies.
         redis.send(format!("PING\r\n{wrong}{}", "x".repeat(200_000)));
         assert_eq!(redis.read(), "PONG");
@@ -40,37 +40,37 @@ fn what_is_no_command_ends_the_connection_with_an_error() {
 }
 
 #[test]
-fn a_client_may_be_silent_between_commands_and_not_within_one() {
-    let (_node, address) = impatient();
-    let mut quiet = Redis::connect(&address);
-    assert_eq!(quiet.ask("PING"), "PONG");
-    let mut slow = Redis::connect(&address);
+fn a_client_may_idle_between_commands_but_not_within_one() {
+    let (_node, address) = with_short_timeouts();
+    let mut quiet = RedisClient::connect(&address);
+    assert_eq!(quiet.call("PING"), "PONG");
+    let mut slow = RedisClient::connect(&address);
     slow.send("*1\r\n$4\r\nPI");
     let began = Instant::now();
     assert_eq!(slow.read(), "closed");
     assert!(began.elapsed() >= Duration::from_millis(900));
-    assert_eq!(quiet.ask("PING"), "PONG");
+    assert_eq!(quiet.call("PING"), "PONG");
 }
 
 #[test]
-fn a_stranger_is_not_waited_for() {
+fn an_idle_unauthenticated_connection_times_out() {
     let token = "0123456789abcdef0123456789abcdef";
     let (_node, address) = serving(
         Node::builder()
             .env("QIANG_HTTP__HEADER_TIMEOUT_MS", "1000")
             .env("QIANG_HTTP__ADMIN_TOKENS", token),
     );
-    let mut known = Redis::connect(&address);
-    assert_eq!(known.ask(&format!("AUTH {token}")), "OK");
-    let mut stranger = Redis::connect(&address);
-    assert_eq!(stranger.ask("PING"), "PONG");
+    let mut known = RedisClient::connect(&address);
+    assert_eq!(known.call(&format!("AUTH {token}")), "OK");
+    let mut stranger = RedisClient::connect(&address);
+    assert_eq!(stranger.call("PING"), "PONG");
     assert_eq!(stranger.read(), "closed");
-    assert_eq!(known.ask("PING"), "PONG");
+    assert_eq!(known.call("PING"), "PONG");
 }
 
 #[test]
 fn a_client_that_never_reads_is_closed() {
-    let (node, address) = impatient();
+    let (node, address) = with_short_timeouts();
     let open = || {
         let metrics = node.get("/metrics").text;
         let mut lines = metrics.lines();
@@ -78,24 +78,24 @@ fn a_client_that_never_reads_is_closed() {
         open.and_then(|open| open.parse().ok()).unwrap_or(0_u32)
     };
     let before = open();
-    let mut deaf = Redis::connect(&address);
+    let mut deaf = RedisClient::connect(&address);
     // The replies are larger than the socket buffers.
-    let asked = "INFO\r\n".repeat(10_000);
+    let commands = "INFO\r\n".repeat(10_000);
     let sender = std::thread::spawn(move || {
         for _ in 0..20 {
-            deaf.send(&asked);
+            deaf.send(&commands);
         }
         deaf
     });
-    let mut other = Redis::connect(&address);
-    assert_eq!(other.ask("PING"), "PONG");
+    let mut other = RedisClient::connect(&address);
+    assert_eq!(other.call("PING"), "PONG");
     wait_until(CLOSED_WITHIN, "its connection is closed", || {
         // The second client accounts for one extra connection.
         let open = open();
         (open <= before + 1).then_some(()).ok_or(open.to_string())
     });
     drop(sender.join().expect("the sender ends"));
-    assert_eq!(other.ask("PING"), "PONG");
+    assert_eq!(other.call("PING"), "PONG");
 }
 
 #[test]
@@ -105,11 +105,11 @@ fn a_client_that_never_stops_sending_is_closed() {
     endless
         .set_write_timeout(Some(CLOSED_WITHIN))
         .expect("a TCP option");
-    let mut other = Redis::connect(&address);
+    let mut other = RedisClient::connect(&address);
     let began = Instant::now();
     let error = loop {
-        assert!(began.elapsed() < CLOSED_WITHIN, "it is still read");
-        assert_eq!(other.ask("PING"), "PONG");
+        assert!(began.elapsed() < CLOSED_WITHIN, "the node is still reading");
+        assert_eq!(other.call("PING"), "PONG");
         if let Err(error) = endless.write_all(&[b'x'; 16_000]) {
             break error.kind();
         }
@@ -119,22 +119,22 @@ fn a_client_that_never_stops_sending_is_closed() {
 }
 
 #[test]
-fn both_interfaces_share_the_bound_of_connections() {
+fn http_and_redis_share_the_connection_limit() {
     let (node, address) = serving(Node::builder().env("QIANG_HTTP__CONNECTIONS_MAX", "8"));
     let mut served = Vec::new();
     let mut refused = 0;
     for _ in 0..12 {
-        let mut redis = Redis::connect(&address);
-        match redis.ask("PING").as_str() {
+        let mut redis = RedisClient::connect(&address);
+        match redis.call("PING").as_str() {
             "PONG" => served.push(redis),
             _ => refused += 1,
         }
     }
     assert!(served.len() <= 8 && refused >= 4, "{} served", served.len());
     drop(served);
-    wait_until(CLOSED_WITHIN, "others are served", || {
-        let answer = Redis::connect(&address).ask("PING");
-        (answer == "PONG").then_some(()).ok_or(answer)
+    wait_until(CLOSED_WITHIN, "other clients are served", || {
+        let response = RedisClient::connect(&address).call("PING");
+        (response == "PONG").then_some(()).ok_or(response)
     });
     drop(node);
 }

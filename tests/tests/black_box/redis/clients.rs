@@ -2,7 +2,7 @@
 //! npm. Jedis is in neither registry, so a recorded session is replayed instead.
 
 use super::serving;
-use qiang_tests::{Authority, Node, Redis, Run, free_port, run, skip, skip_missing, wait_until};
+use qiang_tests::{Node, RedisClient, Run, TestCa, free_port, run, skip, skip_missing, wait_until};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -139,16 +139,16 @@ fn redis_cli_and_redis_benchmark_work() {
     let mut benchmark = Command::new("redis-benchmark");
     let benchmark = run(benchmark.args(["-p", port]).args(calls.split(' ')));
     assert_eq!(benchmark.code, Some(0), "{benchmark:?}");
-    let remaining = node.offered("many").remaining();
+    let remaining = node.promotion_by_id("many").remaining();
     assert!((980..1_010).contains(&remaining), "{remaining}");
 }
 
 #[test]
-fn with_a_certificate_tls_is_spoken_here_too() {
+fn with_a_certificate_the_redis_port_uses_tls_too() {
     if !is_installed(Command::new("redis-cli").arg("--version"), "redis-tools") {
         return;
     }
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let address = format!("127.0.0.1:{}", free_port());
     let mut node = Node::builder()
         .env("QIANG_HTTP__TLS_CERTIFICATE", &authority.file("node.pem"))
@@ -175,22 +175,22 @@ fn with_a_certificate_tls_is_spoken_here_too() {
     assert_eq!(benchmark.code, Some(0), "{benchmark:?}");
     let is_whole = benchmark.stdout.contains("2000 requests completed");
     assert!(is_whole, "{benchmark:?}");
-    let mut plain = Redis::connect(&address);
-    let refused = plain.ask("PING");
+    let mut plain = RedisClient::connect(&address);
+    let refused = plain.call("PING");
     assert!(refused.starts_with("-ERR TLS is spoken"), "{refused}");
     assert_eq!(plain.read(), "closed");
 }
 
 /// Replays recorded sessions in which two versions of Jedis pipelined grabs.
 #[test]
-fn jedis_is_answered_as_it_was_when_it_could_read_it() {
+fn recorded_jedis_sessions_get_the_same_replies() {
     for conversation in [
         include_str!("jedis-2.9.0.txt"),
         include_str!("jedis-5.2.0.txt"),
     ] {
         let (node, address) = serving(Node::builder());
         node.promotion("A").quantity(3).create();
-        let mut jedis = Redis::connect(&address);
+        let mut jedis = RedisClient::connect(&address);
         for line in conversation.lines() {
             let (who, said) = line.split_once(' ').expect("who speaks, and what");
             let said = said.replace("\\r\\n", "\r\n");

@@ -1,7 +1,7 @@
 //! The Redis commands of a sale: their replies match HTTP's, and they need the same tokens.
 
 use super::serving;
-use qiang_tests::{Node, Redis, wait_until};
+use qiang_tests::{Node, RedisClient, wait_until};
 use serde_json::Value;
 use std::fs;
 use std::time::Duration;
@@ -11,29 +11,29 @@ const OTHER: &str = "other-0123456789abcdef0123456789abcdef";
 
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 
-fn json(answer: &str) -> Value {
-    serde_json::from_str(answer).unwrap_or_else(|_| panic!("no JSON: {answer}"))
+fn json(response: &str) -> Value {
+    serde_json::from_str(response).unwrap_or_else(|_| panic!("no JSON: {response}"))
 }
 
 #[test]
-fn an_order_is_grabbed_paid_and_given_back_as_over_http() {
+fn an_order_is_grabbed_confirmed_and_cancelled_as_over_http() {
     let (node, address) = serving(Node::builder());
     node.promotion("A").quantity(3).create();
     node.promotion("B").quantity(9).create();
-    let mut redis = Redis::connect(&address);
-    let granted = json(&redis.ask("GRAB o-1 alice 203.0.113.9 app A 1 B 2"));
+    let mut redis = RedisClient::connect(&address);
+    let granted = json(&redis.call("GRAB o-1 alice 203.0.113.9 app A 1 B 2"));
     assert_eq!(granted["outcome"], "granted");
     assert_eq!(granted["items"][1]["remaining"], 7);
-    let again = json(&redis.ask("grab o-1 alice 203.0.113.9 app A 1 B 2"));
+    let again = json(&redis.call("grab o-1 alice 203.0.113.9 app A 1 B 2"));
     assert_eq!(again["replayed"], true);
-    let shown = json(&redis.ask("GRAB.ORDER o-1"));
+    let shown = json(&redis.call("GRAB.ORDER o-1"));
     assert_eq!(shown, node.get("/v1/orders/o-1").expect(200));
-    assert_eq!(json(&redis.ask("GRAB.CONFIRM o-1"))["state"], "confirmed");
-    let refused = redis.ask("GRAB.CANCEL o-1 user");
+    assert_eq!(json(&redis.call("GRAB.CONFIRM o-1"))["state"], "confirmed");
+    let refused = redis.call("GRAB.CANCEL o-1 user");
     assert!(refused.starts_with("-ORDER_CONFIRMED "), "{refused}");
-    let returned = json(&redis.ask("GRAB.CANCEL o-1 user REFUND"));
+    let returned = json(&redis.call("GRAB.CANCEL o-1 user REFUND"));
     assert_eq!(returned["state"], "returned");
-    let early = json(&redis.ask("GRAB.CANCEL o-2 stock OF A"));
+    let early = json(&redis.call("GRAB.CANCEL o-2 stock OF A"));
     assert_eq!(early["pin"], Value::Null);
     for (code, command) in [
         ("SOLD_OUT", "GRAB o-3 bob 203.0.113.9 app A 4"),
@@ -46,7 +46,7 @@ fn an_order_is_grabbed_paid_and_given_back_as_over_http() {
         ("ERR", "GRAB o-3 bob"),
         ("ERR", "SET A 1"),
     ] {
-        let refused = redis.ask(command);
+        let refused = redis.call(command);
         assert!(
             refused.starts_with(&format!("-{code} ")),
             "{command}: {refused}"
@@ -64,27 +64,27 @@ fn an_order_is_grabbed_paid_and_given_back_as_over_http() {
 fn counters_are_the_classic_hash() {
     let (node, address) = serving(Node::builder());
     node.promotion("A").quantity(5).create();
-    let mut redis = Redis::connect(&address);
-    json(&redis.ask("GRAB o-1 alice 203.0.113.9 app A 2"));
-    assert_eq!(redis.ask("HGETALL C_A_0"), "[o, 5, b, 3, c, 1]");
-    assert_eq!(redis.ask("HMGET C_{A}_S b x o"), "[3, nil, 5]");
-    assert_eq!(redis.ask("HGET C_A_0 b"), "3");
-    let of_pin = redis.ask("HGET C_{A}_P alice");
+    let mut redis = RedisClient::connect(&address);
+    json(&redis.call("GRAB o-1 alice 203.0.113.9 app A 2"));
+    assert_eq!(redis.call("HGETALL C_A_0"), "[o, 5, b, 3, c, 1]");
+    assert_eq!(redis.call("HMGET C_{A}_S b x o"), "[3, nil, 5]");
+    assert_eq!(redis.call("HGET C_A_0 b"), "3");
+    let of_pin = redis.call("HGET C_{A}_P alice");
     assert!(of_pin.starts_with("-INVALID_REQUEST"), "{of_pin}");
     for unknown in ["C_A_7", "C_B_0", "A"] {
-        assert_eq!(redis.ask(&format!("HGETALL {unknown}")), "[]");
-        assert_eq!(redis.ask(&format!("HGET {unknown} b")), "nil");
+        assert_eq!(redis.call(&format!("HGETALL {unknown}")), "[]");
+        assert_eq!(redis.call(&format!("HGET {unknown} b")), "nil");
     }
-    assert!(redis.ask("HELLO 3").contains("proto: 3"));
-    assert_eq!(redis.ask("HGETALL C_A_0"), "{o: 5, b: 3, c: 1}");
-    assert_eq!(redis.ask("HGET C_B_0 b"), "nil");
+    assert!(redis.call("HELLO 3").contains("proto: 3"));
+    assert_eq!(redis.call("HGETALL C_A_0"), "{o: 5, b: 3, c: 1}");
+    assert_eq!(redis.call("HGET C_B_0 b"), "nil");
 }
 
 #[test]
-fn a_pipeline_is_answered_in_its_order() {
+fn a_pipeline_gets_its_replies_in_order() {
     let (node, address) = serving(Node::builder());
     node.promotion("A").quantity(400).create();
-    let mut redis = Redis::connect(&address);
+    let mut redis = RedisClient::connect(&address);
     let commands: Vec<String> = (0..1_000)
         .map(|number| match number % 5 {
             0 => format!("GRAB.CONFIRM o-{}", number - 1),
@@ -94,21 +94,21 @@ fn a_pipeline_is_answered_in_its_order() {
         .collect();
     let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
     let mut granted = 0;
-    for (number, answer) in redis.ask_all(&commands).iter().enumerate() {
+    for (number, response) in redis.pipeline(&commands).iter().enumerate() {
         let order = match number % 5 {
             1 => {
-                assert_eq!(*answer, number.to_string());
+                assert_eq!(*response, number.to_string());
                 continue;
             }
             0 => number.wrapping_sub(1),
             _ => number,
         };
-        if answer.starts_with('-') {
+        if response.starts_with('-') {
             let is_right =
-                answer.starts_with("-SOLD_OUT") || answer.starts_with("-ORDER_NOT_FOUND");
-            assert!(is_right, "{number}: {answer}");
+                response.starts_with("-SOLD_OUT") || response.starts_with("-ORDER_NOT_FOUND");
+            assert!(is_right, "{number}: {response}");
         } else {
-            assert_eq!(json(answer)["order_id"], format!("o-{order}"));
+            assert_eq!(json(response)["order_id"], format!("o-{order}"));
             granted += u32::from(number % 5 != 0);
         }
     }
@@ -116,10 +116,10 @@ fn a_pipeline_is_answered_in_its_order() {
 }
 
 #[test]
-fn clients_are_told_what_they_ask_before_they_work() {
+fn connection_setup_commands_are_supported() {
     let (_node, address) = serving(Node::builder());
-    let mut redis = Redis::connect(&address);
-    let answers = [
+    let mut redis = RedisClient::connect(&address);
+    let responses = [
         ("PING", "PONG"),
         ("PING hello", "hello"),
         ("SELECT 0", "OK"),
@@ -135,19 +135,19 @@ fn clients_are_told_what_they_ask_before_they_work() {
             "[nil, [ping, -1, [fast], 0, 0, 0]]",
         ),
     ];
-    for (command, expected) in answers {
-        assert_eq!(redis.ask(command), expected, "{command}");
+    for (command, expected) in responses {
+        assert_eq!(redis.call(command), expected, "{command}");
     }
-    assert!(redis.ask("INFO").contains("loading:0\r\n"));
-    assert!(redis.ask("HELLO").contains("version, 7."));
-    assert!(redis.ask("HELLO 4").starts_with("-NOPROTO "));
-    assert!(redis.ask("AUTH secret").starts_with("-ERR AUTH"));
-    assert_eq!(redis.ask("QUIT"), "OK");
+    assert!(redis.call("INFO").contains("loading:0\r\n"));
+    assert!(redis.call("HELLO").contains("version, 7."));
+    assert!(redis.call("HELLO 4").starts_with("-NOPROTO "));
+    assert!(redis.call("AUTH secret").starts_with("-ERR AUTH"));
+    assert_eq!(redis.call("QUIT"), "OK");
     assert_eq!(redis.read(), "closed");
 }
 
 #[test]
-fn tokens_open_what_they_open_over_http() {
+fn tokens_grant_the_same_access_as_over_http() {
     let folder = tempfile::tempdir().expect("a folder");
     let tokens = folder.path().join("tokens");
     fs::write(&tokens, CLIENT).expect("a file");
@@ -155,7 +155,7 @@ fn tokens_open_what_they_open_over_http() {
     let (node, address) = serving(Node::builder().env("QIANG_HTTP__CLIENT_TOKENS", &named));
     let grab = "GRAB o-1 alice 203.0.113.9 app A 1";
     let call = "HGETALL C_A_0";
-    let mut redis = Redis::connect(&address);
+    let mut redis = RedisClient::connect(&address);
     for command in [
         grab,
         call,
@@ -163,41 +163,41 @@ fn tokens_open_what_they_open_over_http() {
         "GRAB.CONFIRM o-1",
         "GRAB.CANCEL o-1 user",
     ] {
-        let refused = redis.ask(command);
+        let refused = redis.call(command);
         assert!(refused.starts_with("-NOAUTH "), "{command}: {refused}");
     }
     for wrong in [OTHER, &CLIENT[1..], ""] {
-        let refused = redis.ask(&format!("AUTH {wrong}"));
+        let refused = redis.call(&format!("AUTH {wrong}"));
         assert!(refused.starts_with("-WRONGPASS "), "{refused}");
     }
     assert!(
         redis
-            .ask(&format!("AUTH admin {CLIENT}"))
+            .call(&format!("AUTH admin {CLIENT}"))
             .starts_with("-WRONGPASS ")
     );
-    assert_eq!(redis.ask(&format!("AUTH default {CLIENT}")), "OK");
-    assert_eq!(redis.ask(call), "[]");
-    let mut other = Redis::connect(&address);
-    let hello = other.ask(&format!("HELLO 3 AUTH default {CLIENT} SETNAME shop"));
+    assert_eq!(redis.call(&format!("AUTH default {CLIENT}")), "OK");
+    assert_eq!(redis.call(call), "[]");
+    let mut other = RedisClient::connect(&address);
+    let hello = other.call(&format!("HELLO 3 AUTH default {CLIENT} SETNAME shop"));
     assert!(hello.contains("proto: 3"), "{hello}");
-    assert!(other.ask(grab).starts_with("-PROMOTION_NOT_FOUND "));
+    assert!(other.call(grab).starts_with("-PROMOTION_NOT_FOUND "));
     // A revoked token also stops working on connections that it has already authenticated.
     fs::write(&tokens, OTHER).expect("a file");
-    node.hang_up();
+    node.send_sighup();
     wait_until(RENEWED_WITHIN, "the old token is refused", || {
-        let answer = redis.ask(call);
-        let is_refused = answer.starts_with("-NOAUTH ");
-        is_refused.then_some(()).ok_or(answer)
+        let response = redis.call(call);
+        let is_refused = response.starts_with("-NOAUTH ");
+        is_refused.then_some(()).ok_or(response)
     });
-    assert_eq!(redis.ask(&format!("AUTH {OTHER}")), "OK");
-    assert_eq!(redis.ask(call), "[]");
+    assert_eq!(redis.call(&format!("AUTH {OTHER}")), "OK");
+    assert_eq!(redis.call(call), "[]");
 }
 
 #[test]
 fn idle_connections_do_not_keep_a_node_from_stopping() {
     let (mut node, address) = serving(Node::builder());
-    let mut redis = Redis::connect(&address);
-    assert_eq!(redis.ask("PING"), "PONG");
+    let mut redis = RedisClient::connect(&address);
+    assert_eq!(redis.call("PING"), "PONG");
     assert!(node.stop_gracefully().success());
     assert_eq!(redis.read(), "closed");
 }

@@ -6,10 +6,10 @@ mod commands;
 mod pipelines;
 mod script;
 
-use qiang_tests::{Builder, Node, free_port};
+use qiang_tests::{Node, NodeBuilder, free_port};
 
 /// Starts a node with a Redis listener. Returns the node and that listener's address.
-fn serving(builder: Builder) -> (Node, String) {
+fn serving(builder: NodeBuilder) -> (Node, String) {
     let address = format!("127.0.0.1:{}", free_port());
     let node = builder.env("QIANG_REDIS__LISTEN", &address).start();
     (node, address)

@@ -1,7 +1,7 @@
 //! Pipelined grabs are executed in order, on any node, and even if the node or the client fails.
 
 use super::serving;
-use qiang_tests::{Cluster, Node, Redis, free_port, wait_until};
+use qiang_tests::{Cluster, Node, RedisClient, free_port, wait_until};
 use serde_json::Value;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -16,25 +16,24 @@ fn grab(order: &str, items: &str) -> String {
 }
 
 /// Pipelines the commands. Returns `granted` or the error code for each.
-fn outcomes(redis: &mut Redis, commands: &[String]) -> Vec<String> {
+fn outcomes(redis: &mut RedisClient, commands: &[String]) -> Vec<String> {
     let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
-    let outcome = |answer: String| match answer.split_once(' ') {
+    let outcome = |response: String| match response.split_once(' ') {
         Some((code, _)) if code.starts_with('-') => code.to_owned(),
-        _ if answer.contains("\"outcome\":\"granted\"") => "granted".to_owned(),
-        _ => answer,
+        _ if response.contains("\"outcome\":\"granted\"") => "granted".to_owned(),
+        _ => response,
     };
-    redis.ask_all(&commands).into_iter().map(outcome).collect()
+    redis.pipeline(&commands).into_iter().map(outcome).collect()
 }
 
 #[test]
-fn a_follower_has_grabs_of_all_shards_decided_in_their_order_and_all_answered_also_by_a_new_leader()
-{
+fn a_follower_keeps_pipeline_order_across_shards_and_replies_after_a_failover() {
     let address = format!("127.0.0.1:{}", free_port());
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.add(2, "a");
     cluster.add(3, "b");
-    let last = Node::builder().number(4, "b");
-    cluster.add_built(last.env("QIANG_REDIS__LISTEN", &address));
+    let last = Node::builder().node_id(4, "b");
+    cluster.add_with(last.env("QIANG_REDIS__LISTEN", &address));
     cluster.settle();
     let leader = cluster.leader_of(0);
     assert_ne!(leader, 4);
@@ -52,7 +51,7 @@ fn a_follower_has_grabs_of_all_shards_decided_in_their_order_and_all_answered_al
         ]
     };
     let chains: Vec<String> = (0..PROMOTIONS).flat_map(chain).collect();
-    let mut redis = Redis::connect(&address);
+    let mut redis = RedisClient::connect(&address);
     let expected = ["granted", "-ORDER_MISMATCH", "-SOLD_OUT"].repeat(PROMOTIONS);
     assert_eq!(outcomes(&mut redis, &chains), expected);
 
@@ -68,12 +67,12 @@ fn a_follower_has_grabs_of_all_shards_decided_in_their_order_and_all_answered_al
         is_done.then_some(()).ok_or(format!("{outcomes:?}"))
     });
     for number in 0..PROMOTIONS {
-        assert_eq!(redis.ask(&format!("HGET C_P{number}_0 b")), "1");
+        assert_eq!(redis.call(&format!("HGET C_P{number}_0 b")), "1");
     }
 }
 
 #[test]
-fn a_pipeline_past_the_bound_of_grabs_is_answered_in_order_and_leaves_room_again() {
+fn a_pipeline_over_the_concurrency_limit_is_rejected_in_order_and_frees_its_capacity() {
     const BOUND: usize = 4;
     const SENT: usize = 32;
     let (node, address) = serving(Node::builder());
@@ -83,40 +82,43 @@ fn a_pipeline_past_the_bound_of_grabs_is_answered_in_order_and_leaves_room_again
     let one = |number: usize| grab(&format!("o-{number}"), "A 1");
     let grabs: Vec<String> = (0..SENT).map(one).collect();
     let grabs: Vec<&str> = grabs.iter().map(String::as_str).collect();
-    let is_first_grant = |number: usize, answer: &str| {
-        let told: Value = serde_json::from_str(answer).unwrap_or_default();
-        told["order_id"] == format!("o-{number}") && told["replayed"] == false
+    let is_first_grant = |number: usize, response: &str| {
+        let reported: Value = serde_json::from_str(response).unwrap_or_default();
+        reported["order_id"] == format!("o-{number}") && reported["replayed"] == false
     };
 
     // The grabs arrive in one small write, so the node reads them all before it replies to any.
-    let mut redis = Redis::connect(&address);
-    let answers = redis.ask_all(&grabs);
-    for (number, answer) in answers.iter().enumerate() {
+    let mut redis = RedisClient::connect(&address);
+    let responses = redis.pipeline(&grabs);
+    for (number, response) in responses.iter().enumerate() {
         if number < BOUND {
-            assert!(is_first_grant(number, answer), "{number}: {answers:?}");
+            assert!(is_first_grant(number, response), "{number}: {responses:?}");
         } else {
-            assert!(answer.starts_with("-OVERLOADED "), "{number}: {answers:?}");
+            assert!(
+                response.starts_with("-OVERLOADED "),
+                "{number}: {responses:?}"
+            );
         }
     }
-    assert_eq!(node.offered("A").view()["granted"], BOUND);
+    assert_eq!(node.promotion_by_id("A").view()["granted"], BOUND);
 
     // All capacity is free again, and the rejected grabs had no effect.
-    let again = redis.ask_all(&grabs[BOUND..2 * BOUND]);
-    for (number, answer) in (BOUND..).zip(&again) {
-        assert!(is_first_grant(number, answer), "{number}: {again:?}");
+    let again = redis.pipeline(&grabs[BOUND..2 * BOUND]);
+    for (number, response) in (BOUND..).zip(&again) {
+        assert!(is_first_grant(number, response), "{number}: {again:?}");
     }
-    assert_eq!(node.offered("A").view()["granted"], 2 * BOUND);
+    assert_eq!(node.promotion_by_id("A").view()["granted"], 2 * BOUND);
 }
 
 #[test]
-fn what_was_read_is_carried_out_though_its_client_is_gone() {
+fn received_commands_are_executed_although_the_client_disconnects() {
     let (node, address) = serving(Node::builder());
     node.promotion("A").quantity(100).create();
     let both = |number| {
         let grab = grab(&format!("o-{number}"), "A 2");
         format!("{grab}\r\nGRAB.CONFIRM o-{number}\r\n")
     };
-    Redis::connect(&address).send((0..40).map(both).collect::<String>());
+    RedisClient::connect(&address).send((0..40).map(both).collect::<String>());
     wait_until(DONE_WITHIN, "all are paid", || {
         let shown = node.get("/v1/promotions/A").expect(200);
         let is_done = shown["confirmed"] == 80;
@@ -125,13 +127,13 @@ fn what_was_read_is_carried_out_though_its_client_is_gone() {
 }
 
 #[test]
-fn a_node_that_stops_answers_every_grab_that_it_has_begun() {
+fn a_graceful_shutdown_replies_to_every_grab_that_it_has_started() {
     const QUANTITY: u64 = 10_000_000;
     let (mut node, address) = serving(Node::builder());
     node.promotion("A").quantity(QUANTITY).create();
     let (has_begun, begun) = mpsc::channel();
     let buyer = std::thread::spawn(move || {
-        let mut redis = Redis::connect(&address);
+        let mut redis = RedisClient::connect(&address);
         let (mut granted, mut sent) = (0, 0);
         loop {
             // Keep some grabs in flight at all times.
@@ -141,7 +143,7 @@ fn a_node_that_stops_answers_every_grab_that_it_has_begun() {
             }
             match redis.read().as_str() {
                 "closed" => return granted,
-                answer => assert!(answer.contains("granted"), "{answer}"),
+                response => assert!(response.contains("granted"), "{response}"),
             }
             granted += 1;
             let _ = has_begun.send(());
@@ -152,7 +154,7 @@ fn a_node_that_stops_answers_every_grab_that_it_has_begun() {
     let granted = buyer.join().expect("the buyer ends");
     node.restart();
     assert_eq!(
-        node.offered("A").remaining(),
+        node.promotion_by_id("A").remaining(),
         QUANTITY.cast_signed() - granted
     );
 }

@@ -1,7 +1,7 @@
 //! The published Lua script gives the same replies on a real Redis and on a node.
 
 use super::serving;
-use qiang_tests::{Node, Random, Redis, RedisServer, skip_missing};
+use qiang_tests::{Node, Random, RedisClient, RedisServer, skip_missing};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -16,21 +16,21 @@ fn text(name: &str) -> String {
 
 /// Loads a script and returns its SHA-1.
 #[track_caller]
-fn load(redis: &mut Redis, name: &str) -> String {
-    let sha = redis.ask_words(&["SCRIPT", "LOAD", &text(name)]);
+fn load(redis: &mut RedisClient, name: &str) -> String {
+    let sha = redis.call_args(&["SCRIPT", "LOAD", &text(name)]);
     assert_eq!(sha.len(), 40, "{sha}");
     sha
 }
 
 #[test]
-fn redis_and_a_node_answer_the_same_calls_with_the_same_numbers() {
+fn redis_and_a_node_give_the_same_replies_to_the_same_script_calls() {
     let Some(server) = RedisServer::start() else {
         return skip_missing("redis-server");
     };
     let (node, address) = serving(Node::builder());
     node.promotion("A").quantity(40).create();
-    let mut both = [server.address(), &address].map(Redis::connect);
-    assert_eq!(both[0].ask("HSET C_{A}_S o 40 b 40"), "2");
+    let mut both = [server.address(), &address].map(RedisClient::connect);
+    assert_eq!(both[0].call("HSET C_{A}_S o 40 b 40"), "2");
     let [grab, rollback] = ["grab.lua", "rollback.lua"].map(|name| {
         let shas = both.each_mut().map(|redis| load(redis, name));
         assert_eq!(shas[0], shas[1]);
@@ -53,37 +53,37 @@ fn redis_and_a_node_answer_the_same_calls_with_the_same_numbers() {
                 "EVALSHA {grab} {KEYS} o-{order} p-{pin} 203.0.113.{ip} {quantity} {attempts} {per_pin} {per_ip}"
             )
         };
-        let answers = both.each_mut().map(|redis| redis.ask(&call));
-        assert_eq!(answers[0], answers[1], "{call}");
-        reached.insert(answers[0].clone());
+        let responses = both.each_mut().map(|redis| redis.call(&call));
+        assert_eq!(responses[0], responses[1], "{call}");
+        reached.insert(responses[0].clone());
     }
     let counters = both
         .each_mut()
-        .map(|redis| redis.ask("HMGET C_{A}_S o b c"));
+        .map(|redis| redis.call("HMGET C_{A}_S o b c"));
     assert_eq!(counters[0], counters[1]);
     for number in ["1", "0", "-1", "-2", "-3", "-4", "-6", "-7", "-8"] {
         assert!(
             reached.contains(number),
-            "{number} was never answered: {reached:?}"
+            "no call returned {number}: {reached:?}"
         );
     }
 }
 
 #[test]
-fn only_the_published_texts_are_known() {
+fn only_the_published_scripts_are_accepted() {
     let (node, address) = serving(Node::builder());
     node.promotion("A").quantity(2).create();
-    let mut redis = Redis::connect(&address);
+    let mut redis = RedisClient::connect(&address);
     let sha = load(&mut redis, "grab.lua");
     assert_eq!(
-        redis.ask(&format!("SCRIPT EXISTS {sha} {}", "0".repeat(40))),
+        redis.call(&format!("SCRIPT EXISTS {sha} {}", "0".repeat(40))),
         "[1, 0]"
     );
-    let unknown = redis.ask(&format!("EVALSHA {} 0", "0".repeat(40)));
+    let unknown = redis.call(&format!("EVALSHA {} 0", "0".repeat(40)));
     assert!(unknown.starts_with("-NOSCRIPT "), "{unknown}");
     for other in ["return 1", &text("grab.lua").to_uppercase()] {
         for command in [&["EVAL", other, "0"][..], &["SCRIPT", "LOAD", other]] {
-            let refused = redis.ask_words(command);
+            let refused = redis.call_args(command);
             assert!(refused.starts_with("-ERR this is qiang"), "{refused}");
         }
     }
@@ -94,10 +94,10 @@ fn only_the_published_texts_are_known() {
         .into_iter()
         .chain(call.split(' '))
         .collect();
-    assert_eq!(redis.ask_words(&words), "1");
+    assert_eq!(redis.call_args(&words), "1");
     let elsewhere = call.replace("{A}", "{B}").replace("o-1", "o-2");
-    assert_eq!(redis.ask(&format!("EVALSHA {sha} {elsewhere}")), "-5");
-    let wrong = redis.ask(&format!(
+    assert_eq!(redis.call(&format!("EVALSHA {sha} {elsewhere}")), "-5");
+    let wrong = redis.call(&format!(
         "EVALSHA {sha} {}",
         call.replace("C_{A}_I", "C_{B}_I")
     ));
@@ -105,14 +105,14 @@ fn only_the_published_texts_are_known() {
 }
 
 #[test]
-fn a_call_may_allow_less_than_the_promotion_and_never_more() {
+fn a_script_call_can_tighten_a_limit_but_not_loosen_it() {
     let (node, address) = serving(Node::builder());
     node.promotion("A").quantity(9).per_pin(2).create();
-    let mut redis = Redis::connect(&address);
+    let mut redis = RedisClient::connect(&address);
     let sha = load(&mut redis, "grab.lua");
     let mut grab = |order: &str, per_pin: u32| {
         let call = format!("EVALSHA {sha} {KEYS} {order} alice 203.0.113.9 1 100 {per_pin} 100");
-        redis.ask(&call)
+        redis.call(&call)
     };
     assert_eq!(grab("o-1", 1), "1");
     assert_eq!(grab("o-2", 1), "-2");

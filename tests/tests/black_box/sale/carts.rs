@@ -36,16 +36,16 @@ fn a_cart_on_one_shard_is_all_or_nothing() {
         (&json!(y), &json!(0))
     );
     assert_eq!(
-        node.offered(&x).remaining(),
+        node.promotion_by_id(&x).remaining(),
         8,
         "nothing of the refused cart was taken"
     );
-    node.order("o-2").answer().refused(404, "order_not_found");
+    node.order("o-2").response().refused(404, "order_not_found");
     audit(&node);
 }
 
 #[test]
-fn carts_and_grabs_of_several_shards_in_one_batch_are_answered_in_the_order_given() {
+fn a_batch_of_carts_and_grabs_across_shards_returns_results_in_request_order() {
     let node = Node::start();
     let [x, y, z] = three_promotions();
     for id in [&x, &y, &z] {
@@ -63,11 +63,11 @@ fn carts_and_grabs_of_several_shards_in_one_batch_are_answered_in_the_order_give
         }
     };
     let grabs: Vec<_> = (0..40).map(|number| grab(number).body()).collect();
-    let answer = node
+    let response = node
         .post("/v1/grabs/batch", &json!({"grabs": grabs}))
         .expect(200);
-    let results = answer["results"].as_array().expect("results are a list");
-    assert_eq!(results.len(), grabs.len(), "{answer}");
+    let results = response["results"].as_array().expect("results are a list");
+    assert_eq!(results.len(), grabs.len(), "{response}");
     for (number, result) in results.iter().enumerate() {
         if number % 5 == 4 {
             assert_eq!(result["status"], 400, "no items: {result}");
@@ -106,17 +106,17 @@ fn a_cart_over_several_shards_is_all_or_nothing() {
         assert_eq!(problem["promotion_id"], z, "{problem}");
         assert_eq!(problem["remaining"], 0, "{problem}");
     }
-    remain(&node, &x, 8);
-    remain(&node, &y, 7);
-    node.order("o-2").answer().refused(404, "order_not_found");
+    assert_remaining(&node, &x, 8);
+    assert_remaining(&node, &y, 7);
+    node.order("o-2").response().refused(404, "order_not_found");
     audit(&node);
 }
 
 /// Asserts a promotion's remaining stock.
 #[track_caller]
-fn remain(node: &Node, promotion: &str, remaining: i64) {
+fn assert_remaining(node: &Node, promotion: &str, remaining: i64) {
     assert_eq!(
-        node.offered(promotion).remaining(),
+        node.promotion_by_id(promotion).remaining(),
         remaining,
         "{promotion}"
     );
@@ -134,7 +134,7 @@ fn a_refused_cart_can_be_tried_again_when_units_come_back() {
     node.order("o-1").cancel("user").expect(200);
     cart.granted();
     cart.replayed();
-    remain(&node, &x, 4);
+    assert_remaining(&node, &x, 4);
     audit(&node);
 }
 
@@ -176,7 +176,7 @@ fn the_first_failing_item_in_the_order_given_names_the_code() {
         let problem = cart.refused(status, code);
         assert_eq!(problem["promotion_id"], *named, "{problem}");
     }
-    remain(&node, &x, 1);
+    assert_remaining(&node, &x, 1);
     audit(&node);
 }
 
@@ -193,8 +193,8 @@ fn confirm_and_cancel_of_a_cart_reach_every_shard() {
     for (at, (remaining, confirmed)) in [(&x, (9, 1)), (&z, (8, 2))] {
         assert_eq!(node.order("paid").at(at).state(), "confirmed");
         assert_eq!(node.order("left").at(at).state(), "returned");
-        remain(&node, at, remaining);
-        assert_eq!(node.offered(at).number("confirmed"), confirmed);
+        assert_remaining(&node, at, remaining);
+        assert_eq!(node.promotion_by_id(at).number("confirmed"), confirmed);
     }
     node.grab("left", "bob")
         .of(&x, 3)
@@ -221,8 +221,8 @@ fn a_cart_over_several_shards_expires_on_all_of_them() {
         let now = node.order("o-1").state();
         (now == "returned").then_some(()).ok_or(now)
     });
-    remain(&node, &x, 10);
-    remain(&node, &z, 10);
+    assert_remaining(&node, &x, 10);
+    assert_remaining(&node, &z, 10);
     node.order("o-1").confirm().refused(409, "order_returned");
     audit(&node);
 }
@@ -256,7 +256,7 @@ fn a_cart_of_32_promotions_over_many_shards_is_one_order() {
     assert_eq!(listed, ids, "the whole order, as it was given");
     node.order("o-1").cancel("stock").expect(200);
     for id in &ids {
-        remain(&node, id, 1);
+        assert_remaining(&node, id, 1);
     }
     audit(&node);
 }
@@ -280,7 +280,7 @@ fn an_order_id_is_one_order_whatever_its_promotions() {
     cancelled.refused(422, "order_mismatch");
     assert_eq!(node.order("o-1").view()["pin"], "alice");
     node.order("o-1").confirm().expect(200);
-    remain(&node, &z, 100);
+    assert_remaining(&node, &z, 100);
     audit(&node);
 }
 
@@ -302,12 +302,16 @@ fn a_cancel_that_names_a_part_of_a_cart_is_refused() {
     };
     for part in [&[&x][..], &[&z], &[&y, &z]] {
         let refused = cancel(part).refused(422, "order_mismatch");
-        assert_eq!(refused["order"], node.order("o-1").view(), "what is there");
+        assert_eq!(
+            refused["order"],
+            node.order("o-1").view(),
+            "the error must include the existing order"
+        );
     }
     assert_eq!(node.order("o-1").state(), "confirmed");
     cancel(&[&z, &y, &x]).expect(200);
     for id in [&x, &y, &z] {
-        remain(&node, id, 100);
+        assert_remaining(&node, id, 100);
     }
     audit(&node);
 }
@@ -327,7 +331,7 @@ fn the_same_cart_with_its_lines_in_another_order_is_the_same_order() {
 }
 
 #[test]
-fn of_two_who_want_the_last_of_both_promotions_one_gets_them() {
+fn exactly_one_of_two_carts_gets_the_last_unit_of_both_promotions() {
     let node = Node::start();
     for round in 0..30 {
         let x = id_on_shard(&format!("X{round}-"), 3);
@@ -342,7 +346,7 @@ fn of_two_who_want_the_last_of_both_promotions_one_gets_them() {
                 scope.spawn(move || {
                     let cart = node.grab(&order, "p").of(first, 1).of(second, 1);
                     together.wait();
-                    usize::from(cart.answer().status == 200)
+                    usize::from(cart.response().status == 200)
                 })
             });
             buyers
@@ -373,7 +377,7 @@ fn a_refused_cart_leaves_nothing_behind_and_takes_nothing_from_others() {
 }
 
 #[test]
-fn batches_of_large_carts_shut_nobody_out() {
+fn batches_of_large_carts_do_not_starve_single_grabs() {
     const CONNECTIONS: usize = 4;
     const BATCHES: usize = 3;
     const CARTS: usize = 1_150;
@@ -390,8 +394,8 @@ fn batches_of_large_carts_shut_nobody_out() {
         for batch in 0..BATCHES {
             let orders = (0..CARTS).map(|number| format!("c-{connection}-{batch}-{number}"));
             let grabs: Vec<_> = orders.map(cart).collect();
-            let answer = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
-            answer.expect(200);
+            let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
+            response.expect(200);
         }
     };
     let singles = std::thread::scope(|scope| {
@@ -407,8 +411,8 @@ fn batches_of_large_carts_shut_nobody_out() {
         singles
     });
     let carts = i64::try_from(CONNECTIONS * BATCHES * CARTS).expect("few carts");
-    remain(&node, &ids[15], 1_000_000 - carts);
-    remain(&node, &ids[0], 1_000_000 - carts - singles);
+    assert_remaining(&node, &ids[15], 1_000_000 - carts);
+    assert_remaining(&node, &ids[0], 1_000_000 - carts - singles);
 }
 
 #[test]
@@ -427,8 +431,8 @@ fn a_cancel_before_its_cart_wins_on_every_shard_it_names() {
     node.grab("o-1", "alice")
         .of(&x, 1)
         .refused(409, "order_returned");
-    remain(&node, &x, 100);
-    remain(&node, &z, 100);
+    assert_remaining(&node, &x, 100);
+    assert_remaining(&node, &z, 100);
     audit(&node);
 }
 
@@ -447,8 +451,8 @@ fn carts_that_want_the_same_units_in_opposite_orders_never_both_win() {
                     for number in 0..10 {
                         let (first, second) = if buyer % 2 == 0 { (x, z) } else { (z, x) };
                         let order = format!("o-{buyer}-{number}");
-                        let answer = node.grab(&order, "p").of(first, 1).of(second, 1).answer();
-                        granted += i64::from(answer.status == 200);
+                        let response = node.grab(&order, "p").of(first, 1).of(second, 1).response();
+                        granted += i64::from(response.status == 200);
                     }
                     granted
                 })
@@ -459,8 +463,8 @@ fn carts_that_want_the_same_units_in_opposite_orders_never_both_win() {
             .map(|buyer| buyer.join().expect("a buyer"))
             .sum()
     });
-    remain(&node, &x, 20 - granted);
-    remain(&node, &z, 20 - granted);
+    assert_remaining(&node, &x, 20 - granted);
+    assert_remaining(&node, &z, 20 - granted);
     assert!(
         (1..=20).contains(&granted),
         "{granted} carts were granted out of 20 pairs"
@@ -469,7 +473,7 @@ fn carts_that_want_the_same_units_in_opposite_orders_never_both_win() {
 }
 
 #[test]
-fn the_same_cart_from_many_at_once_is_granted_once_and_replayed_to_the_others() {
+fn concurrent_duplicates_of_a_cart_are_granted_once_and_otherwise_replayed() {
     let node = Node::start();
     let [x, _, z] = three_promotions();
     node.promotion(&x).quantity(100).create();
@@ -477,20 +481,20 @@ fn the_same_cart_from_many_at_once_is_granted_once_and_replayed_to_the_others() 
     for round in 0..10 {
         let order = format!("o-{round}");
         let firsts = std::thread::scope(|scope| {
-            let askers: Vec<_> = (0..4)
+            let clients: Vec<_> = (0..4)
                 .map(|_| {
                     let cart = node.grab(&order, "alice").of(&x, 1).of(&z, 1);
-                    scope.spawn(move || cart.answer().expect(200)["replayed"] == false)
+                    scope.spawn(move || cart.response().expect(200)["replayed"] == false)
                 })
                 .collect();
-            let answers = askers
+            let responses = clients
                 .into_iter()
-                .map(|asker| asker.join().expect("an asker"));
-            answers.filter(|first| *first).count()
+                .map(|client| client.join().expect("the client does not panic"));
+            responses.filter(|first| *first).count()
         });
         assert_eq!(firsts, 1, "{order}");
     }
-    remain(&node, &x, 90);
-    remain(&node, &z, 90);
+    assert_remaining(&node, &x, 90);
+    assert_remaining(&node, &z, 90);
     audit(&node);
 }

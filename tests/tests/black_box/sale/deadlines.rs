@@ -4,7 +4,7 @@
 //! Invariant: each happens once, and never early.
 
 use qiang_tests::{
-    Kind, Node, audit, instant_at, parse_rfc3339_ms, rfc3339, shard_of, time_stood_still,
+    FlowKind, Node, audit, instant_at, parse_rfc3339_ms, rfc3339, shard_of, total_stall_time,
     wait_until, wait_until_by,
 };
 use serde_json::json;
@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 const WITHIN: Duration = Duration::from_secs(1);
 
 /// The timeout for conditions without a documented deadline.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[test]
 fn an_unpaid_order_is_returned_within_a_second_of_its_deadline_and_once() {
-    let stood_still = time_stood_still();
+    let stall_time = total_stall_time();
     let node = Node::start();
     node.promotion("A")
         .quantity(1)
@@ -34,11 +34,11 @@ fn an_unpaid_order_is_returned_within_a_second_of_its_deadline_and_once() {
     });
     let order = node.order("o-1").view();
     let closed = parse_rfc3339_ms(order["closed_at"].as_str().expect("a time"));
-    let stood_still = time_stood_still().saturating_sub(stood_still);
-    let latest = due + i64::try_from((WITHIN + stood_still).as_millis()).expect("moments");
+    let stall_time = total_stall_time().saturating_sub(stall_time);
+    let latest = due + i64::try_from((WITHIN + stall_time).as_millis()).expect("moments");
     assert!(
         (due..=latest).contains(&closed),
-        "due {due}, closed {closed}; the machine stood still for {stood_still:?}: {order}"
+        "due {due}, closed {closed}; the machine stalled for {stall_time:?}: {order}"
     );
     let reason = order["reason"].as_str().unwrap_or_default();
     assert!(!reason.is_empty() && reason != "user", "{order}");
@@ -47,20 +47,20 @@ fn an_unpaid_order_is_returned_within_a_second_of_its_deadline_and_once() {
     node.grab("o-1", "alice")
         .of("A", 1)
         .refused(409, "order_returned");
-    let sale = node.offered("A");
+    let sale = node.promotion_by_id("A");
     assert_eq!((sale.remaining(), sale.number("returned")), (1, 1));
     node.grab("o-2", "bob").of("A", 1).granted();
     let returns = node.flows(shard_of("A"));
     let returns = returns
         .iter()
-        .filter(|flow| flow.kind == Kind::Returned && flow.order_id() == Some("o-1"));
+        .filter(|flow| flow.kind == FlowKind::Returned && flow.order_id() == Some("o-1"));
     assert_eq!(returns.count(), 1);
     audit(&node);
 }
 
 /// A hoarder repeatedly holds the last unit and lets the order expire.
 #[test]
-fn who_lets_as_many_orders_run_out_as_one_may_gets_no_further_one() {
+fn a_buyer_at_the_limit_of_expired_orders_cannot_grab_again() {
     let node = Node::start();
     let sale = node
         .promotion("A")
@@ -70,7 +70,7 @@ fn who_lets_as_many_orders_run_out_as_one_may_gets_no_further_one() {
         .create();
     for order in ["o-1", "o-2"] {
         node.grab(order, "hoarder").of("A", 1).granted();
-        wait_until(PATIENCE, "the order runs out", || {
+        wait_until(TIMEOUT, "the order runs out", || {
             let state = node.order(order).state();
             (state == "returned").then_some(()).ok_or(state)
         });
@@ -113,7 +113,7 @@ fn a_paid_order_does_not_expire() {
         },
     );
     assert_eq!(node.order("paid").state(), "confirmed");
-    node.offered("A").balances_with(0);
+    node.promotion_by_id("A").assert_balanced(0);
 }
 
 #[test]
@@ -128,21 +128,21 @@ fn confirm_against_expiry_has_one_winner() {
         ));
         // Confirm right at the deadline. Either the confirm or the expiry may win, but the result
         // must be final.
-        let answer = wait_until_by(due + WITHIN, "the deadline", || {
+        let response = wait_until_by(due + WITHIN, "the deadline", || {
             let left = due.saturating_duration_since(Instant::now());
             if left > Duration::from_millis(1) {
                 return Err(format!("{left:?} left"));
             }
             Ok(node.order(&order).confirm())
         });
-        if answer.status == 200 {
+        if response.status == 200 {
             assert_eq!(node.order(&order).state(), "confirmed");
         } else {
-            answer.refused(409, "order_returned");
+            response.refused(409, "order_returned");
             assert_eq!(node.order(&order).state(), "returned");
         }
     }
-    node.offered("A").balances_with(0);
+    node.promotion_by_id("A").assert_balanced(0);
     audit(&node);
 }
 
@@ -164,11 +164,11 @@ fn an_order_that_fell_due_while_the_node_was_down_is_returned_after_its_start() 
             .ok_or("not yet".to_owned())
     });
     node.restart();
-    wait_until(PATIENCE, "o-1 is returned", || {
+    wait_until(TIMEOUT, "o-1 is returned", || {
         let state = node.order("o-1").state();
         (state == "returned").then_some(()).ok_or(state)
     });
-    assert_eq!(node.offered("A").remaining(), 1);
+    assert_eq!(node.promotion_by_id("A").remaining(), 1);
     audit(&node);
 }
 
@@ -188,20 +188,20 @@ fn a_promotion_starts_within_a_second_of_its_time_and_never_before() {
     node.grab("o-1", "alice")
         .of("A", 1)
         .refused(409, "not_started");
-    let mut asked = Instant::now();
+    let mut sent_at = Instant::now();
     wait_until_by(starts + WITHIN, "a grab is granted", || {
-        asked = Instant::now();
-        let answer = node.grab("o-1", "alice").of("A", 1).answer();
-        if answer.status == 200 {
+        sent_at = Instant::now();
+        let response = node.grab("o-1", "alice").of("A", 1).response();
+        if response.status == 200 {
             Ok(())
         } else {
-            Err(answer.refused(409, "not_started").to_string())
+            Err(response.refused(409, "not_started").to_string())
         }
     });
     assert!(
         Instant::now() >= starts,
         "granted {:?} too early",
-        starts - asked
+        starts - sent_at
     );
     let view = sale.view();
     assert_eq!(
@@ -224,24 +224,24 @@ fn a_promotion_ends_within_a_second_of_its_time_and_never_before() {
     let mut number = 0;
     wait_until_by(ends + WITHIN, "a grab is refused as ended", || {
         number += 1;
-        let answer = node
+        let response = node
             .grab(&format!("o-{number}"), "alice")
             .of("A", 1)
-            .answer();
-        if answer.status == 200 {
-            return Err(answer.text);
+            .response();
+        if response.status == 200 {
+            return Err(response.text);
         }
         // The promotion may sell out first, because 100 polls of 5 ms take only half a second.
-        let problem = answer.problem(409);
+        let problem = response.problem(409);
         let code = problem["code"].as_str().expect("a code");
-        assert!(code == "ended" || code == "sold_out", "{answer}");
-        (code == "ended").then_some(()).ok_or(answer.text)
+        assert!(code == "ended" || code == "sold_out", "{response}");
+        (code == "ended").then_some(()).ok_or(response.text)
     });
     assert!(Instant::now() >= ends, "ended too early");
-    wait_until_by(ends + WITHIN, "the promotion says so", || {
+    wait_until_by(ends + WITHIN, "the promotion is reported as ended", || {
         let view = sale.view();
-        let told = view["state"] == "ended" && view["price_state"] == "original";
-        told.then_some(()).ok_or(view.to_string())
+        let reported = view["state"] == "ended" && view["price_state"] == "original";
+        reported.then_some(()).ok_or(view.to_string())
     });
     assert_eq!(sale.view()["current_price_cents"], 200);
     node.order("held").confirm().expect(200);
@@ -258,7 +258,7 @@ fn an_end_moved_by_a_change_is_the_end_that_counts() {
     let node = Node::start();
     let sale = node.promotion("A").ends_in_ms(3_600_000).create();
     sale.patch(&json!({"ends_at": rfc3339(500)})).expect(200);
-    wait_until(PATIENCE, "it ended", || {
+    wait_until(TIMEOUT, "it ended", || {
         let state = sale.state();
         (state == "ended").then_some(()).ok_or(state)
     });
@@ -272,7 +272,7 @@ fn a_payment_timeout_changed_later_counts_for_later_orders() {
     node.grab("old", "alice").of("A", 1).granted();
     sale.patch(&json!({"payment_timeout_ms": 200})).expect(200);
     node.grab("new", "alice").of("A", 1).granted();
-    wait_until(PATIENCE, "the new order expires", || {
+    wait_until(TIMEOUT, "the new order expires", || {
         let state = node.order("new").state();
         (state == "returned").then_some(()).ok_or(state)
     });

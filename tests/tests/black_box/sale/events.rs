@@ -3,49 +3,49 @@
 //! Invariant: a subscriber learns the state of every promotion, even if it reconnects to another
 //! node.
 
-use qiang_tests::{Cluster, Node, time_stood_still};
+use qiang_tests::{Cluster, Node, total_stall_time};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 #[test]
-fn a_listener_hears_every_change_of_state() {
+fn a_subscriber_receives_every_state_change() {
     let node = Node::start();
-    let mut listener = node.listen();
+    let mut listener = node.subscribe();
     let sale = node.promotion("A").quantity(2).create();
-    listener.hears("active A");
+    listener.expect_event("active A");
     node.grab("o-1", "alice").of("A", 2).granted();
-    listener.hears("sold_out A");
+    listener.expect_event("sold_out A");
     node.order("o-1").cancel("user").expect(200);
-    listener.hears("restocked A");
+    listener.expect_event("restocked A");
     sale.stop().expect(200);
-    listener.hears("stopped A");
+    listener.expect_event("stopped A");
     sale.resume().expect(200);
-    listener.hears("active A");
+    listener.expect_event("active A");
     sale.delete().expect(200);
-    listener.hears("ended A");
+    listener.expect_event("ended A");
 }
 
 #[test]
 fn time_alone_starts_and_ends_a_promotion() {
     let node = Node::start();
-    let mut listener = node.listen();
+    let mut listener = node.subscribe();
     let begun = Instant::now();
     let sale = node.promotion("A").starts_in_ms(1_000).ends_in_ms(8_000);
     sale.create();
-    listener.hears("active A");
+    listener.expect_event("active A");
     assert!(begun.elapsed() >= Duration::from_secs(1));
-    listener.hears("ended A");
+    listener.expect_event("ended A");
     assert!(begun.elapsed() >= Duration::from_secs(8));
 }
 
 #[test]
-fn who_comes_back_with_its_last_id_hears_what_has_changed_and_nothing_else() {
+fn a_subscriber_that_resumes_from_its_last_id_receives_only_the_changes() {
     let node = Node::start();
     for id in ["A", "B"] {
         node.promotion(id).quantity(1).create();
     }
-    let mut listener = node.listen();
-    let first: BTreeSet<_> = [listener.hear(), listener.hear()].into();
+    let mut listener = node.subscribe();
+    let first: BTreeSet<_> = [listener.next_event(), listener.next_event()].into();
     assert_eq!(
         first,
         ["active A", "active B"]
@@ -55,85 +55,88 @@ fn who_comes_back_with_its_last_id_hears_what_has_changed_and_nothing_else() {
     let id = listener.last_id().to_owned();
     drop(listener);
     node.grab("o-1", "alice").of("A", 1).granted();
-    let mut back = node.listen_after(&id);
-    back.hears("sold_out A");
+    let mut back = node.subscribe_after(&id);
+    back.expect_event("sold_out A");
     node.promotion("C").create();
-    back.hears("active C");
+    back.expect_event("active C");
 }
 
 #[test]
-fn a_new_listener_hears_how_things_stand_and_not_how_they_stood_when_the_last_one_left() {
+fn a_new_subscriber_receives_the_current_state() {
     let node = Node::start();
     let sale = node.promotion("A").create();
     for _ in 0..3 {
-        node.listen().hears("active A");
+        node.subscribe().expect_event("active A");
         sale.stop().expect(200);
-        node.listen().hears("stopped A");
+        node.subscribe().expect_event("stopped A");
         sale.resume().expect(200);
     }
 }
 
 #[test]
-fn every_end_is_told_to_who_listens_and_only_the_last_thousand_to_who_comes_later() {
+fn live_subscribers_receive_every_end_and_new_ones_only_the_last_thousand() {
     let node = Node::start();
-    let mut listener = node.listen();
+    let mut listener = node.subscribe();
     let ids: Vec<String> = (0..1_040).map(|number| format!("P{number}")).collect();
-    let mut all_hear = |event: &str, change: &(dyn Fn(&str) + Sync)| {
+    let mut expect_for_all = |event: &str, change: &(dyn Fn(&str) + Sync)| {
         std::thread::scope(|scope| {
             for ids in ids.chunks(40) {
                 scope.spawn(move || ids.iter().for_each(|id| change(id)));
             }
         });
-        let heard: BTreeSet<_> = ids.iter().filter_map(|_| listener.hear()).collect();
+        let events: BTreeSet<_> = ids.iter().filter_map(|_| listener.next_event()).collect();
         assert_eq!(
-            heard,
+            events,
             ids.iter().map(|id| format!("{event} {id}")).collect()
         );
     };
-    all_hear("active", &|id| drop(node.promotion(id).create()));
-    all_hear("ended", &|id| drop(node.offered(id).delete().expect(200)));
+    expect_for_all("active", &|id| drop(node.promotion(id).create()));
+    expect_for_all("ended", &|id| {
+        drop(node.promotion_by_id(id).delete().expect(200))
+    });
     node.promotion("last").create();
-    let mut later = node.listen();
-    let before = std::iter::from_fn(|| later.hear()).take_while(|heard| heard != "active last");
+    let mut later = node.subscribe();
+    let before =
+        std::iter::from_fn(|| later.next_event()).take_while(|events| events != "active last");
     assert_eq!(before.count(), 1_000);
 }
 
 #[test]
-fn who_goes_on_at_another_node_hears_how_everything_stands() {
+fn a_subscriber_that_resumes_on_another_node_receives_the_current_state() {
     let mut cluster = Cluster::of_four();
     cluster.node(2).promotion("A").quantity(1).create();
-    let mut listener = cluster.node(1).listen();
-    listener.hears("active A");
+    let mut listener = cluster.node(1).subscribe();
+    listener.expect_event("active A");
     cluster.node_mut(1).kill();
-    cluster.decides();
+    cluster.wait_for_leaders();
     cluster.node(2).grab("o-1", "alice").of("A", 1).granted();
-    let mut back = cluster.node(3).listen_after(listener.last_id());
+    let mut back = cluster.node(3).subscribe_after(listener.last_id());
     // This node may apply the grab a moment later.
-    while back.hear().as_deref() != Some("sold_out A") {}
+    while back.next_event().as_deref() != Some("sold_out A") {}
 }
 
 #[test]
-fn many_listeners_hear_the_same_and_are_let_go_when_the_node_stops() {
+fn many_subscribers_receive_the_same_events_and_are_disconnected_on_shutdown() {
     let mut node = Node::start();
-    let mut listeners: Vec<_> = (0..300).map(|_| node.listen()).collect();
+    let mut listeners: Vec<_> = (0..300).map(|_| node.subscribe()).collect();
     node.promotion("A").create();
     for listener in &mut listeners {
-        listener.hears("active A");
+        listener.expect_event("active A");
     }
-    let (stopping, stood_still) = (Instant::now(), time_stood_still());
+    let (stopping, stall_time) = (Instant::now(), total_stall_time());
     assert!(node.stop_gracefully().success());
-    let stood_still = time_stood_still().saturating_sub(stood_still);
+    let stall_time = total_stall_time().saturating_sub(stall_time);
     assert!(
-        stopping.elapsed() < Duration::from_secs(9) + stood_still,
-        "it waited for them"
+        stopping.elapsed() < Duration::from_secs(9) + stall_time,
+        "the shutdown waited for the subscribers"
     );
     for listener in &mut listeners {
-        assert_eq!(listener.hear(), None);
+        assert_eq!(listener.next_event(), None);
     }
 }
 
 #[test]
 fn a_parameter_is_refused() {
     let node = Node::start();
-    node.get("/v1/events?shard=1").bad("shard");
+    node.get("/v1/events?shard=1").invalid_field("shard");
 }

@@ -14,17 +14,17 @@ use std::time::{Duration, Instant, SystemTime};
 
 const ORDERS_DEFAULT: usize = 200_000;
 /// The maximum batch size.
-const IN_ONE: usize = 8192;
+const BATCH_SIZE: usize = 8192;
 /// Long enough for a slow machine to release a million orders. The test prints the real time.
 const RETURNED_WITHIN: Duration = Duration::from_mins(2);
 /// The maximum grab latency during the expiry: half of the shortest sensible client timeout.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
+const LATENCY_MAX: Duration = Duration::from_secs(1);
 /// The sampling interval for machine stalls.
 const STALLS_EVERY: Duration = Duration::from_millis(5);
 const TOO_SLOW: &str = "too slow to have them all due at once: set TEST_EXPIRING_ORDERS to fewer";
 
 #[test]
-fn orders_due_in_the_same_second_are_returned_while_grabs_go_on() {
+fn grabs_continue_while_many_orders_expire_in_the_same_second() {
     let orders = std::env::var("TEST_EXPIRING_ORDERS").map_or(ORDERS_DEFAULT, |text| {
         text.parse()
             .expect("TEST_EXPIRING_ORDERS is a whole number")
@@ -38,20 +38,20 @@ fn orders_due_in_the_same_second_are_returned_while_grabs_go_on() {
     node.promotion(&beside).quantity(1_000_000).create();
 
     let due_ms = grab_all(&node, orders);
-    assert_eq!(node.offered("A").remaining(), 0);
+    assert_eq!(node.promotion_by_id("A").remaining(), 0);
     let now_ms = millis_since_epoch(SystemTime::now());
     assert!(now_ms < due_ms, "{TOO_SLOW}");
 
     let over = AtomicBool::new(false);
     let (grabs, slowest, stalled, took) = std::thread::scope(|scope| {
         let stalls = scope.spawn(|| longest_stall(&node.scratch("stalls"), &over));
-        let buyer = scope.spawn(|| grab_beside(&node, &beside, &over));
+        let buyer = scope.spawn(|| grab_concurrently(&node, &beside, &over));
         let due = qiang_tests::instant_at(due_ms);
         let took = wait_until(
             due.saturating_duration_since(Instant::now()) + RETURNED_WITHIN,
             "all are returned",
             || {
-                let view = node.offered("A").view();
+                let view = node.promotion_by_id("A").view();
                 let returned = view["returned"].as_u64();
                 (returned == Some(orders as u64))
                     .then(|| Instant::now().saturating_duration_since(due))
@@ -60,25 +60,25 @@ fn orders_due_in_the_same_second_are_returned_while_grabs_go_on() {
         );
         over.store(true, Ordering::Relaxed);
         let (grabs, slowest) = buyer.join().expect("the buyer");
-        let stalled = stalls.join().expect("who looks at the machine");
+        let stalled = stalls.join().expect("the stall monitor does not panic");
         (grabs, slowest, stalled, took)
     });
     eprintln!(
-        "{orders} orders were back {took:?} after their second; {grabs} grabs beside, slowest {slowest:?}; the machine stood still for {stalled:?}"
+        "{orders} orders were released {took:?} after their deadline; {grabs} concurrent grabs, slowest {slowest:?}; the machine stalled for {stalled:?}"
     );
-    assert!(grabs > 0, "no grab was answered in between");
+    assert!(grabs > 0, "no grab completed during the expiry");
     assert!(
-        slowest < ANSWERED_WITHIN + stalled,
-        "a grab took {slowest:?} while orders expired, and the machine stood still for {stalled:?} at most"
+        slowest < LATENCY_MAX + stalled,
+        "a grab took {slowest:?} while orders expired, and the machine stalled for at most {stalled:?}"
     );
 
     node.kill();
     let began = Instant::now();
     node.restart();
     eprintln!("ready {:?} after a start with all of them", began.elapsed());
-    let sale = node.offered("A");
+    let sale = node.promotion_by_id("A");
     assert_eq!(sale.remaining(), i64::try_from(orders).expect("a count"));
-    sale.balances_with(0);
+    sale.assert_balanced(0);
     for number in (0..orders).step_by(orders / 200 + 1) {
         assert_eq!(
             node.order(&format!("o-{number}")).at("A").state(),
@@ -94,20 +94,21 @@ fn grab_all(node: &Node, orders: usize) -> i64 {
     node.promotion("warm").quantity(1_000_000).create();
     let started = Instant::now();
     for batch in 0..2 {
-        grab_batch(node, "warm", "w", batch * IN_ONE, IN_ONE);
+        grab_batch(node, "warm", "w", batch * BATCH_SIZE, BATCH_SIZE);
     }
     // Estimate the total time from two batches. Double it and add ten seconds for a noisy machine.
-    let all_of_them = started.elapsed() / 2 * u32::try_from(orders / IN_ONE + 1).expect("a count");
-    let room = i64::try_from((2 * all_of_them).as_millis()).expect("a short time") + 10_000;
-    let due_ms = millis_since_epoch(SystemTime::now()) + room;
+    let all_of_them =
+        started.elapsed() / 2 * u32::try_from(orders / BATCH_SIZE + 1).expect("a count");
+    let margin_ms = i64::try_from((2 * all_of_them).as_millis()).expect("a short time") + 10_000;
+    let due_ms = millis_since_epoch(SystemTime::now()) + margin_ms;
 
-    for first in (0..orders).step_by(IN_ONE) {
+    for first in (0..orders).step_by(BATCH_SIZE) {
         let left = due_ms - millis_since_epoch(SystemTime::now());
         assert!(left > 0, "{TOO_SLOW}");
-        node.offered("A")
+        node.promotion_by_id("A")
             .patch(&json!({"payment_timeout_ms": left}))
             .expect(200);
-        grab_batch(node, "A", "o", first, IN_ONE.min(orders - first));
+        grab_batch(node, "A", "o", first, BATCH_SIZE.min(orders - first));
     }
     due_ms
 }
@@ -120,26 +121,26 @@ fn grab_batch(node: &Node, promotion: &str, name: &str, first: usize, count: usi
                    "channel": "app", "items": [{"promotion_id": promotion, "quantity": 1}]})
         })
         .collect();
-    let answer = node
+    let response = node
         .post("/v1/grabs/batch", &json!({"grabs": grabs}))
         .expect(200);
-    let results = answer["results"].as_array().expect("results");
+    let results = response["results"].as_array().expect("results");
     let refused = results.iter().find(|result| result["outcome"] != "granted");
     assert!(refused.is_none() && results.len() == count, "{refused:?}");
 }
 
-fn grab_beside(client: &Client, promotion: &str, over: &AtomicBool) -> (usize, Duration) {
+fn grab_concurrently(client: &Client, promotion: &str, over: &AtomicBool) -> (usize, Duration) {
     let mut slowest = Duration::ZERO;
     for number in 0.. {
         if over.load(Ordering::Relaxed) {
             return (number, slowest);
         }
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         client
             .grab(&format!("b-{number}"), "alice")
             .of(promotion, 1)
             .granted();
-        slowest = slowest.max(asked.elapsed());
+        slowest = slowest.max(sent_at.elapsed());
     }
     unreachable!("numbers do not run out")
 }

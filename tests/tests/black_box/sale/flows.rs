@@ -3,14 +3,14 @@
 //!
 //! Invariant: a reader that resumes from its last cursor misses no flow and sees none twice.
 
-use qiang_tests::{Flow, Kind, Node, id_on_another_shard, id_on_shard, shard_of, wait_until};
+use qiang_tests::{Flow, FlowKind, Node, id_on_another_shard, id_on_shard, shard_of, wait_until};
 use std::time::{Duration, Instant};
 
-fn kinds(flows: &[Flow]) -> Vec<Kind> {
+fn kinds(flows: &[Flow]) -> Vec<FlowKind> {
     flows
         .iter()
         .map(|flow| flow.kind)
-        .filter(|kind| *kind != Kind::Other)
+        .filter(|kind| *kind != FlowKind::Other)
         .collect()
 }
 
@@ -35,18 +35,18 @@ fn every_accepted_change_is_a_flow_and_no_refusal_is() {
     assert_eq!(
         kinds(&flows),
         [
-            Kind::Created,
-            Kind::Granted,
-            Kind::Confirmed,
-            Kind::Granted,
-            Kind::Returned,
-            Kind::Changed,
-            Kind::Closed
+            FlowKind::Created,
+            FlowKind::Granted,
+            FlowKind::Confirmed,
+            FlowKind::Granted,
+            FlowKind::Returned,
+            FlowKind::Changed,
+            FlowKind::Closed
         ]
     );
     let grant = flows
         .iter()
-        .find(|flow| flow.kind == Kind::Granted)
+        .find(|flow| flow.kind == FlowKind::Granted)
         .expect("a grant");
     assert_eq!(grant.order_id(), Some("o-1"));
     assert_eq!(grant.items(), [("A".to_owned(), 2)]);
@@ -54,12 +54,12 @@ fn every_accepted_change_is_a_flow_and_no_refusal_is() {
 }
 
 #[test]
-fn a_cursor_of_another_history_is_refused_and_a_restart_begins_none() {
+fn a_cursor_of_another_history_is_refused_and_a_restart_keeps_the_history() {
     let mut node = Node::start();
     node.promotion("A").create();
     let history_of = |node: &Node| {
-        let answer = node.flow_answer(shard_of("A"), None, "");
-        answer
+        let response = node.flow_response(shard_of("A"), None, "");
+        response
             .header("qiang-history")
             .expect("a history")
             .to_owned()
@@ -70,7 +70,7 @@ fn a_cursor_of_another_history_is_refused_and_a_restart_begins_none() {
     assert_eq!(history_of(&node), history);
     let known = format!("&history={history}");
     assert_eq!(node.flow_page(shard_of("A"), None, &known).len(), 1);
-    let refused = node.flow_answer(shard_of("A"), Some(1 << 20), "&history=93f7");
+    let refused = node.flow_response(shard_of("A"), Some(1 << 20), "&history=93f7");
     let problem = refused.json();
     assert_eq!(
         (refused.status, &problem["code"]),
@@ -103,7 +103,7 @@ fn flows_are_read_in_pages_that_neither_repeat_nor_skip() {
     assert_eq!(cursors(&paged), cursors(&whole));
     let granted: Vec<_> = whole
         .iter()
-        .filter(|flow| flow.kind == Kind::Granted)
+        .filter(|flow| flow.kind == FlowKind::Granted)
         .collect();
     let orders: Vec<_> = granted.iter().filter_map(|flow| flow.order_id()).collect();
     let expected: Vec<String> = (0..25).map(|number| format!("o-{number}")).collect();
@@ -129,7 +129,7 @@ fn cursors_stay_the_same_over_a_restart() {
     assert_eq!(pairs(&node.flows(shard))[..before.len()], pairs(&before));
     node.grab("o-2", "alice").of("A", 1).granted();
     let after = node.flows_after(shard, Some(last), "");
-    assert_eq!(kinds(&after), [Kind::Granted]);
+    assert_eq!(kinds(&after), [FlowKind::Granted]);
     assert_eq!(after.last().and_then(Flow::order_id), Some("o-2"));
 }
 
@@ -148,11 +148,16 @@ fn flows_can_be_filtered_by_promotion_and_by_order() {
     let orders: Vec<_> = of_a.iter().filter_map(Flow::order_id).collect();
     assert_eq!(
         kinds(&of_a),
-        [Kind::Created, Kind::Granted, Kind::Granted, Kind::Returned]
+        [
+            FlowKind::Created,
+            FlowKind::Granted,
+            FlowKind::Granted,
+            FlowKind::Returned
+        ]
     );
     assert_eq!(orders, ["o-1", "o-3", "o-1"], "of A alone");
     let of_order = node.flows_after(shard, None, "&order_id=o-1");
-    assert_eq!(kinds(&of_order), [Kind::Granted, Kind::Returned]);
+    assert_eq!(kinds(&of_order), [FlowKind::Granted, FlowKind::Returned]);
     assert!(node.flows_after(shard, None, "&order_id=none").is_empty());
 }
 
@@ -176,7 +181,7 @@ fn a_reader_that_waits_is_woken_by_the_next_flow() {
             number += 1;
             node.grab(&format!("o-{number}"), "alice")
                 .of("A", 1)
-                .answer();
+                .response();
             reader
                 .is_finished()
                 .then_some(())
@@ -192,7 +197,7 @@ fn a_reader_that_waits_is_woken_by_the_next_flow() {
 }
 
 #[test]
-fn a_reader_waits_as_long_as_it_asked_and_is_answered_with_nothing() {
+fn a_long_poll_without_new_flows_returns_empty_after_its_timeout() {
     let node = Node::start();
     node.promotion("A").create();
     let shard = shard_of("A");
@@ -281,5 +286,5 @@ fn followers_of_a_busy_shard_see_every_flow_once() {
 #[test]
 fn invalid_query_parameter_is_rejected() {
     let node = Node::start();
-    node.get("/v1/flows?shard=16").bad("shard");
+    node.get("/v1/flows?shard=16").invalid_field("shard");
 }

@@ -26,7 +26,7 @@ fn a_grab_is_granted_with_what_remains_and_a_deadline_to_pay() {
         (before + 60_000..=after + 60_000).contains(&pay_by),
         "{granted}"
     );
-    assert_eq!(node.offered("A").remaining(), 98);
+    assert_eq!(node.promotion_by_id("A").remaining(), 98);
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn an_order_waits_twenty_minutes_unless_the_promotion_says_otherwise() {
 }
 
 #[test]
-fn the_same_grab_again_is_replayed_with_the_same_answer() {
+fn a_retried_grab_is_replayed_with_the_same_response() {
     let node = Node::start();
     node.promotion("A").quantity(10).create();
     let grab = node.grab("o-1", "alice").of("A", 3);
@@ -54,8 +54,12 @@ fn the_same_grab_again_is_replayed_with_the_same_answer() {
     let again = grab.replayed();
     first["replayed"] = true.into();
     assert_eq!(again, first, "only `replayed` differs");
-    assert_eq!(node.offered("A").remaining(), 6, "nothing was taken twice");
-    node.offered("A").balances_with(0);
+    assert_eq!(
+        node.promotion_by_id("A").remaining(),
+        6,
+        "nothing was taken twice"
+    );
+    node.promotion_by_id("A").assert_balanced(0);
 }
 
 #[test]
@@ -75,7 +79,7 @@ fn a_granted_order_is_replayed_though_its_own_units_fill_every_limit() {
         .refused(409, "pin_limit");
     node.grab("o-3", "bob").of("A", 1).refused(409, "ip_limit");
     grab.replayed();
-    assert_eq!(node.offered("A").remaining(), 8);
+    assert_eq!(node.promotion_by_id("A").remaining(), 8);
 }
 
 #[test]
@@ -86,7 +90,7 @@ fn a_granted_order_is_replayed_though_the_promotion_has_sold_out_since() {
     grab.granted();
     node.grab("o-2", "bob").of("A", 1).granted();
     wait_until(Duration::from_secs(10), "A is sold out", || {
-        let state = node.offered("A").state();
+        let state = node.promotion_by_id("A").state();
         (state == "sold_out").then_some(()).ok_or(state)
     });
     grab.replayed();
@@ -116,14 +120,14 @@ fn a_sold_out_refusal_says_what_remains_and_is_refused_again() {
         let problem = grab.refused(409, "sold_out");
         assert_eq!(problem["remaining"], 1, "{problem}");
     }
-    node.order("o-2").answer().refused(404, "order_not_found");
+    node.order("o-2").response().refused(404, "order_not_found");
     node.grab("o-3", "carol").of("A", 1).granted();
     for _ in 0..3 {
         let problem = grab.refused(409, "sold_out");
         assert_eq!(problem["remaining"], 0, "{problem}");
     }
-    assert_eq!(node.offered("A").remaining(), 0);
-    node.offered("A").balances_with(0);
+    assert_eq!(node.promotion_by_id("A").remaining(), 0);
+    node.promotion_by_id("A").assert_balanced(0);
 }
 
 #[test]
@@ -146,7 +150,7 @@ fn an_unknown_promotion_is_not_found() {
         .of("nowhere", 1)
         .refused(404, "promotion_not_found");
     assert_eq!(problem["promotion_id"], "nowhere", "{problem}");
-    node.order("o-1").answer().refused(404, "order_not_found");
+    node.order("o-1").response().refused(404, "order_not_found");
 }
 
 #[test]
@@ -161,11 +165,11 @@ fn each_state_but_active_refuses_with_its_own_code() {
     node.grab("o-1", "alice")
         .of("stopped", 1)
         .refused(409, "stopped");
-    node.offered("stopped").resume().expect(200);
+    node.promotion_by_id("stopped").resume().expect(200);
     node.grab("o-1", "alice").of("stopped", 1).granted();
 
     node.promotion("over").starts_in_ms(-2000).create();
-    node.offered("over")
+    node.promotion_by_id("over")
         .patch(&json!({"ends_at": rfc3339(-1)}))
         .expect(200);
     node.grab("o-2", "alice")
@@ -197,7 +201,7 @@ fn a_channel_that_is_not_sold_on_is_closed() {
         .of("A", 1)
         .channel("web")
         .granted();
-    assert_eq!(node.offered("A").remaining(), 98);
+    assert_eq!(node.promotion_by_id("A").remaining(), 98);
 }
 
 #[test]
@@ -210,15 +214,19 @@ fn other_content_under_a_known_order_id_is_a_mismatch() {
         node.grab("o-1", "alice").of("A", 2),
     ] {
         let refused = other.refused(422, "order_mismatch");
-        assert_eq!(refused["order"], node.order("o-1").view(), "what is there");
+        assert_eq!(
+            refused["order"],
+            node.order("o-1").view(),
+            "the error must include the existing order"
+        );
     }
     node.grab("o-1", "alice").of("A", 1).replayed();
-    assert_eq!(node.offered("A").remaining(), 99);
+    assert_eq!(node.promotion_by_id("A").remaining(), 99);
 }
 
 /// The retry may come from another IP address or channel, and after the sale has ended.
 #[test]
-fn a_granted_grab_is_granted_again_whatever_happened_since() {
+fn a_granted_grab_is_replayed_whatever_happened_since() {
     let node = Node::start();
     let sale = node
         .promotion("A")
@@ -235,7 +243,7 @@ fn a_granted_grab_is_granted_again_whatever_happened_since() {
         assert_eq!(elsewhere.clone().channel("web").replayed(), first, "{why}");
     };
     again("sold out");
-    node.grab("o-2", "bob").of("A", 1).answer();
+    node.grab("o-2", "bob").of("A", 1).response();
     node.grab("o-3", "bob")
         .of("A", 1)
         .refused(429, "rate_limited");
@@ -261,7 +269,7 @@ fn a_returned_order_never_grabs_again() {
     grab.granted();
     node.order("o-1").cancel("user").expect(200);
     grab.refused(409, "order_returned");
-    assert_eq!(node.offered("A").remaining(), 1);
+    assert_eq!(node.promotion_by_id("A").remaining(), 1);
     node.grab("o-2", "alice").of("A", 1).granted();
 }
 
@@ -270,7 +278,7 @@ fn a_refusal_for_a_limit_names_the_orders_that_hold_the_units() {
     let node = Node::start();
     node.promotion("A").per_pin(2).per_ip(3).create();
     for (order, pin) in [("o-1", "alice"), ("o-2", "alice"), ("o-3", "alice")] {
-        node.grab(order, pin).of("A", 1).answer();
+        node.grab(order, pin).of("A", 1).response();
         if order == "o-1" {
             node.order(order).cancel("user").expect(200);
         }
@@ -303,7 +311,7 @@ fn a_limit_per_order_counts_the_sum_of_its_items() {
         .of("A", 1)
         .refused(409, "order_limit");
     node.grab("o-3", "alice").of("A", 2).granted();
-    assert_eq!(node.offered("A").remaining(), 98);
+    assert_eq!(node.promotion_by_id("A").remaining(), 98);
 }
 
 #[test]
@@ -323,7 +331,7 @@ fn the_same_promotion_named_twice_is_summed_before_any_check() {
         .of("A", 2)
         .of("A", 1)
         .refused(409, "sold_out");
-    assert_eq!(node.offered("A").remaining(), 2);
+    assert_eq!(node.promotion_by_id("A").remaining(), 2);
 }
 
 #[test]
@@ -347,7 +355,7 @@ fn a_limit_per_pin_holds_over_its_live_orders_only() {
         .cancel_with(&json!({"reason": "user", "refund": true}))
         .expect(200);
     node.grab("o-5", "alice").of("A", 1).granted();
-    node.offered("A").balances_with(0);
+    node.promotion_by_id("A").assert_balanced(0);
 }
 
 #[test]
@@ -412,18 +420,18 @@ fn attempts_of_a_window_are_used_up_by_refused_grabs_too() {
         grab.replayed();
         node.grab(order, "bob").of("A", 1).refused(409, "sold_out");
     }
-    assert_eq!(node.offered("A").number("attempts"), 4);
-    let answer = node.grab("o-4", "bob").of("A", 1).answer();
-    answer.refused(429, "rate_limited");
-    let wait: u64 = answer
+    assert_eq!(node.promotion_by_id("A").number("attempts"), 4);
+    let response = node.grab("o-4", "bob").of("A", 1).response();
+    response.refused(429, "rate_limited");
+    let wait: u64 = response
         .header("retry-after")
         .and_then(|seconds| seconds.parse().ok())
-        .unwrap_or_else(|| panic!("Retry-After in seconds: {:?}", answer.headers));
+        .unwrap_or_else(|| panic!("Retry-After in seconds: {:?}", response.headers));
     assert!((1..=3600).contains(&wait), "Retry-After {wait}");
 }
 
 #[test]
-fn a_new_window_brings_new_attempts() {
+fn the_rate_limit_resets_with_each_window() {
     let node = Node::start();
     node.promotion("A").rate(1000, 1).create();
     // Send more grabs than one window allows. Some are rejected at first, and each is granted in a
@@ -434,19 +442,19 @@ fn a_new_window_brings_new_attempts() {
             Duration::from_secs(5),
             "a window with an attempt left",
             || {
-                let answer = grab.answer();
-                match answer.status {
+                let response = grab.response();
+                match response.status {
                     200 => Ok(()),
-                    _ => Err(answer.refused(429, "rate_limited").to_string()),
+                    _ => Err(response.refused(429, "rate_limited").to_string()),
                 }
             },
         );
     }
-    assert_eq!(node.offered("A").remaining(), 97);
+    assert_eq!(node.promotion_by_id("A").remaining(), 97);
 }
 
 #[test]
-fn checks_come_in_the_order_of_the_table() {
+fn checks_run_in_the_documented_order() {
     let node = Node::start();
     // Start with a grab that fails every check. Each step removes the first obstacle and hits the
     // next.
@@ -482,12 +490,12 @@ fn checks_come_in_the_order_of_the_table() {
         .of("A", 1)
         .ip("198.51.100.1")
         .refused(409, "sold_out");
-    node.order("new").answer().refused(404, "order_not_found");
+    node.order("new").response().refused(404, "order_not_found");
     assert_eq!(sale.remaining(), 0);
 }
 
 #[test]
-fn a_returned_order_is_told_so_before_any_limit() {
+fn order_returned_takes_precedence_over_limits() {
     let node = Node::start();
     node.promotion("A")
         .quantity(2)
@@ -519,7 +527,7 @@ fn a_promotion_lives_on_the_shard_of_the_hash_of_its_id() {
 }
 
 #[test]
-fn a_batch_answers_in_the_order_given_and_a_bad_element_fails_alone() {
+fn a_batch_returns_results_in_request_order_and_a_bad_element_fails_alone() {
     let node = Node::start();
     node.promotion("A").quantity(2).create();
     let ok = |order: &str| node.grab(order, "alice").of("A", 1).body();
@@ -532,8 +540,8 @@ fn a_batch_answers_in_the_order_given_and_a_bad_element_fails_alone() {
         node.grab("o-2", "bob").of("nowhere", 1).body(), ok("o-3"), ok("o-4"),
         node.grab("o-5", "bob").body(),
     ]});
-    let answer = node.post("/v1/grabs/batch", &batch).expect(200);
-    let results = answer["results"].as_array().expect("results are a list");
+    let response = node.post("/v1/grabs/batch", &batch).expect(200);
+    let results = response["results"].as_array().expect("results are a list");
     let short: Vec<(i64, &str)> = results
         .iter()
         .map(|result| {
@@ -547,7 +555,7 @@ fn a_batch_answers_in_the_order_given_and_a_bad_element_fails_alone() {
             )
         })
         .collect();
-    assert_eq!(short.len(), 9, "{answer}");
+    assert_eq!(short.len(), 9, "{response}");
     assert_eq!(short[0], (200, "granted"));
     assert_eq!(short[1].0, 400, "an unknown field: {}", results[1]);
     assert!(
@@ -577,8 +585,10 @@ fn a_batch_answers_in_the_order_given_and_a_bad_element_fails_alone() {
         "{}",
         results[8]
     );
-    assert_eq!(node.offered("A").remaining(), 0);
-    node.order("o-odd").answer().refused(404, "order_not_found");
+    assert_eq!(node.promotion_by_id("A").remaining(), 0);
+    node.order("o-odd")
+        .response()
+        .refused(404, "order_not_found");
 }
 
 #[test]
@@ -595,14 +605,15 @@ fn a_batch_holds_8192_grabs_and_not_one_more() {
             .collect();
         json!({"grabs": grabs})
     };
-    node.post("/v1/grabs/batch", &batch(8193)).bad("grabs");
+    node.post("/v1/grabs/batch", &batch(8193))
+        .invalid_field("grabs");
     assert_eq!(
-        node.offered("A").number("granted"),
+        node.promotion_by_id("A").number("granted"),
         0,
         "nothing of a refused batch was done"
     );
-    let answer = node.post("/v1/grabs/batch", &batch(8192)).expect(200);
-    let results = answer["results"].as_array().expect("results are a list");
+    let response = node.post("/v1/grabs/batch", &batch(8192)).expect(200);
+    let results = response["results"].as_array().expect("results are a list");
     assert_eq!(results.len(), 8192);
     for (number, result) in results.iter().enumerate() {
         assert_eq!(result["status"], 200, "{result}");
@@ -612,40 +623,40 @@ fn a_batch_holds_8192_grabs_and_not_one_more() {
             "in the order given"
         );
     }
-    assert_eq!(node.offered("A").remaining(), 1_000_000 - 8192);
+    assert_eq!(node.promotion_by_id("A").remaining(), 1_000_000 - 8192);
 }
 
 #[test]
-fn an_empty_batch_is_answered_or_refused_but_never_hangs() {
+fn an_empty_batch_succeeds_or_is_refused_but_never_hangs() {
     let node = Node::start();
-    let answer = node.post("/v1/grabs/batch", &json!({"grabs": []}));
-    match answer.status {
-        200 => assert_eq!(answer.json()["results"], json!([])),
-        _ => drop(answer.bad("grabs")),
+    let response = node.post("/v1/grabs/batch", &json!({"grabs": []}));
+    match response.status {
+        200 => assert_eq!(response.json()["results"], json!([])),
+        _ => drop(response.invalid_field("grabs")),
     }
 }
 
 #[test]
-fn the_same_grab_from_many_at_once_is_granted_once_and_replayed_to_the_others() {
+fn concurrent_duplicates_of_a_grab_are_granted_once_and_otherwise_replayed() {
     let node = Node::start();
     node.promotion("A").quantity(100).create();
     for round in 0..10 {
         let order = format!("o-{round}");
         let firsts = std::thread::scope(|scope| {
-            let askers: Vec<_> = (0..8)
+            let clients: Vec<_> = (0..8)
                 .map(|_| {
                     let grab = node.grab(&order, "alice").of("A", 2);
-                    scope.spawn(move || grab.answer().expect(200)["replayed"] == false)
+                    scope.spawn(move || grab.response().expect(200)["replayed"] == false)
                 })
                 .collect();
-            let answers = askers
+            let responses = clients
                 .into_iter()
-                .map(|asker| asker.join().expect("an asker"));
-            answers.filter(|first| *first).count()
+                .map(|asker| asker.join().expect("the client does not panic"));
+            responses.filter(|first| *first).count()
         });
         assert_eq!(firsts, 1, "{order}");
     }
-    assert_eq!(node.offered("A").remaining(), 80);
+    assert_eq!(node.promotion_by_id("A").remaining(), 80);
 }
 
 #[test]
@@ -659,13 +670,13 @@ fn a_stampede_gets_exactly_what_was_offered() {
                 scope.spawn(move || {
                     let mut granted = 0;
                     for number in 0..50 {
-                        let answer = client
+                        let response = client
                             .grab(&format!("o-{buyer}-{number}"), "alice")
                             .of("A", 1)
-                            .answer();
-                        match answer.status {
+                            .response();
+                        match response.status {
                             200 => granted += 1,
-                            _ => drop(answer.refused(409, "sold_out")),
+                            _ => drop(response.refused(409, "sold_out")),
                         }
                     }
                     granted
@@ -680,8 +691,8 @@ fn a_stampede_gets_exactly_what_was_offered() {
     assert_eq!(granted, 100);
     assert_eq!(
         (
-            node.offered("A").remaining(),
-            node.offered("A").state().as_str()
+            node.promotion_by_id("A").remaining(),
+            node.promotion_by_id("A").state().as_str()
         ),
         (0, "sold_out")
     );

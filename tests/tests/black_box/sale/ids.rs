@@ -1,6 +1,6 @@
 //! Real-world ids: every interface accepts them, stores them unchanged, and finds them again.
 
-use qiang_tests::{Node, audit, binary, in_url, run};
+use qiang_tests::{Node, audit, binary, run, url_encode};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -16,7 +16,7 @@ const IDS: [&str; 8] = [
 ];
 
 #[test]
-fn ids_are_kept_as_given_wherever_they_are_asked_for() {
+fn ids_are_preserved_by_every_interface() {
     let node = Node::start();
     for id in IDS {
         node.promotion(id).with("sku_ids", json!([id])).create();
@@ -29,7 +29,7 @@ fn ids_are_kept_as_given_wherever_they_are_asked_for() {
             (&json!(id), &json!(id))
         );
         node.order(id).confirm().expect(200);
-        let sale = node.offered(id).view();
+        let sale = node.promotion_by_id(id).view();
         assert_eq!(
             (&sale["promotion_id"], &sale["confirmed"]),
             (&json!(id), &json!(2))
@@ -39,7 +39,7 @@ fn ids_are_kept_as_given_wherever_they_are_asked_for() {
         assert_eq!(refused["promotion_id"], id);
         let flows = node.get(&format!(
             "/v1/flows?promotion_id={0}&order_id={0}",
-            in_url(id)
+            url_encode(id)
         ));
         let flows = flows.text;
         let lines: Vec<Value> = flows

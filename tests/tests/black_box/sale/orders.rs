@@ -6,7 +6,7 @@ use qiang_tests::{Node, audit, id_on_another_shard, id_on_shard, parse_rfc3339_m
 use serde_json::{Value, json};
 
 #[test]
-fn an_order_can_be_read_with_all_it_was_asked_for() {
+fn an_order_is_read_back_with_all_its_fields() {
     let node = Node::start();
     node.promotion("A").payment_timeout_ms(60_000).create();
     let granted = node
@@ -23,7 +23,7 @@ fn an_order_can_be_read_with_all_it_was_asked_for() {
     assert_eq!(order["items"][0]["promotion_id"], "A");
     assert_eq!(order["items"][0]["quantity"], 2);
     assert_eq!(order["pay_by"], granted["pay_by"]);
-    let at = |member: &str| parse_rfc3339_ms(order[member].as_str().expect("a time"));
+    let at = |field: &str| parse_rfc3339_ms(order[field].as_str().expect("a time"));
     assert_eq!(at("pay_by") - at("granted_at"), 60_000, "{order}");
     assert_eq!(order["closed_at"], Value::Null, "{order}");
     assert_eq!(order["reason"], Value::Null, "{order}");
@@ -35,7 +35,7 @@ fn an_order_never_seen_is_not_found() {
     let node = Node::start();
     node.promotion("A").create();
     for order in [node.order("none"), node.order("none").at("A")] {
-        order.answer().refused(404, "order_not_found");
+        order.response().refused(404, "order_not_found");
         order.confirm().refused(404, "order_not_found");
         order.cancel("user").refused(404, "order_not_found");
     }
@@ -50,7 +50,7 @@ fn a_paid_order_stays_confirmed() {
     node.order("o-1").confirm().expect(200);
     node.order("o-1").at("A").confirm().expect(200);
     assert_eq!(node.order("o-1").state(), "confirmed");
-    let sale = node.offered("A");
+    let sale = node.promotion_by_id("A");
     assert_eq!((sale.remaining(), sale.number("confirmed")), (98, 2));
     node.order("o-1")
         .cancel("user")
@@ -59,17 +59,17 @@ fn a_paid_order_stays_confirmed() {
         .cancel_with(&json!({"reason": "user", "refund": false}))
         .refused(409, "order_confirmed");
     assert_eq!(sale.remaining(), 98);
-    sale.balances_with(0);
+    sale.assert_balanced(0);
     audit(&node);
 }
 
 #[test]
-fn a_cancelled_order_gives_back_its_units_once() {
+fn a_cancelled_order_releases_its_units_once() {
     let node = Node::start();
     node.promotion("A").create();
     for (order, reason) in [("o-1", "user"), ("o-2", "stock"), ("o-3", "downstream")] {
         node.grab(order, "alice").of("A", 2).granted();
-        assert_eq!(node.offered("A").remaining(), 98);
+        assert_eq!(node.promotion_by_id("A").remaining(), 98);
         for _ in 0..3 {
             node.order(order).cancel(reason).expect(200);
         }
@@ -79,17 +79,17 @@ fn a_cancelled_order_gives_back_its_units_once() {
             (&json!("returned"), &json!(reason))
         );
         assert!(parse_rfc3339_ms(view["closed_at"].as_str().expect("a time")) > 0);
-        assert_eq!(node.offered("A").remaining(), 100);
+        assert_eq!(node.promotion_by_id("A").remaining(), 100);
         node.order(order).confirm().refused(409, "order_returned");
     }
-    let sale = node.offered("A");
+    let sale = node.promotion_by_id("A");
     assert_eq!((sale.number("granted"), sale.number("returned")), (6, 6));
-    sale.balances_with(0);
+    sale.assert_balanced(0);
     audit(&node);
 }
 
 #[test]
-fn a_refund_gives_back_what_was_paid() {
+fn a_refund_releases_the_units_of_a_paid_order() {
     let node = Node::start();
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 2).granted();
@@ -99,9 +99,9 @@ fn a_refund_gives_back_what_was_paid() {
     node.order("o-1").cancel_with(&refund).expect(200);
     node.order("o-1").cancel("user").expect(200);
     assert_eq!(node.order("o-1").state(), "returned");
-    let sale = node.offered("A");
+    let sale = node.promotion_by_id("A");
     assert_eq!((sale.remaining(), sale.number("confirmed")), (100, 0));
-    sale.balances_with(0);
+    sale.assert_balanced(0);
     node.order("o-1").confirm().refused(409, "order_returned");
     node.grab("o-1", "alice")
         .of("A", 2)
@@ -121,8 +121,8 @@ fn a_cancel_before_its_grab_wins() {
             .of("A", 1)
             .refused(409, "order_returned");
     }
-    assert_eq!(node.offered("A").remaining(), 1);
-    node.offered("A").balances_with(0);
+    assert_eq!(node.promotion_by_id("A").remaining(), 1);
+    node.promotion_by_id("A").assert_balanced(0);
     node.grab("o-2", "alice").of("A", 1).granted();
     audit(&node);
 }
@@ -174,12 +174,12 @@ fn a_cancel_that_names_promotions_also_cancels_a_grab_that_came_first() {
     let cancel = json!({"reason": "downstream", "promotion_ids": ["A"]});
     node.order("o-1").cancel_with(&cancel).expect(200);
     assert_eq!(node.order("o-1").state(), "returned");
-    assert_eq!(node.offered("A").remaining(), 100);
+    assert_eq!(node.promotion_by_id("A").remaining(), 100);
     audit(&node);
 }
 
 #[test]
-fn a_cancel_that_names_promotions_gives_back_no_other_order_of_the_id() {
+fn a_cancel_that_names_other_promotions_does_not_release_the_order() {
     let node = Node::start();
     let beside = id_on_shard("B", shard_of("A"));
     let elsewhere = id_on_another_shard("C", &["A"]);
@@ -213,15 +213,15 @@ fn held_orders_of_a_stopped_or_deleted_promotion_live_on() {
         node.grab(paid, "alice").of(promotion, 1).granted();
         node.grab(left, "bob").of(promotion, 1).granted();
     }
-    node.offered("S").stop().expect(200);
-    assert_eq!(node.offered("D").delete().status / 100, 2);
+    node.promotion_by_id("S").stop().expect(200);
+    assert_eq!(node.promotion_by_id("D").delete().status / 100, 2);
     for (promotion, paid, left) in [("S", "s-1", "s-2"), ("D", "d-1", "d-2")] {
         node.order(paid).confirm().expect(200);
         node.order(left).cancel("user").expect(200);
         assert_eq!(node.order(paid).state(), "confirmed", "{promotion}");
         assert_eq!(node.order(left).state(), "returned", "{promotion}");
     }
-    assert_eq!(node.offered("S").remaining(), 99);
+    assert_eq!(node.promotion_by_id("S").remaining(), 99);
     audit(&node);
 }
 
@@ -230,16 +230,16 @@ fn a_cancel_with_another_reason_than_the_three_is_refused() {
     let node = Node::start();
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 1).granted();
-    node.order("o-1").cancel("whim").bad("reason");
+    node.order("o-1").cancel("whim").invalid_field("reason");
     node.order("o-1")
         .cancel_with(&json!({"reason": "user", "refund": "yes"}))
-        .bad("refund");
+        .invalid_field("refund");
     node.order("o-1")
         .cancel_with(&json!({"reason": "user", "promotion_ids": "A"}))
-        .bad("promotion_ids");
+        .invalid_field("promotion_ids");
     node.order("o-1")
         .cancel_with(&json!({"reason": "user", "why": "so"}))
-        .bad("why");
+        .invalid_field("why");
     assert_eq!(node.order("o-1").state(), "held");
 }
 
@@ -270,6 +270,6 @@ fn confirm_against_cancel_has_one_winner() {
             other => panic!("{order} is {other} after {confirmed} and {cancelled}"),
         }
     }
-    node.offered("A").balances_with(0);
+    node.promotion_by_id("A").assert_balanced(0);
     audit(&node);
 }

@@ -3,7 +3,7 @@
 //!
 //! Invariant: `original + added == remaining + held + confirmed` after every step.
 
-use qiang_tests::{Answer, Node, parse_rfc3339_ms, rfc3339, wait_until};
+use qiang_tests::{Node, Response, parse_rfc3339_ms, rfc3339, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -20,19 +20,19 @@ fn whole_promotion() -> Value {
 }
 
 #[test]
-fn a_promotion_comes_back_with_everything_it_was_given() {
+fn a_promotion_is_read_back_with_all_its_fields() {
     let node = Node::start();
     let body = whole_promotion();
     let created = node.post("/v1/promotions", &body).expect(201);
-    for (member, given) in body.as_object().expect("an object") {
-        if member.ends_with("_at") {
+    for (field, given) in body.as_object().expect("an object") {
+        if field.ends_with("_at") {
             let ms = |value: &Value| parse_rfc3339_ms(value.as_str().expect("a time"));
-            assert_eq!(ms(&created[member]), ms(given), "{member} in {created}");
+            assert_eq!(ms(&created[field]), ms(given), "{field} in {created}");
         } else {
-            assert_eq!(created[member], *given, "{member} in {created}");
+            assert_eq!(created[field], *given, "{field} in {created}");
         }
     }
-    for (member, value) in [
+    for (field, value) in [
         ("original", json!(100)),
         ("remaining", json!(100)),
         ("attempts", json!(0)),
@@ -43,13 +43,13 @@ fn a_promotion_comes_back_with_everything_it_was_given() {
         ("price_state", json!("promotion")),
         ("current_price_cents", json!(449_900)),
     ] {
-        assert_eq!(created[member], value, "{member} in {created}");
+        assert_eq!(created[field], value, "{field} in {created}");
     }
     assert!(
         created["version"].is_u64() && created["shard"].is_u64(),
         "{created}"
     );
-    assert_eq!(node.offered("A").view(), created);
+    assert_eq!(node.promotion_by_id("A").view(), created);
 }
 
 #[test]
@@ -68,49 +68,49 @@ fn only_the_id_and_the_quantity_are_required() {
     );
     node.grab("o-1", "alice").of("A", 1).granted();
     node.post("/v1/promotions", &json!({"promotion_id": "B"}))
-        .bad("quantity");
+        .invalid_field("quantity");
     node.post("/v1/promotions", &json!({"quantity": 1}))
-        .bad("promotion_id");
+        .invalid_field("promotion_id");
 }
 
 #[test]
-fn the_same_promotion_again_is_fine_and_another_under_its_id_is_not() {
+fn creating_a_promotion_is_idempotent_and_different_content_conflicts() {
     let node = Node::start();
     let body = whole_promotion();
     node.post("/v1/promotions", &body).expect(201);
     node.grab("o-1", "alice").of("A", 1).granted();
     let again = node.post("/v1/promotions", &body).expect(200);
     assert_eq!(again["remaining"], 99, "the promotion as it is: {again}");
-    for (member, value) in [
+    for (field, value) in [
         ("quantity", json!(101)),
         ("title", json!("other")),
         ("limits", json!({"per_pin": 2})),
     ] {
         let mut other = body.clone();
-        other[member] = value;
+        other[field] = value;
         node.post("/v1/promotions", &other)
             .refused(409, "promotion_exists");
     }
-    assert_eq!(node.offered("A").view()["title"], "Phone −500");
+    assert_eq!(node.promotion_by_id("A").view()["title"], "Phone −500");
 }
 
 #[test]
 fn an_unknown_promotion_is_not_found_by_any_route() {
     let node = Node::start();
-    let none = node.offered("none");
-    for answer in [
-        none.answer(),
+    let none = node.promotion_by_id("none");
+    for response in [
+        none.response(),
         none.patch(&json!({"title": "t"})),
         none.stop(),
         none.resume(),
         none.delete(),
     ] {
-        answer.refused(404, "promotion_not_found");
+        response.refused(404, "promotion_not_found");
     }
 }
 
 #[test]
-fn quantity_is_added_and_taken_down_to_what_remains() {
+fn stock_can_be_added_and_removed_down_to_zero_remaining() {
     let node = Node::start();
     let sale = node.promotion("A").quantity(10).create();
     node.grab("o-1", "alice").of("A", 3).granted();
@@ -119,23 +119,23 @@ fn quantity_is_added_and_taken_down_to_what_remains() {
         (&added["remaining"], &added["original"]),
         (&json!(57), &json!(10))
     );
-    sale.balances_with(50);
+    sale.assert_balanced(50);
     let problem = sale
         .patch(&json!({"add_quantity": -58}))
         .refused(409, "insufficient_remaining");
     assert!(
         problem["detail"].to_string().contains("57"),
-        "says what remains: {problem}"
+        "the error does not give the remaining stock: {problem}"
     );
     assert_eq!(sale.remaining(), 57);
     sale.patch(&json!({"add_quantity": -57})).expect(200);
     assert_eq!((sale.remaining(), sale.state().as_str()), (0, "sold_out"));
-    sale.balances_with(-7);
+    sale.assert_balanced(-7);
     node.grab("o-2", "bob").of("A", 1).refused(409, "sold_out");
     sale.patch(&json!({"add_quantity": 1})).expect(200);
     assert_eq!(sale.state(), "active");
     node.grab("o-2", "bob").of("A", 1).granted();
-    sale.balances_with(-6);
+    sale.assert_balanced(-6);
 }
 
 #[test]
@@ -152,14 +152,14 @@ fn a_change_is_all_or_nothing_and_makes_a_new_version() {
         "price": {"original_cents": 2, "promotion_cents": 1, "currency": "CNY"}
     });
     let after = sale.patch(&change).expect(200);
-    for (member, value) in change.as_object().expect("an object") {
+    for (field, value) in change.as_object().expect("an object") {
         let same = match value {
-            Value::Object(members) => members
+            Value::Object(fields) => fields
                 .iter()
-                .all(|(name, value)| after[member][name] == *value),
-            value => after[member] == *value,
+                .all(|(name, value)| after[field][name] == *value),
+            value => after[field] == *value,
         };
-        assert!(same, "{member} in {after}");
+        assert!(same, "{field} in {after}");
     }
     assert!(
         after["version"].as_u64() > before["version"].as_u64(),
@@ -189,7 +189,7 @@ fn a_limit_lowered_below_what_is_held_refuses_the_next_grab_only() {
     node.grab("o-1", "alice").of("A", 4).replayed();
     node.order("o-1").cancel("user").expect(200);
     node.grab("o-2", "alice").of("A", 2).granted();
-    sale.balances_with(0);
+    sale.assert_balanced(0);
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn the_price_follows_the_state() {
 }
 
 #[test]
-fn a_price_of_a_promotion_without_one_is_not_made_up() {
+fn a_promotion_without_a_price_reports_null() {
     let node = Node::start();
     let view = node.promotion("A").create().view();
     assert_eq!(view["price"], Value::Null, "{view}");
@@ -243,7 +243,7 @@ fn a_price_of_a_promotion_without_one_is_not_made_up() {
 }
 
 #[test]
-fn stop_resume_and_delete_can_be_repeated() {
+fn stop_resume_and_delete_are_idempotent() {
     let node = Node::start();
     let sale = node.promotion("A").create();
     for _ in 0..2 {
@@ -266,10 +266,10 @@ fn stop_resume_and_delete_can_be_repeated() {
 fn a_stopped_promotion_survives_a_restart_as_it_was() {
     let mut node = Node::start();
     node.promotion("A").quantity(5).create().stop().expect(200);
-    let mut before = node.offered("A").view();
+    let mut before = node.promotion_by_id("A").view();
     assert!(node.stop_gracefully().success());
     node.restart();
-    let mut after = node.offered("A").view();
+    let mut after = node.promotion_by_id("A").view();
     // The rate limiter's count is not persisted: a new leader starts a new window.
     before["attempts"] = Value::Null;
     after["attempts"] = Value::Null;
@@ -284,7 +284,7 @@ fn promotions_are_listed_in_pages_and_by_state() {
         node.promotion(id).quantity(1).create();
     }
     for id in &ids[..3] {
-        node.offered(id).stop().expect(200);
+        node.promotion_by_id(id).stop().expect(200);
     }
     node.grab("o-1", "alice").of("P10", 1).granted();
 
@@ -309,7 +309,7 @@ fn promotions_are_listed_in_pages_and_by_state() {
     assert_eq!(listed(&node.get("/v1/promotions?state=stopped")), ids[..3]);
     wait_until(
         Duration::from_secs(10),
-        "the sold out one is listed so",
+        "the sold-out promotion is listed as sold out",
         || {
             let found = listed(&node.get("/v1/promotions?state=sold_out"));
             (found == ["P10"]).then_some(()).ok_or(format!("{found:?}"))
@@ -317,11 +317,12 @@ fn promotions_are_listed_in_pages_and_by_state() {
     );
     assert_eq!(listed(&node.get("/v1/promotions?state=active")).len(), 21);
     assert!(listed(&node.get("/v1/promotions?state=ended")).is_empty());
-    node.get("/v1/promotions?state=asleep").bad("state");
+    node.get("/v1/promotions?state=asleep")
+        .invalid_field("state");
 }
 
 #[test]
-fn a_list_goes_on_where_a_shard_has_more_than_it_gives_at_once() {
+fn pagination_continues_when_a_shard_has_more_than_one_page() {
     let node = Node::start();
     let ids: Vec<String> = (0..3_000).map(|number| format!("p-{number:04}")).collect();
     let line = |id: &String| json!({"promotion_id": id, "quantity": 1}).to_string();
@@ -339,11 +340,11 @@ fn a_list_goes_on_where_a_shard_has_more_than_it_gives_at_once() {
 }
 
 #[track_caller]
-fn listed(answer: &Answer) -> Vec<String> {
-    let body = answer.expect(200);
+fn listed(response: &Response) -> Vec<String> {
+    let body = response.expect(200);
     let list = body["promotions"]
         .as_array()
-        .unwrap_or_else(|| panic!("no list: {answer}"));
+        .unwrap_or_else(|| panic!("no list: {response}"));
     list.iter()
         .map(|promotion| {
             promotion["promotion_id"]

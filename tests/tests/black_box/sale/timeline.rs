@@ -14,12 +14,12 @@ const COUNTED_WITHIN: Duration = Duration::from_mins(1);
 /// Waits until no node is missing from the timeline and its totals include `totals`, then returns
 /// it.
 #[track_caller]
-fn counted(node: &Client, query: &str, totals: &Value) -> Value {
+fn wait_for_totals(node: &Client, query: &str, totals: &Value) -> Value {
     wait_until(COUNTED_WITHIN, &format!("totals of {totals}"), || {
         let timeline = node.get(&format!("/v1/timeline?{query}")).json();
-        let mut members = totals.as_object().expect("members").iter();
-        let is_so = members.all(|(name, total)| timeline["totals"][name] == *total);
-        if is_so && timeline["missing_nodes"] == json!([]) {
+        let mut fields = totals.as_object().expect("members").iter();
+        let is_match = fields.all(|(name, total)| timeline["totals"][name] == *total);
+        if is_match && timeline["missing_nodes"] == json!([]) {
             Ok(timeline)
         } else {
             Err(timeline.to_string())
@@ -36,7 +36,7 @@ fn ms(time: &Value) -> i64 {
 }
 
 #[test]
-fn a_timeline_tells_when_it_sold_out_who_came_too_late_and_what_was_never_paid() {
+fn the_timeline_shows_the_sell_out_time_rejections_and_expired_orders() {
     let node = Node::start();
     let other = id_on_another_shard("B", &["A"]);
     let sale = node.promotion("A").quantity(15).per_order(8).create();
@@ -68,7 +68,7 @@ fn a_timeline_tells_when_it_sold_out_who_came_too_late_and_what_was_never_paid()
 
     let totals = json!({"orders": 4, "granted": 17, "confirmed": 8, "expired": 2, "cancelled": 4,
         "refunded": 1, "refused": {"order_limit": 1, "sold_out": 3}});
-    let timeline = counted(&node, "promotion_id=A", &totals);
+    let timeline = wait_for_totals(&node, "promotion_id=A", &totals);
     let granted_at = |order| node.order(order).view()["granted_at"].clone();
     assert_eq!(ms(&timeline["first_granted_at"]), ms(&granted_at("paid")));
     assert_eq!(ms(&timeline["sold_out_at"]), ms(&granted_at("last")));
@@ -88,7 +88,7 @@ fn a_timeline_tells_when_it_sold_out_who_came_too_late_and_what_was_never_paid()
     assert_eq!(numbers(&timeline["steps"]["granted"]), granted);
 
     let refused = json!({"order_limit": 1, "sold_out": 3, "promotion_not_found": 1});
-    let all = counted(
+    let all = wait_for_totals(
         &node,
         "",
         &json!({"orders": 4, "granted": 18, "refused": refused}),
@@ -113,7 +113,7 @@ fn a_timeline_tells_when_it_sold_out_who_came_too_late_and_what_was_never_paid()
 }
 
 #[test]
-fn every_node_tells_the_same_timeline_also_a_new_one_and_after_all_were_killed() {
+fn all_nodes_report_the_same_timeline_including_new_and_restarted_ones() {
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.any().promotion("A").quantity(2).create();
     cluster.any().grab("o-1", "alice").of("A", 2).granted();
@@ -121,16 +121,16 @@ fn every_node_tells_the_same_timeline_also_a_new_one_and_after_all_were_killed()
     cluster.settle();
     for id in [1, 2, 2] {
         wait_until(COUNTED_WITHIN, "a refusal", || {
-            let answer = cluster.node(id).grab("late", "bob").of("A", 1).answer();
-            (answer.status == 409)
+            let response = cluster.node(id).grab("late", "bob").of("A", 1).response();
+            (response.status == 409)
                 .then_some(())
-                .ok_or(answer.to_string())
+                .ok_or(response.to_string())
         });
     }
     let totals = json!({"granted": 2, "refused": {"sold_out": 3}});
-    let timeline = counted(cluster.node(1), "promotion_id=A", &totals);
+    let timeline = wait_for_totals(cluster.node(1), "promotion_id=A", &totals);
     assert_eq!(
-        counted(cluster.node(2), "promotion_id=A", &totals),
+        wait_for_totals(cluster.node(2), "promotion_id=A", &totals),
         timeline
     );
 
@@ -151,23 +151,23 @@ fn every_node_tells_the_same_timeline_also_a_new_one_and_after_all_were_killed()
     for id in [1, 2] {
         cluster.node_mut(id).wait_ready();
         assert_eq!(
-            counted(cluster.node(id), "promotion_id=A", &totals),
+            wait_for_totals(cluster.node(id), "promotion_id=A", &totals),
             timeline
         );
     }
 }
 
 #[test]
-fn a_stop_loses_nothing_of_a_timeline_and_a_damaged_file_only_refusals() {
+fn the_timeline_survives_a_shutdown_and_a_damaged_file_loses_only_rejections() {
     let mut node = Node::start();
     node.promotion("A").quantity(2).create();
     node.grab("o-1", "alice").of("A", 2).granted();
-    counted(&node, "", &json!({"granted": 2}));
+    wait_for_totals(&node, "", &json!({"granted": 2}));
     node.grab("o-2", "bob").of("A", 1).refused(409, "sold_out");
     node.stop_gracefully();
     node.restart();
     node.order("o-1").confirm().expect(200);
-    counted(
+    wait_for_totals(
         &node,
         "",
         &json!({"granted": 2, "confirmed": 2, "refused": {"sold_out": 1}}),
@@ -175,7 +175,7 @@ fn a_stop_loses_nothing_of_a_timeline_and_a_damaged_file_only_refusals() {
     node.kill();
     fs::write(node.data_dir().join("timeline"), "something else").expect("a file");
     node.restart();
-    counted(
+    wait_for_totals(
         &node,
         "",
         &json!({"granted": 2, "confirmed": 2, "refused": {}}),
@@ -184,12 +184,12 @@ fn a_stop_loses_nothing_of_a_timeline_and_a_damaged_file_only_refusals() {
 }
 
 #[test]
-fn the_timeline_of_a_restored_cluster_goes_on_from_what_remained() {
+fn the_timeline_of_a_restored_cluster_continues_from_the_remaining_stock() {
     let old = Node::start();
     old.promotion("A").quantity(10).create();
     old.grab("o-1", "alice").of("A", 3).granted();
     let (file, dir) = (old.scratch("backup"), old.scratch("restored"));
-    let [file_name, dir_name] = [&file, &dir].map(|path| path.to_str().expect("a text"));
+    let [file_name, dir_name] = [&file, &dir].map(|path| path.to_str().expect("a string"));
     old.cli(&["raft", "snapshot", "save", file_name]).ok();
     old.cli(&[
         "raft",
@@ -203,13 +203,13 @@ fn the_timeline_of_a_restored_cluster_goes_on_from_what_remained() {
     let mut node = Node::builder().data_dir(&dir).prepare();
     node.restart();
     node.grab("o-2", "bob").of("A", 2).granted();
-    let timeline = counted(&node, "promotion_id=A", &json!({"granted": 2}));
+    let timeline = wait_for_totals(&node, "promotion_id=A", &json!({"granted": 2}));
     assert_eq!(timeline["steps"]["remaining"], json!([5]));
     assert_eq!(timeline["sold_out_at"], Value::Null);
 }
 
 #[test]
-fn a_timeline_of_any_time_has_few_steps_and_wrong_questions_are_named() {
+fn the_timeline_bounds_its_steps_for_any_range_and_rejects_invalid_parameters() {
     let node = Node::start();
     let ask = |query: &str| node.get(&format!("/v1/timeline?{query}"));
     assert_eq!(ask("").expect(200)["from"], Value::Null);
@@ -217,32 +217,32 @@ fn a_timeline_of_any_time_has_few_steps_and_wrong_questions_are_named() {
     node.promotion("A").quantity(5).create();
     node.grab("o-1", "alice").of("A", 2).granted();
     let ever = "from=1970-01-01T00:00:00Z&to=2500-01-01T00:00:00Z&steps=2";
-    let ever = counted(&node, ever, &json!({"granted": 2}));
+    let ever = wait_for_totals(&node, ever, &json!({"granted": 2}));
     assert_eq!(ever["steps"]["remaining"], json!([3, 3]));
     let before = ask("from=2020-01-01T08:00:00+08:00&to=2020-01-01T00:00:02Z").expect(200);
     assert_eq!(before["steps"]["remaining"], json!([0, 0]));
     ask("promotion_id=B").refused(404, "promotion_not_found");
-    ask("steps=1").bad("steps");
-    ask("from=yesterday").bad("from");
-    ask("from=2027-01-01T00:00:00Z&to=2026-01-01T00:00:00Z").bad("to");
-    ask("shard=1").bad("shard");
+    ask("steps=1").invalid_field("steps");
+    ask("from=yesterday").invalid_field("from");
+    ask("from=2027-01-01T00:00:00Z&to=2026-01-01T00:00:00Z").invalid_field("to");
+    ask("shard=1").invalid_field("shard");
 }
 
 #[test]
-fn promotions_that_are_deleted_leave_the_metrics_to_those_that_sell() {
+fn deleted_promotions_are_dropped_from_the_metrics() {
     let node = Node::start();
     for id in (0..50).map(|number| format!("rehearsal-{number}")) {
         node.promotion(&id).quantity(1).create();
         node.grab(&id, "alice").of(&id, 1).granted();
         node.grab("late", "bob").of(&id, 1).refused(409, "sold_out");
-        assert!(node.offered(&id).delete().status < 300);
+        assert!(node.promotion_by_id(&id).delete().status < 300);
     }
     node.promotion("A").quantity(5).create();
     node.grab("o-1", "alice").of("A", 2).granted();
     wait_until(Duration::from_mins(1), "A alone has metrics", || {
         let page = node.get("/metrics").text;
-        let is_so = page.contains("qiang_promotion_remaining{promotion=\"A\"} 3")
+        let is_match = page.contains("qiang_promotion_remaining{promotion=\"A\"} 3")
             && !page.contains("rehearsal");
-        is_so.then_some(()).ok_or(page)
+        is_match.then_some(()).ok_or(page)
     });
 }

@@ -6,7 +6,7 @@
 //! once, and every cart is atomic.
 
 use qiang_tests::{
-    Answer, Audit, Client, Node, Random, audit, id_on_another_shard, id_on_shard, shard_of,
+    Audit, Client, Node, Random, Response, audit, id_on_another_shard, id_on_shard, shard_of,
     wait_until,
 };
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ const STEPS: usize = 1000;
     clippy::struct_excessive_bools,
     reason = "each is one thing a buyer was told, and they come in many combinations"
 )]
-struct Told {
+struct Observed {
     body: Value,
     granted: bool,
     confirmed: bool,
@@ -33,11 +33,11 @@ struct Told {
 }
 
 #[test]
-fn buyers_who_do_everything_at_once_never_break_the_books() {
+fn concurrent_mixed_operations_keep_all_invariants() {
     let random = Random::from_environment();
     let node = Node::start();
-    let promotions = open_the_shop(&node);
-    let (told, added) = std::thread::scope(|scope| {
+    let promotions = create_promotions(&node);
+    let (observed, added) = std::thread::scope(|scope| {
         let shopkeeper = {
             let (promotions, node) = (&promotions, &node);
             let mut random = random.fork(1000);
@@ -50,27 +50,30 @@ fn buyers_who_do_everything_at_once_never_break_the_books() {
                 scope.spawn(move || Buyer::new(node, buyer, promotions, random).shop())
             })
             .collect();
-        let mut told = BTreeMap::new();
+        let mut observed = BTreeMap::new();
         for buyer in buyers {
-            told.extend(buyer.join().expect("a buyer"));
+            observed.extend(buyer.join().expect("a buyer"));
         }
-        (told, shopkeeper.join().expect("the shopkeeper"))
+        (observed, shopkeeper.join().expect("the shopkeeper"))
     });
-    everything_settles(&node, &promotions);
-    let folded = audit(&node);
+    wait_until_nothing_held(&node, &promotions);
+    let audited = audit(&node);
     for (id, added) in &added {
-        node.offered(id).balances_with(*added);
+        node.promotion_by_id(id).assert_balanced(*added);
     }
-    for (order, told) in &told {
-        what_was_told_is_true(&node, &folded, order, told);
+    for (order, observed) in &observed {
+        assert_observations_hold(&node, &audited, order, observed);
     }
-    let granted = told.values().filter(|told| told.granted).count();
-    eprintln!("{} orders, {granted} granted", told.len());
+    let granted = observed
+        .values()
+        .filter(|observed| observed.granted)
+        .count();
+    eprintln!("{} orders, {granted} granted", observed.len());
     assert!(granted > 50, "too few grants to mean anything: {granted}");
 }
 
 /// Creates six promotions on four shards, with little stock, short deadlines and limits.
-fn open_the_shop(client: &Client) -> Vec<String> {
+fn create_promotions(client: &Client) -> Vec<String> {
     let first = "W".to_owned();
     let same = id_on_shard("same", shard_of(&first));
     let other = id_on_another_shard("other", &[&first]);
@@ -128,10 +131,12 @@ fn change_quantities(
         if change == 0 {
             continue;
         }
-        let answer = client.offered(id).patch(&json!({"add_quantity": change}));
-        match answer.status {
+        let response = client
+            .promotion_by_id(id)
+            .patch(&json!({"add_quantity": change}));
+        match response.status {
             200 => *added.get_mut(id).expect("a known promotion") += change,
-            _ => drop(answer.refused(409, "insufficient_remaining")),
+            _ => drop(response.refused(409, "insufficient_remaining")),
         }
     }
     added
@@ -142,7 +147,7 @@ struct Buyer<'a> {
     name: String,
     promotions: &'a [String],
     random: Random,
-    told: BTreeMap<String, Told>,
+    observed: BTreeMap<String, Observed>,
     orders: Vec<String>,
 }
 
@@ -153,12 +158,12 @@ impl<'a> Buyer<'a> {
             name: format!("buyer{number}"),
             promotions,
             random,
-            told: BTreeMap::new(),
+            observed: BTreeMap::new(),
             orders: Vec::new(),
         }
     }
 
-    fn shop(mut self) -> BTreeMap<String, Told> {
+    fn shop(mut self) -> BTreeMap<String, Observed> {
         for step in 0..STEPS {
             match self.random.below(10) {
                 0..=3 => self.grab_new(step),
@@ -168,7 +173,7 @@ impl<'a> Buyer<'a> {
                 _ => self.refund_or_cancel_early(step),
             }
         }
-        self.told
+        self.observed
     }
 
     fn draw_grab(&mut self, order: &str) -> Value {
@@ -187,11 +192,11 @@ impl<'a> Buyer<'a> {
     fn grab_new(&mut self, step: usize) {
         let order = format!("{}-{step}", self.name);
         let body = self.draw_grab(&order);
-        self.told.insert(
+        self.observed.insert(
             order.clone(),
-            Told {
+            Observed {
                 body,
-                ..Told::default()
+                ..Observed::default()
             },
         );
         self.orders.push(order.clone());
@@ -211,19 +216,19 @@ impl<'a> Buyer<'a> {
     }
 
     fn send_grab(&mut self, order: &str) {
-        let told = self.told.get_mut(order).expect("an order of ours");
-        let answer = self.client.post("/v1/grabs", &told.body);
-        if answer.status == 200 {
-            let replayed = answer.json()["replayed"] == true;
+        let observed = self.observed.get_mut(order).expect("a known order");
+        let response = self.client.post("/v1/grabs", &observed.body);
+        if response.status == 200 {
+            let replayed = response.json()["replayed"] == true;
             assert_eq!(
-                replayed, told.granted,
-                "granted twice, or a replay of nothing: {answer}"
+                replayed, observed.granted,
+                "granted twice, or replayed without a grant: {response}"
             );
-            assert!(!told.cancelled, "granted after its cancel: {answer}");
-            told.granted = true;
+            assert!(!observed.cancelled, "granted after its cancel: {response}");
+            observed.granted = true;
             return;
         }
-        let problem = answer.problem(answer.status);
+        let problem = response.problem(response.status);
         let code = problem["code"].as_str().expect("a code");
         let known = [
             "sold_out",
@@ -232,20 +237,20 @@ impl<'a> Buyer<'a> {
             "order_limit",
             "order_returned",
         ];
-        assert!(known.contains(&code), "{answer}");
+        assert!(known.contains(&code), "{response}");
         if code == "order_returned" {
             assert!(
-                told.granted || told.early,
-                "returned, but it never was: {answer}"
+                observed.granted || observed.early,
+                "order_returned for an order that was never granted or cancelled: {response}"
             );
             assert!(
-                !told.confirmed || told.refunded,
-                "returned after it was paid: {answer}"
+                !observed.confirmed || observed.refunded,
+                "returned after it was paid: {response}"
             );
         } else {
             assert!(
-                !told.granted,
-                "an order that was granted is refused: {answer}"
+                !observed.granted,
+                "an order that was granted is refused: {response}"
             );
         }
     }
@@ -254,17 +259,23 @@ impl<'a> Buyer<'a> {
         let Some(order) = self.draw_order() else {
             return;
         };
-        let answer = self.route(&order, "confirm", &json!({}));
-        let told = self.told.get_mut(&order).expect("an order of ours");
-        match answer.status {
+        let response = self.route(&order, "confirm", &json!({}));
+        let observed = self.observed.get_mut(&order).expect("a known order");
+        match response.status {
             200 => {
-                assert!(told.granted && !told.cancelled, "{answer} after {told:?}");
-                told.confirmed = true;
+                assert!(
+                    observed.granted && !observed.cancelled,
+                    "{response} after {observed:?}"
+                );
+                observed.confirmed = true;
             }
-            404 => assert!(!told.granted, "{answer} after {told:?}"),
+            404 => assert!(!observed.granted, "{response} after {observed:?}"),
             _ => {
-                answer.refused(409, "order_returned");
-                assert!(!told.confirmed || told.refunded, "{answer} after {told:?}");
+                response.refused(409, "order_returned");
+                assert!(
+                    !observed.confirmed || observed.refunded,
+                    "{response} after {observed:?}"
+                );
             }
         }
     }
@@ -273,18 +284,24 @@ impl<'a> Buyer<'a> {
         let Some(order) = self.draw_order() else {
             return;
         };
-        let answer = self.route(&order, "cancel", &json!({"reason": "user"}));
-        let told = self.told.get_mut(&order).expect("an order of ours");
-        match answer.status {
+        let response = self.route(&order, "cancel", &json!({"reason": "user"}));
+        let observed = self.observed.get_mut(&order).expect("a known order");
+        match response.status {
             200 => {
-                assert!(told.granted || told.early, "{answer} after {told:?}");
-                assert!(!told.confirmed || told.refunded, "{answer} after {told:?}");
-                told.cancelled = true;
+                assert!(
+                    observed.granted || observed.early,
+                    "{response} after {observed:?}"
+                );
+                assert!(
+                    !observed.confirmed || observed.refunded,
+                    "{response} after {observed:?}"
+                );
+                observed.cancelled = true;
             }
-            404 => assert!(!told.granted, "{answer} after {told:?}"),
+            404 => assert!(!observed.granted, "{response} after {observed:?}"),
             _ => {
-                answer.refused(409, "order_confirmed");
-                assert!(told.confirmed, "{answer} after {told:?}");
+                response.refused(409, "order_confirmed");
+                assert!(observed.confirmed, "{response} after {observed:?}");
             }
         }
     }
@@ -299,13 +316,13 @@ impl<'a> Buyer<'a> {
             self.client
                 .post(&format!("/v1/orders/{order}/cancel"), &cancel)
                 .expect(200);
-            self.told.insert(
+            self.observed.insert(
                 order.clone(),
-                Told {
+                Observed {
                     body,
                     cancelled: true,
                     early: true,
-                    ..Told::default()
+                    ..Observed::default()
                 },
             );
             self.orders.push(order);
@@ -314,22 +331,25 @@ impl<'a> Buyer<'a> {
         let Some(order) = self.draw_order() else {
             return;
         };
-        let answer = self.route(&order, "cancel", &json!({"reason": "user", "refund": true}));
-        let told = self.told.get_mut(&order).expect("an order of ours");
-        if answer.status == 200 {
-            assert!(told.granted || told.early, "{answer} after {told:?}");
-            told.refunded |= told.confirmed;
-            told.cancelled = true;
+        let response = self.route(&order, "cancel", &json!({"reason": "user", "refund": true}));
+        let observed = self.observed.get_mut(&order).expect("a known order");
+        if response.status == 200 {
+            assert!(
+                observed.granted || observed.early,
+                "{response} after {observed:?}"
+            );
+            observed.refunded |= observed.confirmed;
+            observed.cancelled = true;
         } else {
-            answer.refused(404, "order_not_found");
-            assert!(!told.granted, "{answer} after {told:?}");
+            response.refused(404, "order_not_found");
+            assert!(!observed.granted, "{response} after {observed:?}");
         }
     }
 
     /// Calls a route of the order, randomly with or without the routing hint.
-    fn route(&mut self, order: &str, verb: &str, body: &Value) -> Answer {
-        let told = &self.told[order];
-        let home = told.body["items"][0]["promotion_id"]
+    fn route(&mut self, order: &str, verb: &str, body: &Value) -> Response {
+        let observed = &self.observed[order];
+        let home = observed.body["items"][0]["promotion_id"]
             .as_str()
             .expect("a promotion")
             .to_owned();
@@ -348,13 +368,13 @@ impl<'a> Buyer<'a> {
 }
 
 /// Waits until every unpaid order has expired on every shard.
-fn everything_settles(node: &Node, promotions: &[String]) {
+fn wait_until_nothing_held(node: &Node, promotions: &[String]) {
     wait_until(Duration::from_secs(15), "nothing is held", || {
         let held: Vec<String> = promotions
             .iter()
-            .map(|id| node.offered(id).view())
+            .map(|id| node.promotion_by_id(id).view())
             .filter(|view| {
-                let number = |member: &str| view[member].as_i64().expect("a number");
+                let number = |field: &str| view[field].as_i64().expect("a number");
                 number("granted") - number("returned") - number("confirmed") != 0
             })
             .map(|view| view.to_string())
@@ -364,40 +384,40 @@ fn everything_settles(node: &Node, promotions: &[String]) {
 }
 
 #[track_caller]
-fn what_was_told_is_true(node: &Node, folded: &Audit, order: &str, told: &Told) {
-    let items = told.body["items"].as_array().expect("items");
+fn assert_observations_hold(node: &Node, audited: &Audit, order: &str, observed: &Observed) {
+    let items = observed.body["items"].as_array().expect("items");
     let promotions: Vec<&str> = items
         .iter()
         .map(|item| item["promotion_id"].as_str().expect("an id"))
         .collect();
-    let expected = if told.confirmed && !told.refunded {
+    let expected = if observed.confirmed && !observed.refunded {
         "confirmed"
     } else {
         "returned"
     };
     for promotion in &promotions {
-        let part = folded.order(promotion, order);
-        if !told.granted {
+        let part = audited.order(promotion, order);
+        if !observed.granted {
             let taken = part.is_some_and(|part| part.items.iter().any(|(_, units)| *units > 0));
             assert!(
                 !taken,
-                "{order} took units without a grant: {part:?} {told:?}"
+                "{order} took units without a grant: {part:?} {observed:?}"
             );
             continue;
         }
-        let part =
-            part.unwrap_or_else(|| panic!("{order} was granted and is not in the flows: {told:?}"));
+        let part = part
+            .unwrap_or_else(|| panic!("{order} was granted and is not in the flows: {observed:?}"));
         assert_eq!(
             part.state, expected,
-            "{order} at {promotion}: {part:?} {told:?}"
+            "{order} at {promotion}: {part:?} {observed:?}"
         );
     }
-    if told.granted {
+    if observed.granted {
         for promotion in promotions {
             assert_eq!(
                 node.order(order).at(promotion).state(),
                 expected,
-                "{order} at {promotion}: {told:?}"
+                "{order} at {promotion}: {observed:?}"
             );
         }
     }

@@ -349,7 +349,7 @@ fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
         json!(["exists", []]),
     ];
     assert_eq!(told, expected);
-    node.offered("good")
-        .answer()
+    node.promotion_by_id("good")
+        .response()
         .refused(404, "promotion_not_found");
 }

@@ -61,7 +61,7 @@ fn nothing_is_created_without_a_zone_or_while_a_row_is_bad() {
     ];
     shows(&held_back.stdout, &seen);
     import("--time-zone +08:00 --skip-bad --dry-run").fails_naming(0, &["1 would be created"]);
-    assert_eq!(node.offered("phone").answer().status, 404);
+    assert_eq!(node.promotion_by_id("phone").response().status, 404);
 
     let skipped = import("--time-zone Asia/Shanghai --skip-bad -o json");
     skipped.fails_naming(0, &["1 created, 0 there already, 1 refused"]);
@@ -69,12 +69,12 @@ fn nothing_is_created_without_a_zone_or_while_a_row_is_bad() {
         skipped.ok(),
         &[r#""outcome":"created""#, r#""code":"mangled_number""#],
     );
-    let phone = node.offered("phone").view();
+    let phone = node.promotion_by_id("phone").view();
     assert_eq!(
         json!([phone["starts_at"], phone["sku_ids"]]),
         json!([MIDNIGHT, ["1", "2"]])
     );
-    assert_eq!(node.offered("case").answer().status, 404);
+    assert_eq!(node.promotion_by_id("case").response().status, 404);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_row_that_only_the_node_refuses_holds_the_others_back_too() {
     node.promotion("taken").quantity(5).create();
     let import = node.cli(&["promo", "import", &saved(&node, "id,qty\nnew,1\ntaken,6")]);
     shows(import.exits(1), &["row 3, refused: promotion taken"]);
-    assert_eq!(node.offered("new").answer().status, 404);
+    assert_eq!(node.promotion_by_id("new").response().status, 404);
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_person_is_asked_about_likely_mistakes_and_a_script_is_not() {
             &["begins at once", "[y/N]"],
         );
     }
-    assert_eq!(node.offered("A").answer().status, 404);
+    assert_eq!(node.promotion_by_id("A").response().status, 404);
     typed(&node, hasty, "y").ok();
     shows(
         typed(&node, "promo update A --price 3", "n").exits(2),

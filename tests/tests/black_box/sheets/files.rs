@@ -107,5 +107,5 @@ fn a_file_that_cannot_be_read_is_named_as_what_it_is() {
         assert!(answer.text.contains(named), "{answer}");
     }
     node.post_text("/v1/sheets/preview?time_zone=Mars", "")
-        .bad("time_zone");
+        .invalid_field("time_zone");
 }

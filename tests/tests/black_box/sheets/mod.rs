@@ -6,20 +6,20 @@ mod downloads;
 mod files;
 mod workbooks;
 
-use qiang_tests::{Answer, Node};
+use qiang_tests::{Node, Response};
 use serde_json::{Value, json};
 
 /// Midnight of 2127-11-11 in Shanghai.
 const MIDNIGHT: &str = "2127-11-10T16:00:00.000Z";
 
 #[track_caller]
-fn preview(node: &Node, file: impl AsRef<[u8]>) -> Answer {
+fn preview(node: &Node, file: impl AsRef<[u8]>) -> Response {
     node.post_bytes("/v1/sheets/preview?time_zone=Asia/Shanghai", file.as_ref())
 }
 
 /// Of each row its number, and its promotion or else `"CELL code"` for each of its problems.
 #[track_caller]
-fn rows(answer: &Answer) -> Value {
+fn rows(answer: &Response) -> Value {
     let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
     let told = |problem: &Value| format!("{} {}", text(&problem["cell"]), text(&problem["code"]));
     let row = |row: &Value| match row["problems"].as_array().expect("problems").as_slice() {

@@ -2,7 +2,7 @@
 //! same orders and counters as the cluster.
 
 use qiang_tests::{
-    Authority, Database, DatabaseKind, Load, Node, Random, SHARDS, SmallDisk, binary, id_on_shard,
+    Database, DatabaseKind, Load, Node, Random, SHARDS, SmallDisk, TestCa, binary, id_on_shard,
     run, skip, wait_until,
 };
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ impl Sink {
 
 impl Drop for Sink {
     fn drop(&mut self) {
-        self.0.kill().expect("a process of ours");
+        self.0.kill().expect("the signal is delivered");
         self.0.wait().expect("a killed process ends");
     }
 }
@@ -42,7 +42,7 @@ fn wait_for_all(database: &Database, node: &Node) {
         .filter_map(|shard| Some((shard, node.flows(shard).last()?.cursor)))
         .collect();
     wait_until(WITHIN, "the tables have all flows", || {
-        let rows = database.try_ask("SELECT shard, flow_cursor FROM cursors")?;
+        let rows = database.try_query("SELECT shard, flow_cursor FROM cursors")?;
         let number = |text: &String| text.parse::<u64>().expect("a number");
         let known = rows.iter().map(|row| (number(&row[0]), number(&row[1])));
         let has_flows = |(shard, _): &(u64, u64)| ends.contains_key(shard);
@@ -59,11 +59,11 @@ fn wait_for_all(database: &Database, node: &Node) {
 #[track_caller]
 fn has_everything(database: &Database, node: &Node, promotions: &[String]) {
     let flows: usize = node.all_flows().iter().map(Vec::len).sum();
-    let rows = database.ask("SELECT COUNT(*) FROM flows");
+    let rows = database.query("SELECT COUNT(*) FROM flows");
     assert_eq!(rows, [[flows.to_string()]], "each flow once");
     for id in promotions {
         let counters = "original, added, remaining, held, confirmed, granted, returned";
-        let rows = database.ask(&format!(
+        let rows = database.query(&format!(
             "SELECT {counters} FROM promotions WHERE promotion_id = '{id}'"
         ));
         let shown = node.get(&format!("/v1/promotions/{id}")).json();
@@ -73,7 +73,7 @@ fn has_everything(database: &Database, node: &Node, promotions: &[String]) {
             .collect();
         assert_eq!(rows, [shown], "promotion {id}");
     }
-    let orders = database.ask(
+    let orders = database.query(
         "SELECT o.order_id, o.state, o.pin, o.ip, (SELECT SUM(quantity) FROM order_lines l \
          WHERE l.order_id = o.order_id) FROM orders o ORDER BY o.order_id",
     );
@@ -94,11 +94,11 @@ fn has_everything(database: &Database, node: &Node, promotions: &[String]) {
         assert_eq!(*row, shown);
     }
     let granted = "SELECT COUNT(DISTINCT order_id) FROM flows WHERE type = 'granted'";
-    assert_eq!(database.ask(granted), [[orders.len().to_string()]]);
+    assert_eq!(database.query(granted), [[orders.len().to_string()]]);
 }
 
 /// Runs two sinks under load, and kills a sink, the database and the node in turn.
-fn survives(kind: DatabaseKind) {
+fn survives_kills(kind: DatabaseKind) {
     let Some(mut database) = Database::start(kind) else {
         return;
     };
@@ -143,22 +143,22 @@ fn survives(kind: DatabaseKind) {
 
 #[test]
 fn every_flow_takes_effect_once_in_mariadb_whatever_is_killed() {
-    survives(DatabaseKind::MariaDb);
+    survives_kills(DatabaseKind::MariaDb);
 }
 
 #[test]
 fn every_flow_takes_effect_once_in_mysql_whatever_is_killed() {
-    survives(DatabaseKind::MySql);
+    survives_kills(DatabaseKind::MySql);
 }
 
 #[test]
 fn every_flow_takes_effect_once_in_postgresql_whatever_is_killed() {
-    survives(DatabaseKind::Postgres);
+    survives_kills(DatabaseKind::Postgres);
 }
 
 /// Runs `qiang ARGUMENTS` to create a data directory, and starts a node on it.
 #[track_caller]
-fn made_by(arguments: &[&str], environment: &[(&str, &str)], data_dir: &Path) -> Node {
+fn node_created_by(arguments: &[&str], environment: &[(&str, &str)], data_dir: &Path) -> Node {
     let mut make = Command::new(binary());
     make.args(arguments).arg("--data-dir").arg(data_dir);
     run(make.envs(environment.iter().copied())).ok();
@@ -169,7 +169,7 @@ fn made_by(arguments: &[&str], environment: &[(&str, &str)], data_dir: &Path) ->
 
 /// Restores a backup that is older than the tables and reconciles the tables. Then discards the
 /// cluster and rebuilds it from the tables.
-fn outlives(kind: DatabaseKind) {
+fn survives_restore_and_rebuild(kind: DatabaseKind) {
     let Some(database) = Database::start(kind) else {
         return;
     };
@@ -186,7 +186,7 @@ fn outlives(kind: DatabaseKind) {
     node.order("before").confirm();
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = home.path().join("backup.qiang");
-    let file = file.to_str().expect("a path of ours is text");
+    let file = file.to_str().expect("a UTF-8 path");
     node.cli(&["raft", "snapshot", "save", file]).ok();
     cart(&node, "lost", "bob");
     node.order("before")
@@ -197,7 +197,7 @@ fn outlives(kind: DatabaseKind) {
     drop(sink);
     drop(node);
 
-    let node = made_by(
+    let node = node_created_by(
         &["raft", "snapshot", "restore", file],
         &[],
         &home.path().join("restored"),
@@ -209,17 +209,17 @@ fn outlives(kind: DatabaseKind) {
     let mut reconciling = database.sink(&node.http_address(), &["--reconcile"]);
     let sink = Sink(reconciling.arg(&lost).spawn().expect("a sink"));
     let orders = "SELECT order_id, state FROM orders ORDER BY order_id";
-    wait_until(WITHIN, "the tables have what the cluster has", || {
-        let rows = database.ask(orders);
+    wait_until(WITHIN, "the tables match the cluster", || {
+        let rows = database.query(orders);
         let are_right = rows == [["after", "held"], ["before", "confirmed"]];
         are_right.then_some(()).ok_or(format!("{rows:?}"))
     });
     wait_for_all(&database, &node);
-    let lost = std::fs::read_to_string(lost).expect("the flows that never were");
+    let lost = std::fs::read_to_string(lost).expect("the file of lost flows");
     assert!(lost.contains("\"order_id\":\"lost\""), "{lost}");
     let counters = "SELECT remaining, held, confirmed, granted, returned FROM promotions";
     assert_eq!(
-        database.ask(counters),
+        database.query(counters),
         [["98", "1", "1", "2", "0"], ["98", "1", "1", "2", "0"]]
     );
     // Add an order that is later reduced and transferred to another buyer.
@@ -229,7 +229,7 @@ fn outlives(kind: DatabaseKind) {
     }
     let first_grab = |node: &Node| {
         let grab = node.grab("changed", "dave").of(&others[0], 2);
-        grab.of(&others[1], 3).answer().expect(200)
+        grab.of(&others[1], 3).response().expect(200)
     };
     first_grab(&node);
     let items = serde_json::json!([{"promotion_id": others[0], "quantity": 1}]);
@@ -242,7 +242,7 @@ fn outlives(kind: DatabaseKind) {
     let url = database.url();
     let rebuild = ["flows", "rebuild", "--from-sql", &url];
     let password = [("QIANG_DATABASE_PASSWORD", qiang_tests::DATABASE_PASSWORD)];
-    let node = made_by(&rebuild, &password, &home.path().join("rebuilt"));
+    let node = node_created_by(&rebuild, &password, &home.path().join("rebuilt"));
     assert_eq!(node.order("before").state(), "confirmed");
     let replayed = node.grab("after", "carol").of(&promotions[0], 1);
     replayed.of(&promotions[1], 1).replayed();
@@ -250,20 +250,22 @@ fn outlives(kind: DatabaseKind) {
     let changed = node.order("changed").view();
     assert_eq!(changed["pin"], "erin");
     assert_eq!(changed["items"][0]["quantity"], 1);
-    let remaining = others.each_ref().map(|id| node.offered(id).remaining());
+    let remaining = others
+        .each_ref()
+        .map(|id| node.promotion_by_id(id).remaining());
     assert_eq!(remaining, [2, 0]);
     for id in &promotions {
-        assert_eq!(node.offered(id).remaining(), 98);
+        assert_eq!(node.promotion_by_id(id).remaining(), 98);
         node.grab("more", "carol")
             .of(id, 3)
             .refused(409, "pin_limit");
     }
     node.order("after").cancel("user").expect(200);
-    assert_eq!(node.offered(&promotions[1]).remaining(), 99);
+    assert_eq!(node.promotion_by_id(&promotions[1]).remaining(), 99);
 
     // The tables follow the new cluster and keep their existing rows.
     let flows = || {
-        let rows = database.ask("SELECT COUNT(*) FROM flows");
+        let rows = database.query("SELECT COUNT(*) FROM flows");
         rows[0][0].parse::<u64>().expect("a number")
     };
     let before = flows();
@@ -271,7 +273,7 @@ fn outlives(kind: DatabaseKind) {
     let file = home.path().join("nothing.ndjson");
     let _sink = Sink(reconciling.arg(&file).spawn().expect("a sink"));
     wait_until(WITHIN, "the tables follow the new cluster", || {
-        let rows = database.ask(orders);
+        let rows = database.query(orders);
         let are_right = rows
             == [
                 ["after", "returned"],
@@ -280,7 +282,7 @@ fn outlives(kind: DatabaseKind) {
             ];
         are_right.then_some(()).ok_or(format!("{rows:?}"))
     });
-    wait_until(WITHIN, "its flows come, too", || {
+    wait_until(WITHIN, "the new cluster's flows arrive", || {
         let now = flows();
         (now == before + 2)
             .then_some(())
@@ -291,23 +293,23 @@ fn outlives(kind: DatabaseKind) {
 
 #[test]
 fn tables_in_mariadb_follow_a_restore_and_outlive_the_cluster() {
-    outlives(DatabaseKind::MariaDb);
+    survives_restore_and_rebuild(DatabaseKind::MariaDb);
 }
 
 #[test]
 fn tables_in_mysql_follow_a_restore_and_outlive_the_cluster() {
-    outlives(DatabaseKind::MySql);
+    survives_restore_and_rebuild(DatabaseKind::MySql);
 }
 
 #[test]
 fn tables_in_postgresql_follow_a_restore_and_outlive_the_cluster() {
-    outlives(DatabaseKind::Postgres);
+    survives_restore_and_rebuild(DatabaseKind::Postgres);
 }
 
 /// This test waits for the minimum retention of one minute, so it covers every consumer of flows at
 /// once.
 #[test]
-fn forgotten_promotions_stay_in_the_tables_and_an_id_that_comes_again_begins_anew() {
+fn purged_promotions_stay_in_the_tables_and_a_reused_id_starts_fresh() {
     let mut node = Node::start();
     node.cli(&["config", "set", "order_retention_ms=60000"])
         .ok();
@@ -317,7 +319,7 @@ fn forgotten_promotions_stay_in_the_tables_and_an_id_that_comes_again_begins_ane
         node.order(id).confirm().expect(200);
         sale.delete().expect(200);
     }
-    wait_until(2 * WITHIN, "both are forgotten", || {
+    wait_until(2 * WITHIN, "both promotions are purged", || {
         let listed = node.get("/v1/promotions").json();
         let is_empty = listed["promotions"] == serde_json::json!([]);
         is_empty.then_some(()).ok_or(listed.to_string())
@@ -325,7 +327,7 @@ fn forgotten_promotions_stay_in_the_tables_and_an_id_that_comes_again_begins_ane
     node.promotion("again").quantity(2).per_pin(3).create();
     node.grab("new", "alice").of("again", 1).granted();
     node.kill();
-    let data = node.data_dir().to_str().expect("a path of ours is text");
+    let data = node.data_dir().to_str().expect("a UTF-8 path");
     run(Command::new(binary()).args(["flows", "verify", "--data-dir", data])).ok();
     node.restart();
     node.get("/v1/promotions/gone?consistency=stale")
@@ -338,31 +340,31 @@ fn forgotten_promotions_stay_in_the_tables_and_an_id_that_comes_again_begins_ane
         let sink = Sink::start(&database, &node);
         wait_for_all(&database, &node);
         drop(sink);
-        node.offered("again").stop().expect(200);
-        node.offered("again").resume().expect(200);
+        node.promotion_by_id("again").stop().expect(200);
+        node.promotion_by_id("again").resume().expect(200);
         let mut reconciling = database.sink(&node.http_address(), &["--reconcile"]);
         reconciling.arg(home.path().join("lost.ndjson"));
         let _sink = Sink::of(reconciling);
         wait_for_all(&database, &node);
         let counters = "SELECT promotion_id, remaining, confirmed FROM promotions ORDER BY 1";
         assert_eq!(
-            database.ask(counters),
+            database.query(counters),
             [["again", "1", "0"], ["gone", "2", "3"]]
         );
 
         let rebuild = ["flows", "rebuild", "--from-sql", &database.url()];
         let password = [("QIANG_DATABASE_PASSWORD", qiang_tests::DATABASE_PASSWORD)];
-        let rebuilt = made_by(&rebuild, &password, &home.path().join("rebuilt"));
+        let rebuilt = node_created_by(&rebuild, &password, &home.path().join("rebuilt"));
         rebuilt
             .get("/v1/orders/again")
             .refused(404, "order_not_found");
         assert_eq!(rebuilt.order("new").state(), "held");
-        assert_eq!(rebuilt.offered("again").remaining(), 1);
+        assert_eq!(rebuilt.promotion_by_id("again").remaining(), 1);
     }
 }
 
 /// Each configuration error is reported together with its remedy.
-fn names_causes(kind: DatabaseKind) {
+fn reports_setup_errors(kind: DatabaseKind) {
     let Some(database) = Database::start(kind) else {
         return;
     };
@@ -372,72 +374,72 @@ fn names_causes(kind: DatabaseKind) {
     let wrong = run(sink(&[]).env("QIANG_DATABASE_PASSWORD", "guess"));
     wrong.fails_naming(4, &["--password-file"]);
     assert!(!wrong.stderr.contains("guess"), "{wrong}");
-    database.ask("CREATE TABLE orders (number INT)");
+    database.query("CREATE TABLE orders (number INT)");
     if kind == DatabaseKind::Postgres {
-        database.ask("ALTER TABLE orders OWNER TO shop");
+        database.query("ALTER TABLE orders OWNER TO shop");
     }
     run(&mut sink(&["--create-tables"])).fails_naming(2, &["another shape"]);
 }
 
 #[test]
-fn what_keeps_a_sink_from_mariadb_is_named() {
-    names_causes(DatabaseKind::MariaDb);
+fn setup_errors_are_reported_for_mariadb() {
+    reports_setup_errors(DatabaseKind::MariaDb);
 }
 
 #[test]
-fn what_keeps_a_sink_from_mysql_is_named() {
-    names_causes(DatabaseKind::MySql);
+fn setup_errors_are_reported_for_mysql() {
+    reports_setup_errors(DatabaseKind::MySql);
 }
 
 #[test]
-fn what_keeps_a_sink_from_postgresql_is_named() {
-    names_causes(DatabaseKind::Postgres);
+fn setup_errors_are_reported_for_postgresql() {
+    reports_setup_errors(DatabaseKind::Postgres);
 }
 
 /// The sink uses TLS, and accepts only a server certificate from the trusted CA.
-fn speaks_tls(kind: DatabaseKind) {
+fn uses_tls(kind: DatabaseKind) {
     let Some(database) = Database::start(kind) else {
         return;
     };
     let node = Node::start();
     node.promotion("tea").quantity(1).create();
     let address = node.http_address();
-    let (other, new) = (Authority::new(), ["--create-tables"]);
-    let mut deceived = database.secured_sink(&other.file("authority.pem"), &address, &new);
+    let (other, new) = (TestCa::new(), ["--create-tables"]);
+    let mut deceived = database.tls_sink(&other.file("authority.pem"), &address, &new);
     run(&mut deceived).fails_naming(3, &["certificate"]);
-    let mut misled = database.secured_sink("/no/such.pem", &address, &new);
+    let mut misled = database.tls_sink("/no/such.pem", &address, &new);
     run(&mut misled).fails_naming(2, &["/no/such.pem"]);
     if kind != DatabaseKind::Postgres {
-        database.ask("ALTER USER shop REQUIRE SSL");
+        database.query("ALTER USER shop REQUIRE SSL");
         run(&mut database.sink(&address, &[])).fails_naming(4, &["denied"]);
     }
     let authority = database.authority();
-    let _sink = Sink::of(database.secured_sink(&authority, &address, &new));
+    let _sink = Sink::of(database.tls_sink(&authority, &address, &new));
     wait_for_all(&database, &node);
     if kind == DatabaseKind::Postgres {
         let secured = "SELECT COUNT(*) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) \
                        WHERE ssl AND application_name = 'qiang sink'";
-        assert_eq!(database.ask(secured), [["1"]]);
+        assert_eq!(database.query(secured), [["1"]]);
     }
 }
 
 #[test]
-fn flows_come_to_mariadb_over_tls() {
-    speaks_tls(DatabaseKind::MariaDb);
+fn flows_reach_mariadb_over_tls() {
+    uses_tls(DatabaseKind::MariaDb);
 }
 
 #[test]
-fn flows_come_to_mysql_over_tls() {
-    speaks_tls(DatabaseKind::MySql);
+fn flows_reach_mysql_over_tls() {
+    uses_tls(DatabaseKind::MySql);
 }
 
 #[test]
-fn flows_come_to_postgresql_over_tls() {
-    speaks_tls(DatabaseKind::Postgres);
+fn flows_reach_postgresql_over_tls() {
+    uses_tls(DatabaseKind::Postgres);
 }
 
 /// When the database's disk is full, the sink reports it and resumes once there is space.
-fn outlasts_a_full_disk(kind: DatabaseKind) {
+fn survives_full_disk(kind: DatabaseKind) {
     let disk = match SmallDisk::mount(256) {
         Ok(disk) => disk,
         Err(why) => return skip(&format!("a full disk of {kind:?}: {why}")),
@@ -455,26 +457,29 @@ fn outlasts_a_full_disk(kind: DatabaseKind) {
     wait_for_all(&database, &node);
     let filler = disk.fill();
     let load = Load::start(&node, "o", &promotions, 8, &Random::from_environment());
-    wait_until(WITHIN, "the sink says that the disk is full", || {
-        let told = std::fs::read_to_string(&log).expect("a log");
-        told.contains("make space").then_some(()).ok_or(told)
+    wait_until(WITHIN, "the sink reports the full disk", || {
+        let reported = std::fs::read_to_string(&log).expect("a log");
+        reported
+            .contains("make space")
+            .then_some(())
+            .ok_or(reported)
     });
     load.stop();
-    std::fs::remove_file(filler).expect("a file of ours");
+    std::fs::remove_file(filler).expect("the test's own file is writable");
     wait_for_all(&database, &node);
     let flows: usize = node.all_flows().iter().map(Vec::len).sum();
     assert_eq!(
-        database.ask("SELECT COUNT(*) FROM flows"),
+        database.query("SELECT COUNT(*) FROM flows"),
         [[flows.to_string()]]
     );
 }
 
 #[test]
-fn a_full_disk_of_mariadb_costs_no_flow() {
-    outlasts_a_full_disk(DatabaseKind::MariaDb);
+fn a_full_mariadb_disk_loses_no_flow() {
+    survives_full_disk(DatabaseKind::MariaDb);
 }
 
 #[test]
-fn a_full_disk_of_postgresql_costs_no_flow() {
-    outlasts_a_full_disk(DatabaseKind::Postgres);
+fn a_full_postgresql_disk_loses_no_flow() {
+    survives_full_disk(DatabaseKind::Postgres);
 }

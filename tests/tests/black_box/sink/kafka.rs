@@ -4,7 +4,7 @@ use qiang_tests::{Node, binary, run};
 use std::process::Command;
 
 #[test]
-fn without_the_program_for_kafka_its_absence_is_named() {
+fn a_missing_kafka_sink_binary_is_reported() {
     let node = Node::start();
     let mut sink = Command::new(binary());
     sink.args(["sink", "kafka", "flows", "--brokers", &node.http_address()]);

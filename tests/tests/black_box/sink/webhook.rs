@@ -42,7 +42,7 @@ impl Service {
     }
 
     fn bodies(&self) -> Vec<String> {
-        let received = self.received.lock().expect("no holder panics");
+        let received = self.received.lock().expect("the lock is not poisoned");
         received
             .iter()
             .map(|request| request.body.clone())
@@ -73,18 +73,18 @@ fn serve(
         let length = headers["content-length"].parse().expect("a length");
         let mut body = vec![0; length];
         reader.read_exact(&mut body)?;
-        let body = String::from_utf8(body).expect("a text");
-        let mut left = left.lock().expect("no holder panics");
-        let answer = if *left > 0 {
+        let body = String::from_utf8(body).expect("a string");
+        let mut left = left.lock().expect("the lock is not poisoned");
+        let response = if *left > 0 {
             *left -= 1;
             "HTTP/1.1 503 Busy\r\ncontent-length: 0\r\n\r\n"
         } else {
             to.lock()
-                .expect("no holder panics")
+                .expect("the lock is not poisoned")
                 .push(Received { headers, body });
             "HTTP/1.1 204 Taken\r\n\r\n"
         };
-        (&*stream).write_all(answer.as_bytes())?;
+        (&*stream).write_all(response.as_bytes())?;
     }
 }
 
@@ -93,7 +93,7 @@ struct Hook(Child);
 
 impl Drop for Hook {
     fn drop(&mut self) {
-        self.0.kill().expect("a process of ours");
+        self.0.kill().expect("the signal is delivered");
         self.0.wait().expect("a killed process ends");
     }
 }
@@ -114,7 +114,7 @@ fn hook(node: &Node, service: &Service, state: &Path) -> Command {
 }
 
 #[test]
-fn a_service_gets_every_flow_in_order_and_goes_on_where_it_was() {
+fn a_webhook_gets_every_flow_in_order_and_resumes_after_a_restart() {
     let node = Node::start();
     node.promotion("A").quantity(100).create();
     for number in 0..10 {
@@ -128,15 +128,17 @@ fn a_service_gets_every_flow_in_order_and_goes_on_where_it_was() {
         let all = node.all_flows().into_iter().flatten();
         all.map(|flow| flow.json.to_string()).collect()
     };
-    let has_all = |running: Hook| {
+    let delivers_all = |running: Hook| {
         wait_until(WITHIN, "the service has every flow", || {
             let bodies = service.bodies().into_iter();
-            let told = |body: String| {
+            let reported = |body: String| {
                 let flow: serde_json::Value = serde_json::from_str(&body).expect("JSON");
                 flow.to_string()
             };
-            let told: Vec<String> = bodies.map(told).collect();
-            (told == flows()).then_some(()).ok_or(format!("{told:?}"))
+            let reported: Vec<String> = bodies.map(reported).collect();
+            (reported == flows())
+                .then_some(())
+                .ok_or(format!("{reported:?}"))
         });
         // The sink also saves its cursor.
         let last = node
@@ -146,27 +148,27 @@ fn a_service_gets_every_flow_in_order_and_goes_on_where_it_was() {
             .last()
             .expect("a flow")
             .cursor;
-        wait_until(WITHIN, "it is written down", || {
+        wait_until(WITHIN, "the cursor is saved", || {
             let state = std::fs::read_to_string(&state).unwrap_or_default();
             state.contains(&last.to_string()).then_some(()).ok_or(state)
         });
         drop(running);
     };
-    has_all(Hook(
+    delivers_all(Hook(
         hook(&node, &service, &state).spawn().expect("a webhook"),
     ));
     node.grab("later", "bob").of("A", 1).granted();
-    has_all(Hook(
+    delivers_all(Hook(
         hook(&node, &service, &state).spawn().expect("a webhook"),
     ));
-    let first = service.received.lock().expect("no holder panics")[0].clone();
+    let first = service.received.lock().expect("the lock is not poisoned")[0].clone();
     assert_eq!(first.headers["ce-type"], "qiang.promotion_created");
     assert_eq!(first.headers["webhook-id"], first.headers["ce-id"]);
     assert!(first.headers["webhook-signature"].starts_with("v1,"));
 }
 
 #[test]
-fn what_nobody_takes_is_kept_and_the_next_flow_is_sent() {
+fn an_undeliverable_flow_goes_to_the_dead_letter_file_and_delivery_continues() {
     let node = Node::start();
     node.promotion("A").quantity(100).create();
     node.grab("o-1", "alice").of("A", 1).granted();
@@ -188,7 +190,7 @@ fn what_nobody_takes_is_kept_and_the_next_flow_is_sent() {
 }
 
 #[test]
-fn a_webhook_without_a_secret_is_not_begun() {
+fn a_webhook_with_an_invalid_secret_does_not_start() {
     let node = Node::start();
     let service = Service::start(0);
     let mut hook = hook(&node, &service, &node.scratch("webhook.json"));

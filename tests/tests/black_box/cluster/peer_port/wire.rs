@@ -32,7 +32,7 @@ impl Hello {
         let shown = cluster.any().get("/v1/cluster").expect(200);
         Self {
             protocol: 12,
-            cluster_id: shown["cluster_id"].as_str().expect("a text").to_owned(),
+            cluster_id: shown["cluster_id"].as_str().expect("a string").to_owned(),
             incarnation: shown["incarnation"].as_u64().expect("a number"),
             node_id,
             to: None,
@@ -104,6 +104,6 @@ fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 #[test]
-fn the_checksum_is_that_of_the_published_check_value() {
+fn the_checksum_matches_the_published_check_value() {
     assert_eq!(crc32c(b"123456789"), 0xE306_9283);
 }

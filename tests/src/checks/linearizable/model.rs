@@ -1,0 +1,316 @@
+//! The sequential model of one promotion, and the facts about each order that can be derived before
+//! the search.
+//!
+//! Invariant: the state depends only on the set of applied calls, not on their order. An order is
+//! granted and released at most once, and the remaining stock is the initial quantity minus the
+//! held units. So a set of calls identifies a configuration.
+
+use std::collections::BTreeMap;
+
+use crate::{Call, Event, GrabOutcome, ReturnOutcome};
+
+/// A call, prepared for the search. Calls that had no effect and reads without a response are
+/// omitted.
+#[derive(Debug, Clone, Copy)]
+pub struct Item {
+    pub kind: CallKind,
+    /// The index of the order. Meaningless for a read.
+    pub order: usize,
+    pub invoked_ns: u64,
+    /// `None` if the outcome is unknown: the call may take effect at any time, or never.
+    pub completed_ns: Option<u64>,
+    /// Index of the call in the history.
+    pub source: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CallKind {
+    Granted,
+    Replayed,
+    SoldOut { remaining: u64 },
+    OrderReturned,
+    MaybeGranted,
+    Returned,
+    NotHeld,
+    MaybeReturned,
+    Read { remaining: u64 },
+}
+
+impl CallKind {
+    /// Whether the response shows that the order had been granted.
+    pub fn saw_held(self) -> bool {
+        matches!(self, Self::Replayed | Self::OrderReturned | Self::Returned)
+    }
+
+    /// Whether the response shows that the order had not been granted.
+    pub fn saw_fresh(self) -> bool {
+        matches!(self, Self::SoldOut { .. } | Self::NotHeld)
+    }
+
+    /// Whether the call reserves units if it takes effect.
+    pub fn reserves(self) -> bool {
+        matches!(self, Self::Granted | Self::MaybeGranted)
+    }
+
+    /// Whether the call releases units if it takes effect.
+    pub fn releases(self) -> bool {
+        matches!(self, Self::Returned | Self::MaybeReturned)
+    }
+
+    /// Whether the call may never have taken effect.
+    pub fn is_optional(self) -> bool {
+        matches!(self, Self::MaybeGranted | Self::MaybeReturned)
+    }
+
+    /// Whether the response reveals the order's status, without being its grant or a successful
+    /// cancel.
+    pub fn is_observation(self) -> bool {
+        self.saw_fresh() || matches!(self, Self::Replayed | Self::OrderReturned)
+    }
+}
+
+/// Facts about one order, derived from the whole history.
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts, not the states of one thing"
+)]
+#[derive(Debug, Clone, Default)]
+pub struct Order {
+    pub quantity: u64,
+    /// The remaining units right after its grant, if a response gives them.
+    pub after: Option<u64>,
+    /// Some call was the original grant.
+    pub granted: bool,
+    /// Some response shows that the order had been granted.
+    pub saw_held: bool,
+    /// The number of responses that show that the order had not been granted.
+    pub seen_fresh: usize,
+    /// The number of responses that observe the order's status (see `CallKind::is_observation`).
+    pub observations: usize,
+    /// Some call may release the order.
+    pub returns: bool,
+    /// Another call on this order started before its grant completed.
+    pub has_concurrent_call: bool,
+    /// The time by which the order must have been released, if a cancel succeeded.
+    pub returned_by_ns: Option<u64>,
+}
+
+/// The status of an order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Status {
+    Fresh,
+    Held,
+    Returned,
+}
+
+/// What would happen if a call were applied in the current state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fit {
+    /// Its result matches, and it changes the state.
+    Effect,
+    /// Its result matches, and it changes nothing.
+    NoEffect,
+    /// Its result does not match yet.
+    NotYet,
+    /// Its result can no longer match.
+    Never,
+}
+
+/// A history, ready for the search.
+#[derive(Debug)]
+pub struct Model {
+    pub quantity: u64,
+    pub items: Vec<Item>,
+    pub orders: Vec<Order>,
+}
+
+impl Model {
+    /// Builds the model from the calls on one promotion. Returns an explanation if they contradict
+    /// each other in any order.
+    #[track_caller]
+    pub fn of(quantity: u64, calls: &[Call]) -> Result<Self, String> {
+        let mut model = Self {
+            quantity,
+            items: Vec::new(),
+            orders: Vec::new(),
+        };
+        let mut numbers: BTreeMap<&str, usize> = BTreeMap::new();
+        for (source, call) in calls.iter().enumerate() {
+            assert!(
+                call.invoked_ns <= call.completed_ns,
+                "ends before it begins: {call}"
+            );
+            let (name, kind) = match &call.event {
+                Event::Grab { order, outcome, .. } => (order.as_str(), grab_kind(*outcome)),
+                Event::Return { order, outcome } => (order.as_str(), return_kind(*outcome)),
+                Event::Read { remaining } => {
+                    ("", remaining.map(|remaining| CallKind::Read { remaining }))
+                }
+            };
+            let next = numbers.len();
+            let order = *numbers.entry(name).or_insert(next);
+            if order == next {
+                model.orders.push(Order::default());
+            }
+            model.note(order, call, kind, calls)?;
+            if let Some(kind) = kind {
+                model.items.push(Item {
+                    kind,
+                    order,
+                    invoked_ns: call.invoked_ns,
+                    completed_ns: Some(call.completed_ns).filter(|_| !kind.is_optional()),
+                    source,
+                });
+            }
+        }
+        model.mark_concurrent_calls();
+        // If one call is known to have granted an order, no unknown grab of that order can have.
+        let orders = &model.orders;
+        model
+            .items
+            .retain(|item| item.kind != CallKind::MaybeGranted || !orders[item.order].granted);
+        Ok(model)
+    }
+
+    /// Updates the facts about an order from one call.
+    #[track_caller]
+    fn note(
+        &mut self,
+        number: usize,
+        call: &Call,
+        kind: Option<CallKind>,
+        calls: &[Call],
+    ) -> Result<(), String> {
+        let order = &mut self.orders[number];
+        if let Event::Grab {
+            order: name,
+            quantity,
+            outcome,
+        } = &call.event
+        {
+            assert!(
+                order.quantity == 0 || order.quantity == *quantity,
+                "one order, two quantities: {call}"
+            );
+            order.quantity = *quantity;
+            if let GrabOutcome::Granted { remaining } | GrabOutcome::Replayed { remaining } =
+                outcome
+            {
+                let granted = matches!(outcome, GrabOutcome::Granted { .. });
+                if granted && order.granted {
+                    return Err(format!("granted twice:{}", describe_order(name, calls)));
+                }
+                if order.after.is_some_and(|after| after != *remaining) {
+                    return Err(format!(
+                        "one grant was reported with two different remaining stocks:{}",
+                        describe_order(name, calls)
+                    ));
+                }
+                order.granted |= granted;
+                order.after = Some(*remaining);
+            }
+        }
+        let Some(kind) = kind else {
+            return Ok(());
+        };
+        order.saw_held |= kind.saw_held();
+        order.seen_fresh += usize::from(kind.saw_fresh());
+        order.observations += usize::from(kind.is_observation());
+        order.returns |= kind.releases();
+        if kind == CallKind::Returned {
+            let by = order.returned_by_ns.unwrap_or(u64::MAX);
+            order.returned_by_ns = Some(by.min(call.completed_ns));
+        }
+        Ok(())
+    }
+
+    /// Marks the orders on which another call starts before the grant completes.
+    fn mark_concurrent_calls(&mut self) {
+        let mut earliest = vec![u64::MAX; self.orders.len()];
+        for item in self
+            .items
+            .iter()
+            .filter(|item| item.kind != CallKind::Granted)
+        {
+            let known = &mut earliest[item.order];
+            *known = item.invoked_ns.min(*known);
+        }
+        for item in self
+            .items
+            .iter()
+            .filter(|item| item.kind == CallKind::Granted)
+        {
+            let order = &mut self.orders[item.order];
+            order.has_concurrent_call = Some(earliest[item.order]) <= item.completed_ns;
+        }
+    }
+
+    /// The remaining stock that this call requires, if its response determines it.
+    pub fn needed(&self, item: &Item) -> Option<u64> {
+        let order = &self.orders[item.order];
+        match item.kind {
+            CallKind::Granted => order.after?.checked_add(order.quantity),
+            CallKind::Read { remaining } | CallKind::SoldOut { remaining } => Some(remaining),
+            _ => None,
+        }
+    }
+
+    /// What would happen if `item` were applied with this order status and remaining stock.
+    pub fn fit(&self, item: &Item, status: Status, remaining: u64) -> Fit {
+        let order = &self.orders[item.order];
+        let left = remaining.checked_sub(order.quantity);
+        match (item.kind, status) {
+            (CallKind::Read { remaining: seen }, _) if seen == remaining => Fit::NoEffect,
+            (CallKind::Granted | CallKind::MaybeGranted, Status::Fresh)
+                if left.is_some() && order.after.is_none_or(|after| left == Some(after)) =>
+            {
+                Fit::Effect
+            }
+            (CallKind::SoldOut { remaining: seen }, Status::Fresh) if seen >= order.quantity => {
+                Fit::Never
+            }
+            (CallKind::SoldOut { remaining: seen }, Status::Fresh) if seen == remaining => {
+                Fit::NoEffect
+            }
+            (CallKind::Returned | CallKind::MaybeReturned, Status::Held) => Fit::Effect,
+            (CallKind::Replayed, Status::Held)
+            | (CallKind::OrderReturned | CallKind::Returned, Status::Returned)
+            | (CallKind::NotHeld, Status::Fresh) => Fit::NoEffect,
+            (
+                CallKind::Granted | CallKind::SoldOut { .. } | CallKind::NotHeld,
+                Status::Held | Status::Returned,
+            )
+            | (CallKind::Replayed, Status::Returned) => Fit::Never,
+            _ => Fit::NotYet,
+        }
+    }
+}
+
+fn grab_kind(outcome: GrabOutcome) -> Option<CallKind> {
+    match outcome {
+        GrabOutcome::Granted { .. } => Some(CallKind::Granted),
+        GrabOutcome::Replayed { .. } => Some(CallKind::Replayed),
+        GrabOutcome::SoldOut { remaining } => Some(CallKind::SoldOut { remaining }),
+        GrabOutcome::OrderReturned => Some(CallKind::OrderReturned),
+        GrabOutcome::Unknown => Some(CallKind::MaybeGranted),
+        GrabOutcome::NotDone => None,
+    }
+}
+
+fn return_kind(outcome: ReturnOutcome) -> Option<CallKind> {
+    match outcome {
+        ReturnOutcome::Returned => Some(CallKind::Returned),
+        ReturnOutcome::NotHeld => Some(CallKind::NotHeld),
+        ReturnOutcome::Unknown => Some(CallKind::MaybeReturned),
+        ReturnOutcome::NotDone => None,
+    }
+}
+
+/// Formats all calls on an order, one per line.
+pub fn describe_order(order: &str, calls: &[Call]) -> String {
+    let own = calls
+        .iter()
+        .filter(|call| call.event.order() == Some(order));
+    let lines: Vec<String> = own.map(|call| format!("\n  {call}")).collect();
+    lines.concat()
+}

@@ -1,0 +1,441 @@
+//! Builders and handles for promotions, grabs and orders, on top of the HTTP client.
+//!
+//! Invariant: a builder sends only the fields that the test sets, plus defaults for the required
+//! ones.
+
+use crate::{Client, Response, rfc3339, wait_until};
+use serde_json::{Map, Value, json};
+use std::time::Duration;
+
+impl Client {
+    /// Starts building a promotion. The default quantity is 100.
+    pub fn promotion(&self, id: &str) -> PromotionBuilder<'_> {
+        let mut body = Map::new();
+        body.insert("promotion_id".into(), id.into());
+        body.insert("quantity".into(), 100.into());
+        PromotionBuilder {
+            client: self,
+            id: id.to_owned(),
+            body,
+        }
+    }
+
+    /// A handle for an existing promotion.
+    pub fn promotion_by_id(&self, id: &str) -> PromotionHandle<'_> {
+        PromotionHandle {
+            client: self,
+            id: id.to_owned(),
+        }
+    }
+
+    /// Starts building a grab of `order` by the buyer `pin`. The defaults are a fixed IP address
+    /// and the channel `app`.
+    pub fn grab(&self, order: &str, pin: &str) -> GrabBuilder<'_> {
+        GrabBuilder {
+            client: self,
+            body: json!({
+                "order_id": order, "pin": pin, "ip": "203.0.113.9", "channel": "app", "items": []
+            }),
+        }
+    }
+
+    /// A handle for an order, which need not exist.
+    pub fn order(&self, id: &str) -> OrderHandle<'_> {
+        OrderHandle {
+            client: self,
+            id: id.to_owned(),
+            query: String::new(),
+        }
+    }
+}
+
+/// Percent-encodes an id for a URL path or query.
+pub fn url_encode(id: &str) -> String {
+    let byte = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    id.bytes().map(byte).collect()
+}
+
+/// Builds a request that creates a promotion.
+#[derive(Debug, Clone)]
+pub struct PromotionBuilder<'a> {
+    client: &'a Client,
+    id: String,
+    body: Map<String, Value>,
+}
+
+impl<'a> PromotionBuilder<'a> {
+    /// Sets any field of the body.
+    #[must_use]
+    pub fn with(mut self, field: &str, value: impl Into<Value>) -> Self {
+        self.body.insert(field.to_owned(), value.into());
+        self
+    }
+
+    fn limit(mut self, field: &str, units: u64) -> Self {
+        let limits = self.body.entry("limits").or_insert_with(|| json!({}));
+        limits[field] = units.into();
+        self
+    }
+
+    /// Sets the initial stock.
+    #[must_use]
+    pub fn quantity(self, units: u64) -> Self {
+        self.with("quantity", units)
+    }
+
+    /// Limits the units per order.
+    #[must_use]
+    pub fn per_order(self, units: u64) -> Self {
+        self.limit("per_order", units)
+    }
+
+    /// Limits the units in all live orders of one buyer.
+    #[must_use]
+    pub fn per_pin(self, units: u64) -> Self {
+        self.limit("per_pin", units)
+    }
+
+    /// Limits the units in all live orders from one IP address.
+    #[must_use]
+    pub fn per_ip(self, units: u64) -> Self {
+        self.limit("per_ip", units)
+    }
+
+    /// Limits how many orders one buyer may let expire.
+    #[must_use]
+    pub fn unpaid_per_pin(self, orders: u64) -> Self {
+        self.limit("unpaid_per_pin", orders)
+    }
+
+    /// Sets the rate limit.
+    #[must_use]
+    pub fn rate(self, window_ms: u64, attempts: u64) -> Self {
+        self.with(
+            "rate",
+            json!({"window_ms": window_ms, "attempts": attempts}),
+        )
+    }
+
+    /// Sets the allowed sales channels.
+    #[must_use]
+    pub fn channels(self, channels: &[&str]) -> Self {
+        self.with("channels", json!(channels))
+    }
+
+    /// Sets how long an unpaid order is held.
+    #[must_use]
+    pub fn payment_timeout_ms(self, ms: u64) -> Self {
+        self.with("payment_timeout_ms", ms)
+    }
+
+    /// Sets the start to `ms` from now. A negative value is in the past.
+    #[must_use]
+    pub fn starts_in_ms(self, ms: i64) -> Self {
+        self.with("starts_at", rfc3339(ms))
+    }
+
+    /// Sets the end to `ms` from now.
+    #[must_use]
+    pub fn ends_in_ms(self, ms: i64) -> Self {
+        self.with("ends_at", rfc3339(ms))
+    }
+
+    /// Sets the regular price and the promotion price.
+    #[must_use]
+    pub fn price(self, original_cents: u64, promotion_cents: u64) -> Self {
+        self.with(
+            "price",
+            json!({"original_cents": original_cents, "promotion_cents": promotion_cents, "currency": "CNY"}),
+        )
+    }
+
+    /// The request body.
+    pub fn body(&self) -> Value {
+        Value::Object(self.body.clone())
+    }
+
+    /// Sends the request and returns the unchecked response.
+    #[track_caller]
+    pub fn response(&self) -> Response {
+        self.client.post("/v1/promotions", &self.body())
+    }
+
+    /// Creates the promotion. Panics if the request is rejected.
+    #[track_caller]
+    pub fn create(self) -> PromotionHandle<'a> {
+        self.response().expect(201);
+        PromotionHandle {
+            client: self.client,
+            id: self.id,
+        }
+    }
+}
+
+/// A handle for an existing promotion.
+#[derive(Debug, Clone)]
+pub struct PromotionHandle<'a> {
+    client: &'a Client,
+    /// The promotion id.
+    pub id: String,
+}
+
+impl PromotionHandle<'_> {
+    fn path(&self) -> String {
+        format!("/v1/promotions/{}", url_encode(&self.id))
+    }
+
+    /// Reads the promotion and returns the unchecked response.
+    #[track_caller]
+    pub fn response(&self) -> Response {
+        self.client.get(&self.path())
+    }
+
+    /// Reads the promotion as JSON.
+    #[track_caller]
+    pub fn view(&self) -> Value {
+        self.response().expect(200)
+    }
+
+    /// Reads a numeric field. Panics if there is no such field.
+    #[track_caller]
+    pub fn number(&self, field: &str) -> i64 {
+        let view = self.view();
+        view[field]
+            .as_i64()
+            .unwrap_or_else(|| panic!("no number {field:?} in {view}"))
+    }
+
+    /// Reads the remaining stock.
+    #[track_caller]
+    pub fn remaining(&self) -> i64 {
+        self.number("remaining")
+    }
+
+    /// Reads the promotion's state.
+    #[track_caller]
+    pub fn state(&self) -> String {
+        self.view()["state"]
+            .as_str()
+            .expect("a promotion has a state")
+            .to_owned()
+    }
+
+    /// Replaces the given fields.
+    #[track_caller]
+    pub fn patch(&self, change: &Value) -> Response {
+        self.client.patch(&self.path(), change)
+    }
+
+    /// Applies a JSON merge patch, which can also change nested fields.
+    #[track_caller]
+    pub fn merge(&self, change: &Value) -> Response {
+        self.client.merge(&self.path(), change)
+    }
+
+    /// Stops the sale.
+    #[track_caller]
+    pub fn stop(&self) -> Response {
+        self.client.post_text(&format!("{}/stop", self.path()), "")
+    }
+
+    /// Ends the sale and releases its orders.
+    #[track_caller]
+    pub fn call_off(&self, refund: bool) -> Response {
+        let path = format!("{}/call-off", self.path());
+        self.client.post(&path, &json!({"refund": refund}))
+    }
+
+    /// Resumes the sale.
+    #[track_caller]
+    pub fn resume(&self) -> Response {
+        self.client
+            .post_text(&format!("{}/resume", self.path()), "")
+    }
+
+    /// Deletes the promotion.
+    #[track_caller]
+    pub fn delete(&self) -> Response {
+        self.client.delete(&self.path())
+    }
+
+    /// Asserts `original + added == remaining + held + confirmed`. `added` is the number of units
+    /// that the test added. `held` is the granted units that are neither returned nor confirmed.
+    #[track_caller]
+    pub fn assert_balanced(&self, added: i64) {
+        let view = self.view();
+        let number = |field: &str| {
+            view[field]
+                .as_i64()
+                .unwrap_or_else(|| panic!("no number {field:?} in {view}"))
+        };
+        let held = number("granted") - number("returned") - number("confirmed");
+        assert_eq!(
+            number("original") + added,
+            number("remaining") + held + number("confirmed"),
+            "original + added == remaining + held + confirmed in {view}"
+        );
+    }
+}
+
+/// Builds a grab request.
+#[derive(Debug, Clone)]
+pub struct GrabBuilder<'a> {
+    client: &'a Client,
+    body: Value,
+}
+
+impl GrabBuilder<'_> {
+    /// Adds an item: `quantity` units of `promotion`.
+    #[must_use]
+    pub fn of(mut self, promotion: &str, quantity: u64) -> Self {
+        let items = self.body["items"].as_array_mut().expect("items are a list");
+        items.push(json!({"promotion_id": promotion, "quantity": quantity}));
+        self
+    }
+
+    /// Sets the buyer's IP address.
+    #[must_use]
+    pub fn ip(self, ip: &str) -> Self {
+        self.with("ip", ip)
+    }
+
+    /// Sets the sales channel.
+    #[must_use]
+    pub fn channel(self, channel: &str) -> Self {
+        self.with("channel", channel)
+    }
+
+    /// Sets any field of the body.
+    #[must_use]
+    pub fn with(mut self, field: &str, value: impl Into<Value>) -> Self {
+        self.body[field] = value.into();
+        self
+    }
+
+    /// The request body.
+    pub fn body(&self) -> Value {
+        self.body.clone()
+    }
+
+    /// Sends the grab and returns the unchecked response.
+    #[track_caller]
+    pub fn response(&self) -> Response {
+        self.client.post("/v1/grabs", &self.body)
+    }
+
+    /// Sends the grab and asserts that it is granted for the first time.
+    #[track_caller]
+    pub fn granted(&self) -> Value {
+        self.outcome(false)
+    }
+
+    /// Retries the grab until it is granted, for at most `within`. Use it around failovers: no node
+    /// can grant during an election, and a node's own retry can turn the first grant into a replay.
+    #[track_caller]
+    pub fn granted_within(&self, within: Duration) -> Value {
+        wait_until(within, "the grab is granted", || {
+            let response = self.response();
+            match response.status {
+                429 | 503 | 504 => Err(response.to_string()),
+                _ => Ok(response.expect(200)),
+            }
+        })
+    }
+
+    /// Sends the grab and asserts that it is an idempotent replay.
+    #[track_caller]
+    pub fn replayed(&self) -> Value {
+        self.outcome(true)
+    }
+
+    #[track_caller]
+    fn outcome(&self, replayed: bool) -> Value {
+        let response = self.response();
+        let body = response.expect(200);
+        assert_eq!(body["outcome"], "granted", "{response}");
+        assert_eq!(body["replayed"], replayed, "{response}");
+        assert_eq!(body["order_id"], self.body["order_id"], "{response}");
+        body
+    }
+
+    /// Sends the grab and asserts that it is rejected.
+    #[track_caller]
+    pub fn refused(&self, status: u16, code: &str) -> Value {
+        self.response().refused(status, code)
+    }
+}
+
+/// A handle for an order.
+#[derive(Debug, Clone)]
+pub struct OrderHandle<'a> {
+    client: &'a Client,
+    id: String,
+    query: String,
+}
+
+impl OrderHandle<'_> {
+    fn path(&self) -> String {
+        format!("/v1/orders/{}", url_encode(&self.id))
+    }
+
+    /// Adds `promotion` as a routing hint, so that requests go straight to its shard.
+    #[must_use]
+    pub fn at(mut self, promotion: &str) -> Self {
+        self.query = format!("?promotion_id={}", url_encode(promotion));
+        self
+    }
+
+    /// Reads the order and returns the unchecked response.
+    #[track_caller]
+    pub fn response(&self) -> Response {
+        self.client.get(&format!("{}{}", self.path(), self.query))
+    }
+
+    /// Reads the order as JSON.
+    #[track_caller]
+    pub fn view(&self) -> Value {
+        self.response().expect(200)
+    }
+
+    /// Reads the order's state: `held`, `confirmed` or `returned`.
+    #[track_caller]
+    pub fn state(&self) -> String {
+        self.view()["state"]
+            .as_str()
+            .expect("an order has a state")
+            .to_owned()
+    }
+
+    /// Confirms payment.
+    #[track_caller]
+    pub fn confirm(&self) -> Response {
+        self.client
+            .post_text(&format!("{}/confirm{}", self.path(), self.query), "")
+    }
+
+    /// Changes the order with a `PATCH`.
+    #[track_caller]
+    pub fn change(&self, change: &Value) -> Response {
+        let path = format!("/v1/orders/{}{}", self.id, self.query);
+        self.client.patch(&path, change)
+    }
+
+    /// Cancels the order with this reason.
+    #[track_caller]
+    pub fn cancel(&self, reason: &str) -> Response {
+        self.cancel_with(&json!({"reason": reason}))
+    }
+
+    /// Cancels the order with a custom request body.
+    #[track_caller]
+    pub fn cancel_with(&self, body: &Value) -> Response {
+        self.client
+            .post(&format!("{}/cancel{}", self.path(), self.query), body)
+    }
+}

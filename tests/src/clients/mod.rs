@@ -1,0 +1,10 @@
+//! Clients for each of a node's interfaces.
+
+pub(crate) mod api;
+pub(crate) mod browser;
+pub(crate) mod cli;
+pub(crate) mod events;
+pub(crate) mod flows;
+pub(crate) mod http;
+pub(crate) mod raw;
+pub(crate) mod redis;

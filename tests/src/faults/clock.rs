@@ -1,0 +1,52 @@
+//! Shifts a node's wall clock with libfaketime. Monotonic clocks are not affected.
+
+use std::fs;
+use std::path::PathBuf;
+
+use tempfile::TempDir;
+
+use crate::{NodeBuilder, skip_missing};
+
+/// A wall clock that the test controls.
+#[derive(Debug)]
+pub struct FakeClock {
+    library: PathBuf,
+    home: TempDir,
+}
+
+impl FakeClock {
+    /// Creates a clock that is `seconds` ahead. If libfaketime is not installed, marks the test as
+    /// skipped and returns `None`.
+    pub fn ahead(seconds: i64) -> Option<Self> {
+        let folders = fs::read_dir("/usr/lib").into_iter().flatten().flatten();
+        let mut paths = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
+        let Some(library) = paths.find(|path| path.exists()) else {
+            skip_missing("libfaketime");
+            return None;
+        };
+        let home = TempDir::with_prefix("qiang-clock-").expect("a temporary directory");
+        let clock = FakeClock { library, home };
+        clock.set_ahead(seconds);
+        Some(clock)
+    }
+
+    /// Makes the clock jump to `seconds` ahead of real time.
+    pub fn set_ahead(&self, seconds: i64) {
+        let next = self.home.path().join("next");
+        fs::write(&next, format!("{seconds:+}\n")).expect("a file in a temporary directory");
+        fs::rename(next, self.file()).expect("a file in a temporary directory");
+    }
+
+    /// Configures a node to use this clock.
+    pub fn apply_to(&self, node: NodeBuilder) -> NodeBuilder {
+        node.env("LD_PRELOAD", &self.library.to_string_lossy())
+            .env("FAKETIME_TIMESTAMP_FILE", &self.file().to_string_lossy())
+            .env("FAKETIME_NO_CACHE", "1")
+            .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+            .env("FAKETIME_DISABLE_SHM", "1")
+    }
+
+    fn file(&self) -> PathBuf {
+        self.home.path().join("ahead")
+    }
+}

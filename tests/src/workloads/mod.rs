@@ -1,0 +1,5 @@
+//! Background load that records what the cluster acknowledged.
+
+pub(crate) mod buyers;
+pub(crate) mod load;
+pub(crate) mod recording_clients;
