@@ -103,12 +103,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bar_can_be_drawn() {
-        let bar = bar("spread", 10);
-        bar.set_draw_target(ProgressDrawTarget::hidden());
-        bar.set_position(3);
-        assert_eq!((bar.position(), bar.length()), (3, Some(10)));
-        bar.finish_and_clear();
+    fn bar_shows_title_percentage_and_message() {
+        let bar = bar("spread", 10)
+            .with_position(3)
+            .with_message("warming up");
+        let text = qiang_testkit::render(&bar);
+        let expected = format!(
+            "spread [{}{}]  30 % warming up, ",
+            "█".repeat(9),
+            "░".repeat(21)
+        );
+        assert!(text.starts_with(&expected), "{text}");
     }
 
     #[test]

@@ -215,12 +215,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bar_can_be_drawn() {
-        let bar = bar(12);
-        bar.set_draw_target(ProgressDrawTarget::hidden());
-        bar.inc(1);
-        assert_eq!((bar.position(), bar.length()), (1, Some(12)));
-        bar.finish_and_clear();
+    fn bar_shows_finished_measurements_and_message() {
+        let bar = bar(12).with_position(6).with_message("spread");
+        let text = qiang_testkit::render(&bar);
+        let expected = format!("[{}{}] 6/12 spread, ", "█".repeat(15), "░".repeat(15));
+        assert!(text.starts_with(&expected), "{text}");
     }
 
     #[test]

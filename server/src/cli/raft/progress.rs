@@ -138,12 +138,13 @@ mod tests {
     }
 
     #[test]
-    fn the_bar_can_be_drawn() {
+    fn bar_shows_title_and_finished_steps() {
         let bar = bar("node 5 joins", "groups");
-        bar.set_draw_target(ProgressDrawTarget::hidden());
-        bar.set_length(17);
+        bar.set_length(10);
         bar.set_position(3);
-        assert_eq!((bar.position(), bar.length()), (3, Some(17)));
-        bar.finish_and_clear();
+        let text = qiang_testkit::render(&bar);
+        let drawn = "█".repeat(9) + &"░".repeat(21);
+        let expected = format!("node 5 joins [{drawn}] 3/10 groups, ");
+        assert!(text.starts_with(&expected), "{text}");
     }
 }

@@ -192,11 +192,16 @@ mod tests {
     }
 
     #[test]
-    fn the_bar_can_be_drawn() {
-        let bar = bar();
-        bar.set_draw_target(ProgressDrawTarget::hidden());
-        bar.set_length(17);
-        bar.set_position(3);
-        bar.finish_and_clear();
+    fn bar_shows_delivered_flows_a_whole_rate_and_the_lag() {
+        let bar = bar().with_message("1.5 s behind");
+        bar.set_length(10_000);
+        bar.set_position(3_000);
+        let text = qiang_testkit::render(&bar);
+        let drawn = "█".repeat(9) + &"░".repeat(21);
+        let rate = text
+            .strip_prefix(&format!("3,000 of 10,000 flows [{drawn}] "))
+            .and_then(|rest| rest.strip_suffix("/s, 1.5 s behind"));
+        let is_whole = |rate: &str| rate.replace(',', "").parse::<u64>().is_ok();
+        assert!(rate.is_some_and(is_whole), "{text}");
     }
 }
