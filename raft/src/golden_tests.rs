@@ -15,7 +15,7 @@ use qiang_storage::new_node_id;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::cluster::document::Cluster;
+use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::{Duty, Member, NodeInfo};
 use crate::cluster::placement::Placement;
 use crate::cluster::state::{ConfigVersion, MetaCommand, MetaState};
@@ -92,7 +92,7 @@ fn the_commands_and_the_state_of_the_cluster_keep_their_bytes() {
     let put_config = MetaCommand::PutConfig { expected: 0, next };
     golden_value("put_config", &put_config);
     golden_value("put_cluster", &MetaCommand::PutCluster { next: document() });
-    let speak = MetaCommand::Speak { protocol: 13 };
+    let speak = MetaCommand::SetProtocol { protocol: 13 };
     golden_value("speak", &speak);
 
     let mut state = MetaState {

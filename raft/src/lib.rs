@@ -7,7 +7,6 @@
 //! actor when it is committed.
 
 mod across_nodes;
-mod answers;
 pub mod backup;
 mod clock;
 mod cluster;
@@ -25,25 +24,28 @@ mod node;
 pub mod offline;
 mod options;
 pub mod peer;
+mod peer_handler;
+pub mod runtime;
 mod snapshot;
 mod start;
 #[cfg(test)]
 mod testing;
-pub mod world;
 
-pub use across_nodes::timeline::Stretch;
-pub use clock::agreed_time::JUMP_BELIEVED_AFTER;
-pub use cluster::document::{Cluster, ClusterChange, ClusterRefusal};
+pub use across_nodes::timeline::LogChunk;
+pub use clock::agreed_time::CLOCK_JUMP_ACCEPTED_AFTER;
+pub use cluster::desired_state::{Cluster, ClusterChange, ClusterRefusal};
 pub use cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
 pub use cluster::placement::{Move, Placement};
 pub use cluster::state::{ConfigRefusal, ConfigVersion, MetaState};
-pub use commands::board::Board;
-pub use control::operate::Stale;
+pub use commands::read_view::ReadView;
+pub use control::admin::StaleRead;
 pub use control::recover::{RecoverError, Recovered};
-pub use flows::keeper::ROOM_FOR_THE_LOG;
+pub use flows::compactor::LOG_RESERVE_BYTES;
 pub use flows::reader::{Flow, FlowError, FlowQuery};
 pub use group::status::GroupStatus;
-pub use mailbox::question::{Each, Outcome, Question, only_outcome, shard_of_grab};
+pub use mailbox::command_batch::{
+    CommandBatch, CommandResult, PerCommand, only_result, shard_of_grab,
+};
 pub use node::Node;
-pub use node::messages::{MetaAnswer, NodeReport, SecondLife};
-pub use options::{Begin, NodeOptions, Policy, StartError, Timing, World};
+pub use node::messages::{MetaResponse, NodeReport, SplitBrain};
+pub use options::{Environment, NodeOptions, Policy, StartError, StartMode, Timing};

@@ -13,7 +13,7 @@ use qiang_storage::{OpenError, Store};
 
 use crate::cluster::member::NodeInfo;
 use crate::peer::{Dial, Tcp, Tls};
-use crate::world::{BEAT, Clock};
+use crate::runtime::{TICK, Clock};
 
 /// How a node is started.
 #[derive(Debug, Clone)]
@@ -25,7 +25,7 @@ pub struct NodeOptions {
     /// Where its data lies.
     pub data_dir: PathBuf,
     /// What to do if the data directory is empty or absent.
-    pub begin: Begin,
+    pub start_mode: StartMode,
     /// Entries of a group after which its next snapshot is built.
     pub snapshot_entries: u64,
     /// Entries that Raft keeps behind a snapshot, for followers that are a little behind.
@@ -42,7 +42,7 @@ pub struct NodeOptions {
 
 /// What a node without data does.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Begin {
+pub enum StartMode {
     /// Nothing: there must be data.
     Existing,
     /// It is the first node of a new cluster.
@@ -76,19 +76,19 @@ impl Timing {
     /// shortest timeout. It is a little shorter than a number of beats: what is due just
     /// after a beat waits for the next.
     pub fn heartbeat_ms(self) -> u64 {
-        let beat_ms = u64::try_from(BEAT.as_millis()).expect("a beat is short");
+        let beat_ms = u64::try_from(TICK.as_millis()).expect("a beat is short");
         let beats = (self.election_ms_min * 3 / 8 / beat_ms).max(1);
         beats * beat_ms - beat_ms / 5
     }
 
     /// Interval in which nodes say that they are there: as with heartbeats, several may be
     /// lost before that has consequences.
-    pub fn beat(self) -> Duration {
+    pub fn node_heartbeat_interval(self) -> Duration {
         Duration::from_millis((self.election_ms_min / 2).max(1))
     }
 
     /// How long followers trust a leader that they do not hear, and nodes each other.
-    pub fn trust(self) -> Duration {
+    pub fn liveness_timeout(self) -> Duration {
         Duration::from_millis(self.election_ms_max())
     }
 
@@ -100,7 +100,7 @@ impl Timing {
 
 /// What surrounds a node: the network, the clock, and, in a simulation, the disk.
 #[derive(Clone)]
-pub struct World {
+pub struct Environment {
     /// How connections to peers are opened.
     pub dial: Arc<dyn Dial>,
     /// What peers that connect are to show; nothing without TLS.
@@ -111,24 +111,24 @@ pub struct World {
     pub store: Option<Store>,
 }
 
-impl World {
+impl Environment {
     /// The machine's own network, clock and disk, with TLS between nodes if there is any.
-    pub fn secured(tls: Option<Tls>) -> Self {
-        let world = World::default();
+    pub fn with_tls(tls: Option<Tls>) -> Self {
+        let environment = Environment::default();
         match tls {
-            Some(tls) => World {
+            Some(tls) => Environment {
                 dial: Arc::new(tls.clone()),
                 tls: Some(tls),
-                ..world
+                ..environment
             },
-            None => world,
+            None => environment,
         }
     }
 }
 
-impl Default for World {
+impl Default for Environment {
     fn default() -> Self {
-        World {
+        Environment {
             dial: Arc::new(Tcp),
             tls: None,
             clock: Clock::default(),
@@ -217,11 +217,11 @@ pub enum StartError {
     NumberTooGreat(u64),
     /// All nodes were upgraded, and write what this program does not know.
     #[error(
-        "the cluster speaks protocol {spoken} since all of its nodes know it, and this program speaks {newest} at most: run a newer one"
+        "the cluster speaks protocol {active} since all of its nodes know it, and this program speaks {newest} at most: run a newer one"
     )]
     OlderProgram {
         /// What the cluster speaks.
-        spoken: u16,
+        active: u16,
         /// The newest protocol of this program.
         newest: u16,
     },

@@ -17,8 +17,8 @@ use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Record, Refusal};
 use qiang_raft::offline;
 use qiang_raft::peer::PROTOCOLS;
 use qiang_raft::{
-    Begin, ClusterChange, Flow, FlowError, FlowQuery, GroupStatus, Node, NodeInfo, NodeOptions,
-    Policy, StartError, Timing, WITNESS_DC, World,
+    ClusterChange, Environment, Flow, FlowError, FlowQuery, GroupStatus, Node, NodeInfo,
+    NodeOptions, Policy, StartError, StartMode, Timing, WITNESS_DC,
 };
 use qiang_storage::FIRST_START_FORMAT;
 use qiang_storage::{GroupId, GroupLog, node_number};
@@ -26,13 +26,13 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 
 /// Long enough for elections on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 struct Cluster {
     /// An address on loopback of its own: no other test takes the port of a node that is away.
     host: String,
     election_ms_min: u64,
-    home: TempDir,
+    dir: TempDir,
     nodes: BTreeMap<u64, Node>,
     addresses: BTreeMap<u64, String>,
     /// What nodes speak that start from now on.
@@ -51,11 +51,11 @@ fn dc(id: u64) -> &'static str {
 }
 
 fn deadline() -> tokio::time::Instant {
-    tokio::time::Instant::now() + PATIENCE
+    tokio::time::Instant::now() + WAIT_TIMEOUT
 }
 
 async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         match look().await {
             Ok(found) => return found,
@@ -82,12 +82,12 @@ impl Cluster {
         let mut cluster = Cluster {
             host: format!("127.1.1.{}", HOSTS.fetch_add(1, Ordering::Relaxed)),
             election_ms_min,
-            home: tempfile::tempdir().expect("a directory"),
+            dir: tempfile::tempdir().expect("a directory"),
             nodes: BTreeMap::new(),
             addresses: BTreeMap::new(),
             protocols,
         };
-        cluster.start(1, Begin::Bootstrap).await;
+        cluster.start(1, StartMode::Bootstrap).await;
         let by = cluster.addresses[&1].clone();
         until("the first node founds the cluster", async || {
             let revision = cluster.nodes[&1].cluster().revision;
@@ -97,19 +97,24 @@ impl Cluster {
         })
         .await;
         for id in 2..=count {
-            cluster.start(id, Begin::Join(by.clone())).await;
+            cluster.start(id, StartMode::Join(by.clone())).await;
             cluster.add(1, id).await;
         }
         cluster.settle().await;
         cluster
     }
 
-    async fn start(&mut self, id: u64, begin: Begin) {
-        let started = self.try_start(id, begin, dc(id)).await;
+    async fn start(&mut self, id: u64, start_mode: StartMode) {
+        let started = self.try_start(id, start_mode, dc(id)).await;
         started.expect("the node starts");
     }
 
-    async fn try_start(&mut self, id: u64, begin: Begin, dc: &str) -> Result<(), StartError> {
+    async fn try_start(
+        &mut self,
+        id: u64,
+        start_mode: StartMode,
+        dc: &str,
+    ) -> Result<(), StartError> {
         let listener = match self.addresses.get(&id) {
             Some(address) => TcpListener::bind(address).await,
             None => TcpListener::bind((self.host.as_str(), 0)).await,
@@ -125,8 +130,8 @@ impl Cluster {
                 dc: dc.to_owned(),
                 name: format!("node-{id}"),
             },
-            data_dir: self.home.path().join(id.to_string()),
-            begin,
+            data_dir: self.dir.path().join(id.to_string()),
+            start_mode,
             snapshot_entries: 1_000,
             entries_kept: 100,
             timing: Timing {
@@ -145,7 +150,7 @@ impl Cluster {
             order_retention_ms: u64::MAX / 2,
             flow_retention_ms: u64::MAX / 2,
         };
-        let node = Node::start(options, policy, World::default()).await?;
+        let node = Node::start(options, policy, Environment::default()).await?;
         node.serve_peers(listener);
         self.nodes.insert(id, node);
         Ok(())
@@ -195,14 +200,14 @@ impl Cluster {
             quantity,
             terms: Box::new(Terms::default()),
         };
-        let answer = self.nodes[&by].ask(shard, create, deadline()).await;
+        let answer = self.nodes[&by].execute(shard, create, deadline()).await;
         assert!(matches!(answer, Ok(Answer::Promotion { .. })), "{answer:?}");
     }
 
     async fn grab(&self, by: u64, order: &str, id: &str) -> Result<Granted, Refusal> {
         let shard = shard_of(&promotion(id));
         match self.nodes[&by]
-            .ask(shard, grab(order, id), deadline())
+            .execute(shard, grab(order, id), deadline())
             .await?
         {
             Answer::Granted(granted) => Ok(granted),
@@ -265,7 +270,7 @@ async fn grabs_that_wait_for_a_new_leader_are_decided_in_their_order() {
     cluster.stop(node_number(leader.expect("a leader"))).await;
     // One order id for all of them: only who is decided first gets it.
     let grabs = ids.iter().map(|id| grab("o-1", id)).collect();
-    let outcomes = cluster.nodes[&3].ask_grabs(grabs, deadline()).await;
+    let outcomes = cluster.nodes[&3].execute_grabs(grabs, deadline()).await;
     let granted: Vec<usize> = (0..ids.len()).filter(|at| outcomes[*at].is_ok()).collect();
     assert_eq!(granted, [0], "{outcomes:?}");
 }
@@ -311,7 +316,7 @@ async fn a_follower_that_comes_back_unseats_no_leader() {
     while kept < 2 && unseated.len() < 2 {
         let before = terms(&cluster);
         cluster.stop(4).await;
-        cluster.start(4, Begin::Existing).await;
+        cluster.start(4, StartMode::Existing).await;
         cluster.settle().await;
         let after = terms(&cluster);
         if after == before {
@@ -361,7 +366,7 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
     cluster.grab(3, "o-30", "A").await.expect("a new grab");
     cluster.has_history(&[3, 4], &history);
     // Node 1 comes back from the past: nobody listens to it.
-    cluster.start(1, Begin::Existing).await;
+    cluster.start(1, StartMode::Existing).await;
     let abandoned = cluster.nodes[&1].clone();
     until("the abandoned node learns that it is fenced", async || {
         abandoned
@@ -371,7 +376,7 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
             .ok_or_else(|| "not yet".to_owned())
     })
     .await;
-    let asked = tokio::time::timeout(PATIENCE / 6, cluster.grab(1, "o-31", "A"));
+    let asked = tokio::time::timeout(WAIT_TIMEOUT / 6, cluster.grab(1, "o-31", "A"));
     let refused = asked.await.expect("it does not wait for a leader");
     assert_eq!(refused, Err(Refusal::Unavailable));
     cluster.grab(4, "o-31", "A").await.expect("a new grab");
@@ -382,15 +387,15 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
         cluster.stop(id).await;
     }
     for id in [1, 2] {
-        cluster.start(id, Begin::Existing).await;
+        cluster.start(id, StartMode::Existing).await;
     }
     until(
         "recovery is refused for what a node has heard of",
         async || {
             let refused = cluster.nodes[&2].recover("a", &[], false).await;
             let refused = refused.expect_err("the cluster lives on").to_string();
-            let has_heard = refused.contains("incarnation 2");
-            has_heard.then_some(()).ok_or(refused)
+            let names_it = refused.contains("incarnation 2");
+            names_it.then_some(()).ok_or(refused)
         },
     )
     .await;
@@ -407,11 +412,11 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
         cluster.stop(id).await;
     }
     for id in [3, 4] {
-        cluster.start(id, Begin::Existing).await;
+        cluster.start(id, StartMode::Existing).await;
     }
     // With an empty disk it is welcome.
     let by = cluster.addresses[&3].clone();
-    cluster.start(5, Begin::Join(by)).await;
+    cluster.start(5, StartMode::Join(by)).await;
     cluster.add(3, 5).await;
     cluster.settle().await;
     cluster.agree("A", 68).await;
@@ -429,19 +434,19 @@ async fn who_has_lost_its_disk_elects_nobody_whoever_lets_it_in() {
     }
     // Node 1 alone has them now: node 2 comes back without its data, by a node that knows nobody.
     let by = cluster.addresses[&1].clone();
-    cluster.start(5, Begin::Join(by)).await;
+    cluster.start(5, StartMode::Join(by)).await;
     cluster.stop(2).await;
-    let lost = cluster.home.path().join("2");
+    let lost = cluster.dir.path().join("2");
     std::fs::remove_dir_all(lost).expect("its disk is lost");
     let by = cluster.addresses[&5].clone();
-    cluster.start(2, Begin::Join(by)).await;
+    cluster.start(2, StartMode::Join(by)).await;
     cluster.stop(1).await;
-    cluster.start(3, Begin::Existing).await;
-    let asked = tokio::time::timeout(PATIENCE / 18, cluster.grab(3, "o-1", "A"));
+    cluster.start(3, StartMode::Existing).await;
+    let asked = tokio::time::timeout(WAIT_TIMEOUT / 18, cluster.grab(3, "o-1", "A"));
     let answered = asked.await;
     assert!(!matches!(answered, Ok(Ok(_))), "elected: {answered:?}");
     // With node 1 there is a majority, and node 2 takes its place again.
-    cluster.start(1, Begin::Existing).await;
+    cluster.start(1, StartMode::Existing).await;
     for number in 0..30 {
         let again = cluster.grab(3, &format!("o-{number}"), "A").await;
         assert!(again.expect("a replay").replayed);
@@ -481,34 +486,34 @@ async fn nodes_are_upgraded_one_after_another_and_speak_a_newer_protocol_once_al
         assert_eq!(formats(&cluster), [FIRST_START_FORMAT; 3], "step {step}");
         cluster.stop(id).await;
         cluster.protocols = protocols.clone();
-        cluster.start(id, Begin::Existing).await;
+        cluster.start(id, StartMode::Existing).await;
         let granted = cluster.grab(id, &format!("o-{step}"), "A").await;
         granted.expect("a grab");
         cluster.settle().await;
     }
     until("all speak the newer protocol", async || {
-        let spoken: Vec<u16> = cluster.nodes.values().map(Node::protocol).collect();
-        let is_newest = spoken.iter().all(|spoken| *spoken == newest);
-        is_newest.then_some(()).ok_or_else(|| format!("{spoken:?}"))
+        let active: Vec<u16> = cluster.nodes.values().map(Node::protocol).collect();
+        let is_newest = active.iter().all(|active| *active == newest);
+        is_newest.then_some(()).ok_or_else(|| format!("{active:?}"))
     })
     .await;
     // From then on there is no way back, and no older program comes in.
     assert_eq!(formats(&cluster), [u64::from(newest); 3]);
     cluster.stop(3).await;
     cluster.protocols = older;
-    let refused = cluster.try_start(3, Begin::Existing, dc(3)).await;
+    let refused = cluster.try_start(3, StartMode::Existing, dc(3)).await;
     let refused = refused.expect_err("it would not know what the others write");
     assert!(
         matches!(refused, StartError::OlderProgram { .. }),
         "{refused}"
     );
     let by = cluster.addresses[&1].clone();
-    cluster.start(4, Begin::Join(by)).await;
+    cluster.start(4, StartMode::Join(by)).await;
     let added = cluster.nodes[&1].add_node(4, &cluster.addresses[&4], dc(4), false);
     let refused = format!("{:?}", added.await.expect_err("it is an older program"));
     assert!(refused.contains("speaks protocol"), "{refused}");
     cluster.protocols = newer;
-    cluster.start(3, Begin::Existing).await;
+    cluster.start(3, StartMode::Existing).await;
     cluster.grab(3, "o-0", "A").await.expect("a replay");
 }
 
@@ -516,10 +521,10 @@ async fn nodes_are_upgraded_one_after_another_and_speak_a_newer_protocol_once_al
 async fn a_node_does_not_start_in_another_data_centre() {
     let mut cluster = Cluster::of(2).await;
     cluster.stop(2).await;
-    let refused = cluster.try_start(2, Begin::Existing, "b").await;
+    let refused = cluster.try_start(2, StartMode::Existing, "b").await;
     let refused = refused.expect_err("others count on where it is");
     assert!(matches!(refused, StartError::OtherDc { .. }), "{refused}");
-    cluster.start(2, Begin::Existing).await;
+    cluster.start(2, StartMode::Existing).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -556,7 +561,7 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
     cluster.create(1, "A", 100).await;
     cluster.stop(3).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(7, Begin::Join(by)).await;
+    cluster.start(7, StartMode::Join(by)).await;
     cluster.add(1, 7).await;
     cluster.settle().await;
     for number in 0..30 {
@@ -567,7 +572,7 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
     for id in [1, 2, 7] {
         cluster.stop(id).await;
     }
-    cluster.start(3, Begin::Existing).await;
+    cluster.start(3, StartMode::Existing).await;
     assert!(cluster.nodes[&3].cluster().find(7).is_err());
     until("recovery is refused for want of node 7", async || {
         let refused = cluster.nodes[&3].recover("b", &[], false).await;
@@ -576,7 +581,7 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
         names_it.then_some(()).ok_or(refused)
     })
     .await;
-    cluster.start(7, Begin::Existing).await;
+    cluster.start(7, StartMode::Existing).await;
     let recovered = until("recovery is taken up", async || {
         let recovered = cluster.nodes[&3].recover("b", &[], false).await;
         recovered.map_err(|error| error.to_string())
@@ -596,7 +601,7 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
 async fn who_waits_to_be_added_while_the_cluster_recovers_is_not_added_to_its_next_life() {
     let mut cluster = Cluster::of(4).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(7, Begin::Join(by)).await;
+    cluster.start(7, StartMode::Join(by)).await;
     for id in [1, 2] {
         cluster.stop(id).await;
     }
@@ -672,9 +677,9 @@ async fn the_last_node_of_all_goes_on_alone_by_force() {
 async fn who_waits_to_be_added_founds_no_cluster_of_its_own() {
     let mut cluster = Cluster::of(1).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(2, Begin::Join(by)).await;
+    cluster.start(2, StartMode::Join(by)).await;
     cluster.stop(2).await;
-    cluster.start(2, Begin::Bootstrap).await;
+    cluster.start(2, StartMode::Bootstrap).await;
     let leads = |group: &GroupStatus| group.leads;
     assert!(!cluster.nodes[&2].group_statuses().iter().any(leads));
     cluster.add(1, 2).await;
@@ -691,7 +696,7 @@ async fn a_data_centre_that_comes_back_at_other_addresses_is_found_again() {
         cluster.addresses.remove(&id);
     }
     for id in [1, 2] {
-        cluster.start(id, Begin::Existing).await;
+        cluster.start(id, StartMode::Existing).await;
     }
     until("everybody knows where everybody is", async || {
         for node in cluster.nodes.values() {
@@ -717,7 +722,7 @@ async fn who_was_removed_while_it_was_away_recovers_nothing() {
     let mut cluster = Cluster::of(4).await;
     cluster.create(1, "A", 100).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(7, Begin::Join(by)).await;
+    cluster.start(7, StartMode::Join(by)).await;
     cluster.add(1, 7).await;
     cluster.settle().await;
     cluster.stop(3).await;
@@ -736,7 +741,7 @@ async fn who_was_removed_while_it_was_away_recovers_nothing() {
     for id in [1, 2] {
         cluster.stop(id).await;
     }
-    cluster.start(3, Begin::Existing).await;
+    cluster.start(3, StartMode::Existing).await;
     let refused = cluster.nodes[&3].recover("b", &[], false).await;
     let refused = refused.expect_err("it is out").to_string();
     assert!(refused.contains("node 3 was removed"), "{refused}");
@@ -757,7 +762,7 @@ async fn who_was_removed_while_it_was_away_recovers_nothing() {
 async fn grabs_that_b_lacks() -> Cluster {
     let mut cluster = Cluster::of(4).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(WITNESS, Begin::Join(by)).await;
+    cluster.start(WITNESS, StartMode::Join(by)).await;
     cluster.add(1, WITNESS).await;
     cluster.settle().await;
     cluster.create(1, "A", 100).await;
@@ -772,7 +777,7 @@ async fn grabs_that_b_lacks() -> Cluster {
         cluster.stop(id).await;
     }
     for id in [3, 4] {
-        cluster.start(id, Begin::Existing).await;
+        cluster.start(id, StartMode::Existing).await;
     }
     cluster
 }
@@ -789,7 +794,7 @@ async fn what_only_a_witness_has_is_not_lost_with_a_data_centre() {
     .await;
     assert!(refused.contains("--force"), "{refused}");
     // The witness stands in until the others have what it has.
-    cluster.start(WITNESS, Begin::Existing).await;
+    cluster.start(WITNESS, StartMode::Existing).await;
     for number in 0..10 {
         let again = cluster.grab(3, &format!("o-{number}"), "A").await;
         assert!(again.expect("a replay").replayed);
@@ -824,7 +829,7 @@ async fn without_what_a_lost_majority_has_it_goes_on_by_force_alone() {
     let begun = cluster.nodes[&3].history();
     assert_ne!(begun, history);
     let by = cluster.addresses[&3].clone();
-    cluster.start(5, Begin::Join(by)).await;
+    cluster.start(5, StartMode::Join(by)).await;
     cluster.has_history(&[4, 5], &begun);
 }
 
@@ -832,7 +837,7 @@ async fn without_what_a_lost_majority_has_it_goes_on_by_force_alone() {
 async fn a_lost_data_centre_that_only_listened_is_nothing_to_recover_from() {
     let mut cluster = Cluster::of(2).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(3, Begin::Join(by)).await;
+    cluster.start(3, StartMode::Join(by)).await;
     let (listener, is_learner) = (&cluster.addresses[&3], true);
     let added = cluster.nodes[&1]
         .add_node(3, listener, dc(3), is_learner)
@@ -880,7 +885,7 @@ async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on
             })
             .await;
         }
-        cluster.start(away, Begin::Existing).await;
+        cluster.start(away, StartMode::Existing).await;
         cluster.settle().await;
         // A snapshot took the place of what was missed, and that comes in after it.
         until("the log has no gap", async || {
@@ -948,13 +953,13 @@ async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on
     assert_eq!(page.expect("node 1 has them"), all[..5]);
     cluster.stop(1).await;
     let page = cluster.nodes[&2].flows(query(1, 5, None), || true).await;
-    let unasked = matches!(&page, Err(FlowError::Unasked { node: 1, .. }));
+    let unasked = matches!(&page, Err(FlowError::NodeUnreachable { node: 1, .. }));
     assert!(unasked, "they are not said to be deleted: {page:?}");
     let page = cluster.nodes[&2].flows(query(0, 5, None), || true).await;
     let left: Vec<Flow> = all.into_iter().filter(|flow| flow.index >= 5).collect();
     assert_eq!(page.expect("what is left"), left[..5]);
 
-    let offline = offline::open(&cluster.home.path().join("1")).expect("its data");
+    let offline = offline::open(&cluster.dir.path().join("1")).expect("its data");
     let mut exported = 0;
     let count = |_| {
         exported += 1;
@@ -964,7 +969,7 @@ async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on
     assert!(exported > orders.len());
     let parts = offline.parts().expect("its logs");
     let rebuilt = parts.into_iter().flat_map(|part| {
-        let replayed = offline.replay(part, offline::Source::Flows, |_, _| {});
+        let replayed = offline.replay(part, offline::ReplaySource::Flows, |_, _| {});
         replayed.expect("from flows alone").shards
     });
     let rebuilt = rebuilt.into_iter().find(|one| one.id == shard);
@@ -1015,7 +1020,7 @@ async fn flows_outlive_every_node_that_was_there_when_they_were_made() {
     let was = was.expect("flows");
     let by = cluster.addresses[&1].clone();
     for id in 5..=8 {
-        cluster.start(id, Begin::Join(by.clone())).await;
+        cluster.start(id, StartMode::Join(by.clone())).await;
         cluster.add(1, id).await;
     }
     for id in 1..=4 {

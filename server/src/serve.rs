@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_raft::peer::{PROTOCOLS, Tls, TlsError};
-use qiang_raft::{Begin, Node, NodeInfo, NodeOptions, StartError, Timing, World};
+use qiang_raft::{Environment, Node, NodeInfo, NodeOptions, StartError, StartMode, Timing};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -90,7 +90,7 @@ impl ServeError {
 /// number by itself.
 pub async fn run(
     mut config: NodeConfig,
-    begin: Begin,
+    start_mode: StartMode,
     is_numbered: bool,
     workers: http::Workers,
 ) -> Result<(), ServeError> {
@@ -112,11 +112,17 @@ pub async fn run(
     let redis = config.redis.listen.0.as_mut().map(bind).transpose()?;
     let peers = bind(&mut config.peer.listen)?;
     let tls = config.peer_tls().as_ref().map(Tls::load).transpose()?;
-    let world = World::secured(tls);
+    let environment = Environment::with_tls(tls);
     if !is_numbered {
-        config.node.id = Node::find_number(&node_options(&config, begin.clone()), &world).await?;
+        config.node.id =
+            Node::find_number(&node_options(&config, start_mode.clone()), &environment).await?;
     }
-    let node = Node::start(node_options(&config, begin), policy_before_any(), world).await?;
+    let node = Node::start(
+        node_options(&config, start_mode),
+        policy_before_any(),
+        environment,
+    )
+    .await?;
     node.serve_peers(listen(peers, config.peer.listen)?);
     let listener = listen(callers, config.http.listen)?;
     let mut service = Service::new(
@@ -240,7 +246,7 @@ fn listen(socket: TcpSocket, address: SocketAddr) -> Result<TcpListener, ServeEr
     listener.map_err(|source| ServeError::Listen { address, source })
 }
 
-fn node_options(config: &NodeConfig, begin: Begin) -> NodeOptions {
+fn node_options(config: &NodeConfig, start_mode: StartMode) -> NodeOptions {
     NodeOptions {
         node_id: config.node.id,
         info: NodeInfo {
@@ -250,7 +256,7 @@ fn node_options(config: &NodeConfig, begin: Begin) -> NodeOptions {
             name: config.node_name(),
         },
         data_dir: config.node.data_dir.clone(),
-        begin,
+        start_mode,
         snapshot_entries: config.storage.snapshot_entries,
         entries_kept: ENTRIES_KEPT,
         timing: Timing {

@@ -16,22 +16,22 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::document::Cluster;
+use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::Duty;
 use crate::legacy::old_logs::{flow_groups, gaps_of};
 use crate::log::group_id::{META_GROUP, name};
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
 use crate::peer::Lane;
-use crate::peer::rpc::{self, Kind};
-use crate::world::{blocking, room};
+use crate::peer::rpc::{self, MessageKind};
+use crate::runtime::{blocking, capacity};
 
 /// How often a node looks for what its logs lack.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long it waits before it asks again for what nobody had: flows that retention has deleted
 /// everywhere else stay lacking here until it comes to them here, too.
-const ASK_AGAIN_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Bytes of entries that come at once: little enough that nobody's sync is late for them.
 const PAGE_BYTES: usize = 256 << 10;
@@ -40,14 +40,14 @@ const PAGE_BYTES: usize = 256 << 10;
 const ENTRIES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long another node is waited for that says what it has.
-const HOLDINGS_TIMEOUT: Duration = Duration::from_millis(500);
+const LOG_RANGES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a node that is to leave the cluster may be silent before its flows are taken for lost.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
 /// Consecutive committed entries as they are stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entries {
+pub struct EntryPage {
     /// The index of the first.
     pub first_index: u64,
     /// At least one.
@@ -57,7 +57,7 @@ pub struct Entries {
 /// What the log of a group has, and what it lacks because a snapshot took its
 /// place; ascending, ends exclusive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holdings {
+pub struct LogRanges {
     /// Entries that are here.
     pub runs: Vec<Range<u64>>,
     /// Entries that are not, and are not known to be too old to be kept.
@@ -67,9 +67,9 @@ pub struct Holdings {
 /// Brings in what the logs of a node lack until it stops.
 pub async fn run_backfill(node: Node) {
     // What nobody had, and when they were asked, by group.
-    let mut lacking: BTreeMap<GroupId, (Vec<Range<u64>>, Instant)> = BTreeMap::new();
+    let mut missing: BTreeMap<GroupId, (Vec<Range<u64>>, Instant)> = BTreeMap::new();
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         // Who waits to be added has no use for them yet.
         if !node.groups().shards.is_alive() {
             continue;
@@ -80,9 +80,9 @@ pub async fn run_backfill(node: Node) {
             };
             let gaps = gaps_of(node.store(), &log);
             let was_asked = |(known, at): &(Vec<Range<u64>>, Instant)| {
-                *known == gaps && at.elapsed() < ASK_AGAIN_INTERVAL
+                *known == gaps && at.elapsed() < RETRY_INTERVAL
             };
-            if gaps.is_empty() || lacking.get(&group).is_some_and(was_asked) {
+            if gaps.is_empty() || missing.get(&group).is_some_and(was_asked) {
                 continue;
             }
             if let Err(error) = node.fill_gaps(group, &log).await {
@@ -90,7 +90,7 @@ pub async fn run_backfill(node: Node) {
                 tracing::debug!(group, error, "older flows are asked for again later");
             }
             let gaps = gaps_of(node.store(), &log);
-            lacking.insert(group, (gaps, Instant::now()));
+            missing.insert(group, (gaps, Instant::now()));
         }
     }
 }
@@ -99,16 +99,19 @@ impl Node {
     /// Fills the gaps in a group's log with what any other node has.
     async fn fill_gaps(&self, group: GroupId, log: &GroupLog) -> Result<(), String> {
         for gap in gaps_of(self.store(), log) {
-            let mut lacking = gap;
-            while !lacking.is_empty() {
+            let mut missing = gap;
+            while !missing.is_empty() {
                 let begun = Instant::now();
-                let Some(found) = self.find_entries(group, lacking.clone()).await else {
+                let Some(found) = self.find_entries(group, missing.clone()).await else {
                     break;
                 };
-                lacking.start = found.first_index + found.values.len() as u64;
+                missing.start = found.first_index + found.values.len() as u64;
                 let log = log.clone();
                 let fill = move || log.fill(found.first_index, found.values);
-                blocking(fill).await.map_err(text)?.map_err(text)?;
+                blocking(fill)
+                    .await
+                    .map_err(error_text)?
+                    .map_err(error_text)?;
                 // The sale has as much of the disk and the network as this.
                 tokio::time::sleep(begun.elapsed()).await;
             }
@@ -117,27 +120,27 @@ impl Node {
     }
 
     /// The first entries in `lacking` that another node has.
-    async fn find_entries(&self, group: GroupId, lacking: Range<u64>) -> Option<Entries> {
+    async fn find_entries(&self, group: GroupId, missing: Range<u64>) -> Option<EntryPage> {
         let request = ShardRequest::Entries {
             group: group.0,
-            range: lacking.clone(),
+            range: missing.clone(),
         };
-        let mut first: Option<Entries> = None;
-        for node in self.who_may_have_flows() {
-            let asked = self.ask_holder::<Option<Entries>>(node, &request, ENTRIES_TIMEOUT);
-            let Ok(Some(found)) = asked.await else {
+        let mut first: Option<EntryPage> = None;
+        for node in self.candidate_nodes() {
+            let response = self.call_bulk::<Option<EntryPage>>(node, &request, ENTRIES_TIMEOUT);
+            let Ok(Some(found)) = response.await else {
                 continue;
             };
-            let lies_within = |found: &Entries| {
+            let lies_within = |found: &EntryPage| {
                 let end = found.first_index + found.values.len() as u64;
-                lacking.start <= found.first_index && end <= lacking.end && !found.values.is_empty()
+                missing.start <= found.first_index && end <= missing.end && !found.values.is_empty()
             };
-            let is_earlier = |found: &Entries| {
+            let is_earlier = |found: &EntryPage| {
                 let known = first.as_ref();
                 known.is_none_or(|known| found.first_index < known.first_index)
             };
             if lies_within(&found) && is_earlier(&found) {
-                let is_first = found.first_index == lacking.start;
+                let is_first = found.first_index == missing.start;
                 first = Some(found);
                 if is_first {
                     break;
@@ -149,13 +152,13 @@ impl Node {
 
     /// The first committed entries of a group in `range` that this node
     /// has, for another that lacks them.
-    pub(crate) async fn entries_here(
+    pub(crate) async fn local_entries(
         &self,
         group: GroupId,
         range: Range<u64>,
-    ) -> Result<Option<Entries>, String> {
-        let log = self.store().log(group).map_err(text)?;
-        let shards = self.groups().shards_of(group);
+    ) -> Result<Option<EntryPage>, String> {
+        let log = self.store().log(group).map_err(error_text)?;
+        let shards = self.groups().shard_group(group);
         let committed = match shards {
             // What was applied may be that of a life of the group whose log was cleared since.
             Some(shards) => {
@@ -165,26 +168,26 @@ impl Node {
             None => u64::MAX,
         };
         let read = move || first_committed(&log, committed, range);
-        blocking(read).await.map_err(text)?
+        blocking(read).await.map_err(error_text)?
     }
 
     /// What this node has of a group's log.
-    pub(crate) async fn holdings(&self, group: GroupId) -> Result<Holdings, String> {
-        let log = self.store().log(group).map_err(text)?;
+    pub(crate) async fn log_ranges(&self, group: GroupId) -> Result<LogRanges, String> {
+        let log = self.store().log(group).map_err(error_text)?;
         let store = self.store().clone();
-        let look = move || {
+        let inspect = move || {
             // What has come in meanwhile need not be durable.
             let gaps = gaps_of(&store, &log);
-            log.durable_gaps().map_err(text)?;
+            log.durable_gaps().map_err(error_text)?;
             let runs = log.runs();
-            Ok(Holdings { runs, gaps })
+            Ok(LogRanges { runs, gaps })
         };
-        blocking(look).await.map_err(text)?
+        blocking(inspect).await.map_err(error_text)?
     }
 
     /// Which of these nodes, who are to leave a group, can go: those who have no flows that one who
     /// stays still lacks, as far as most of them say.
-    pub(crate) async fn who_can_go(
+    pub(crate) async fn removable_nodes(
         &self,
         cluster: &Cluster,
         group: GroupId,
@@ -195,25 +198,25 @@ impl Node {
         }
         let mut free = leaving;
         for group in flow_groups(self.store()) {
-            free = self.who_can_leave(cluster, group, free).await;
+            free = self.removable_for_log(cluster, group, free).await;
         }
         free
     }
 
     /// The same of one log.
-    async fn who_can_leave(
+    async fn removable_for_log(
         &self,
         cluster: &Cluster,
         group: GroupId,
         leaving: BTreeSet<u64>,
     ) -> BTreeSet<u64> {
         let staying = cluster.voters();
-        let (mut answered, mut lacking) = (0, Vec::new());
+        let (mut answered, mut missing) = (0, Vec::new());
         for node in staying {
             // Who does not answer can ask the others later.
-            if let Some(holdings) = self.holdings_of(*node, group).await {
+            if let Some(log_ranges) = self.fetch_log_ranges(*node, group).await {
                 answered += 1;
-                lacking.extend(holdings.gaps);
+                missing.extend(log_ranges.gaps);
             }
         }
         if 2 * answered <= staying.len() {
@@ -221,8 +224,8 @@ impl Node {
         }
         let mut free = BTreeSet::new();
         for node in leaving {
-            let can_go = match self.holdings_of(node, group).await {
-                Some(holdings) => !meet(&holdings.runs, &lacking),
+            let can_go = match self.fetch_log_ranges(node, group).await {
+                Some(log_ranges) => !overlap(&log_ranges.runs, &missing),
                 None => self.is_lost(cluster, node),
             };
             if can_go {
@@ -240,24 +243,26 @@ impl Node {
         leaves && self.groups().liveness.silent_for(node) >= LOST_AFTER
     }
 
-    async fn holdings_of(&self, node: u64, group: GroupId) -> Option<Holdings> {
+    async fn fetch_log_ranges(&self, node: u64, group: GroupId) -> Option<LogRanges> {
         if node == self.node_id() {
-            return self.holdings(group).await.ok();
+            return self.log_ranges(group).await.ok();
         }
-        let request = ShardRequest::Holdings { group: group.0 };
-        self.ask_holder(node, &request, HOLDINGS_TIMEOUT).await.ok()
+        let request = ShardRequest::LogRanges { group: group.0 };
+        self.call_bulk(node, &request, LOG_RANGES_TIMEOUT)
+            .await
+            .ok()
     }
 
-    async fn ask_holder<T: DeserializeOwned>(
+    async fn call_bulk<T: DeserializeOwned>(
         &self,
         node: u64,
         request: &ShardRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, rpc::Error> {
         let payload = codec::encode(request);
         let peers = &self.groups().peers;
-        let call = peers.call(node, Lane::Bulk, Kind::Shard as u8, &payload);
-        rpc::answer(call.within(patience).await)
+        let call = peers.call(node, Lane::Bulk, MessageKind::Shard as u8, &payload);
+        rpc::decode_response(call.with_timeout(timeout).await)
     }
 }
 
@@ -266,30 +271,30 @@ fn first_committed(
     log: &GroupLog,
     committed: u64,
     range: Range<u64>,
-) -> Result<Option<Entries>, String> {
+) -> Result<Option<EntryPage>, String> {
     let runs = log.runs().into_iter();
     let mut found = runs.map(|run| run.start.max(range.start)..run.end.min(range.end));
     let Some(found) = found.find(|found| !found.is_empty()) else {
         return Ok(None);
     };
     let end = found.end.min(committed.saturating_add(1));
-    let values = log.read(found.start, end, room(PAGE_BYTES));
-    let values = values.map_err(text)?;
+    let values = log.read(found.start, end, capacity(PAGE_BYTES));
+    let values = values.map_err(error_text)?;
     let first_index = found.start;
-    Ok((!values.is_empty()).then_some(Entries {
+    Ok((!values.is_empty()).then_some(EntryPage {
         first_index,
         values,
     }))
 }
 
 /// Whether any of these ranges overlaps any of those.
-fn meet(these: &[Range<u64>], those: &[Range<u64>]) -> bool {
+fn overlap(these: &[Range<u64>], those: &[Range<u64>]) -> bool {
     let overlap = |a: &Range<u64>, b: &Range<u64>| a.start < b.end && b.start < a.end;
     these
         .iter()
         .any(|this| those.iter().any(|that| overlap(this, that)))
 }
 
-fn text(error: impl std::fmt::Display) -> String {
+fn error_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }

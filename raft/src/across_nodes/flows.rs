@@ -9,10 +9,10 @@ use std::time::Duration;
 use crate::flows::reader::{FIRST_ENTRY, Flow, FlowError, FlowQuery, Page, before};
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
-use crate::peer::rpc::Kind;
+use crate::peer::rpc::MessageKind;
 
 /// How long another node may take beyond what a reader is willing to wait.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
     /// The history that flows belong to: for as long as it stays, a cursor names the same flow.
@@ -49,7 +49,7 @@ impl Node {
         stop: impl Fn() -> bool,
     ) -> Result<Vec<Flow>, FlowError> {
         // What it has may have ended long ago, and would look as if nothing had followed.
-        if self.groups().peers.credentials().out().is_some() {
+        if self.groups().peers.credentials().exclusion().is_some() {
             return Err(FlowError::Unavailable);
         }
         if query.after > 0 {
@@ -62,7 +62,7 @@ impl Node {
         match self.flows_after(from(before(FIRST_ENTRY)), &stop).await {
             Err(
                 FlowError::Forgotten { oldest }
-                | FlowError::Unasked {
+                | FlowError::NodeUnreachable {
                     oldest: Some(oldest),
                     ..
                 },
@@ -79,11 +79,11 @@ impl Node {
     ) -> Result<Vec<Flow>, FlowError> {
         let reader = self.flow_reader(query.shard)?;
         if !self.groups().shards.is_alive() {
-            return self.flows_elsewhere(query).await;
+            return self.remote_flows(query).await;
         }
         let Page { mut flows, gap } = match reader.query(&query, stop).await {
             Err(own @ FlowError::Forgotten { .. }) => {
-                let elsewhere = self.flows_elsewhere(query).await;
+                let elsewhere = self.remote_flows(query).await;
                 return elsewhere.map_err(|other| own.or(other));
             }
             page => page?,
@@ -100,7 +100,7 @@ impl Node {
             ..query
         };
         // Fewer would look as if there were no more.
-        let later = self.flows_elsewhere(rest).await;
+        let later = self.remote_flows(rest).await;
         // Retention may have passed the place where one log went on for several.
         let own = || reader.start(before(gap)).err();
         let failed = |other| own().unwrap_or(FlowError::Unavailable).or(other);
@@ -109,17 +109,17 @@ impl Node {
     }
 
     /// Flows for a node that lacks the next of them, if this node's log has it.
-    pub(crate) async fn flows_here(&self, query: FlowQuery) -> Result<Vec<Flow>, FlowError> {
+    pub(crate) async fn local_flows(&self, query: FlowQuery) -> Result<Vec<Flow>, FlowError> {
         let reader = self.flow_reader(query.shard)?;
         let hosted = self.groups().shards.is_alive();
-        if hosted && reader.goes_on_after(query.after)? {
+        if hosted && reader.has_entry_after(query.after)? {
             return self.flows_after(query, || self.is_draining()).await;
         }
         // What a node that has just started has in its log and has not applied
         // yet, nobody may take for deleted.
         Err(if reader.may_have_after(query.after) {
             let (node, oldest) = (self.node_id(), None);
-            FlowError::Unasked { node, oldest }
+            FlowError::NodeUnreachable { node, oldest }
         } else {
             FlowError::Unavailable
         })
@@ -128,10 +128,10 @@ impl Node {
     /// The other nodes that may have flows: those that should have it by the cluster's
     /// document, and those that are in its group, for the document may be ahead of the group, or
     /// not have come to this node yet.
-    pub(crate) fn who_may_have_flows(&self) -> BTreeSet<u64> {
+    pub(crate) fn candidate_nodes(&self) -> BTreeSet<u64> {
         let cluster = self.cluster();
         let mut nodes: BTreeSet<u64> = cluster.voters().iter().copied().collect();
-        self.groups().shards.look(|metrics| {
+        self.groups().shards.with_metrics(|metrics| {
             let members = metrics.membership_config.nodes();
             nodes.extend(members.map(|(id, _)| *id));
         });
@@ -140,21 +140,26 @@ impl Node {
     }
 
     /// Flows of a shard of which this node lacks the next.
-    async fn flows_elsewhere(&self, query: FlowQuery) -> Result<Vec<Flow>, FlowError> {
-        let patience = query.wait + PATIENCE;
+    async fn remote_flows(&self, query: FlowQuery) -> Result<Vec<Flow>, FlowError> {
+        let timeout = query.wait + REQUEST_TIMEOUT;
         let mut failure = FlowError::Unavailable;
-        for node in self.who_may_have_flows() {
+        for node in self.candidate_nodes() {
             let request = ShardRequest::Flows {
                 query: query.clone(),
             };
-            let asked = self
-                .ask_node::<Result<Vec<Flow>, FlowError>>(node, Kind::Shard, &request, patience)
+            let response = self
+                .call_node::<Result<Vec<Flow>, FlowError>>(
+                    node,
+                    MessageKind::Shard,
+                    &request,
+                    timeout,
+                )
                 .await;
             let oldest = None;
-            failure = match asked {
+            failure = match response {
                 Ok(Ok(flows)) => return Ok(flows),
                 Ok(Err(error)) => failure.or(error),
-                Err(_) => failure.or(FlowError::Unasked { node, oldest }),
+                Err(_) => failure.or(FlowError::NodeUnreachable { node, oldest }),
             };
         }
         Err(failure)

@@ -41,7 +41,7 @@ const _: () = assert!(BLOCK_BYTES <= PAYLOAD_BYTES_MAX);
 const FRAME_BYTES: usize = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum FrameKind {
     Header = 1,
     Data = 2,
     GroupEnd = 3,
@@ -115,12 +115,12 @@ pub enum BackupError {
     },
     /// Its cluster had been upgraded further than this program.
     #[error(
-        "its cluster spoke protocol {spoken}, this program speaks {} at most: use a newer one",
+        "its cluster spoke protocol {active}, this program speaks {} at most: use a newer one",
         protocol::NEWEST
     )]
     LaterProtocol {
         /// The protocol.
-        spoken: u16,
+        active: u16,
     },
     /// It ends before its end.
     #[error("it is cut short after {bytes} bytes")]
@@ -167,7 +167,7 @@ impl<W: Write> Writer<W> {
         };
         writer.put(MAGIC)?;
         writer.put(&VERSION.to_le_bytes())?;
-        writer.frame(Kind::Header, &codec::encode(header))?;
+        writer.frame(FrameKind::Header, &codec::encode(header))?;
         Ok(writer)
     }
 
@@ -177,7 +177,7 @@ impl<W: Write> Writer<W> {
     /// If the output does not take it.
     pub fn end_group(&mut self) -> io::Result<()> {
         self.write_block()?;
-        self.frame(Kind::GroupEnd, &self.group_bytes.to_le_bytes())?;
+        self.frame(FrameKind::GroupEnd, &self.group_bytes.to_le_bytes())?;
         self.all_bytes += self.group_bytes;
         self.group_bytes = 0;
         Ok(())
@@ -188,7 +188,7 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// If the output does not take it.
     pub fn finish(mut self) -> io::Result<W> {
-        self.frame(Kind::End, &self.all_bytes.to_le_bytes())?;
+        self.frame(FrameKind::End, &self.all_bytes.to_le_bytes())?;
         self.out.flush()?;
         Ok(self.out)
     }
@@ -198,14 +198,14 @@ impl<W: Write> Writer<W> {
             return Ok(());
         }
         let block = std::mem::take(&mut self.block);
-        self.frame(Kind::Data, &block)?;
+        self.frame(FrameKind::Data, &block)?;
         self.group_bytes += block.len() as u64;
         self.block = block;
         self.block.clear();
         Ok(())
     }
 
-    fn frame(&mut self, kind: Kind, payload: &[u8]) -> io::Result<()> {
+    fn frame(&mut self, kind: FrameKind, payload: &[u8]) -> io::Result<()> {
         let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(io::Error::other(format!("a frame of {length} bytes")));
@@ -290,11 +290,11 @@ impl<R: Read> Reader<R> {
             return Err(BackupError::Newer { found });
         }
         let (kind, payload) = reader.frame()?;
-        if kind != Kind::Header {
+        if kind != FrameKind::Header {
             return Err(damaged("it does not begin with a header"));
         }
-        let wrong = |error| damaged(format!("its header cannot be read: {error}"));
-        reader.header = codec::decode(&payload).map_err(wrong)?;
+        let to_error = |error| damaged(format!("its header cannot be read: {error}"));
+        reader.header = codec::decode(&payload).map_err(to_error)?;
         let named = || reader.header.cuts.iter().map(|cut| cut.group_id());
         let names_all = |sharing| named().eq(groups_of(sharing));
         if !reader.header.sharing().is_some_and(names_all) {
@@ -323,7 +323,7 @@ impl<R: Read> Reader<R> {
             return Ok(Some(*cut));
         }
         let (kind, payload) = self.frame()?;
-        if kind != Kind::End || payload != self.all_bytes.to_le_bytes() {
+        if kind != FrameKind::End || payload != self.all_bytes.to_le_bytes() {
             return Err(damaged("its end is not where it should be"));
         }
         if self.input.read(&mut [0])? != 0 {
@@ -348,12 +348,12 @@ impl<R: Read> Reader<R> {
         self.taken = 0;
         self.block.clear();
         match kind {
-            Kind::Data if !payload.is_empty() => {
+            FrameKind::Data if !payload.is_empty() => {
                 self.group_bytes += payload.len() as u64;
                 self.block = payload;
                 Ok(())
             }
-            Kind::GroupEnd if payload == self.group_bytes.to_le_bytes() => {
+            FrameKind::GroupEnd if payload == self.group_bytes.to_le_bytes() => {
                 self.in_group = false;
                 self.all_bytes += self.group_bytes;
                 Ok(())
@@ -365,15 +365,15 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    fn frame(&mut self) -> Result<(Kind, Vec<u8>), BackupError> {
+    fn frame(&mut self) -> Result<(FrameKind, Vec<u8>), BackupError> {
         let mut head = [0; FRAME_BYTES];
         self.take_bytes(&mut head)?;
         let [kind, length @ ..] = head;
         let kind = match kind {
-            1 => Kind::Header,
-            2 => Kind::Data,
-            3 => Kind::GroupEnd,
-            4 => Kind::End,
+            1 => FrameKind::Header,
+            2 => FrameKind::Data,
+            3 => FrameKind::GroupEnd,
+            4 => FrameKind::End,
             other => {
                 return Err(damaged(format!(
                     "there is no frame of the kind {other}, as before byte {}",

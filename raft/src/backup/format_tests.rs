@@ -190,7 +190,7 @@ fn the_backup_of_a_cluster_that_was_upgraded_further_is_refused_as_that() {
     writer.finish().expect("the end");
     let error = inspect(file.path()).expect_err("its directory would be refused");
     assert!(
-        matches!(error, BackupError::LaterProtocol { spoken } if spoken == later.protocol),
+        matches!(error, BackupError::LaterProtocol { active } if active == later.protocol),
         "{error}"
     );
 }

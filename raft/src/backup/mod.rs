@@ -10,9 +10,9 @@
 //! the one the backup was taken of.
 
 mod format;
-mod place;
 mod restore;
 mod source;
+mod staging;
 mod take;
 
 use std::fs::File;
@@ -26,7 +26,7 @@ use qiang_storage::GroupId;
 
 use crate::cluster::state::MetaState;
 use crate::log::group_id::{META_GROUP, SALES, name};
-use crate::world::random_u64;
+use crate::runtime::random_u64;
 
 pub use format::{BackupError, Cut, Header, Reader, VERSION, Writer};
 pub use restore::{RestoreError, RestoreOptions, Restored, fill, restore};
@@ -198,13 +198,13 @@ fn open(path: &Path) -> Result<impl Read, BackupError> {
 fn read_meta_state(reader: &mut Reader<impl Read>) -> Result<MetaState, BackupError> {
     let mut bytes = Vec::new();
     reader.take(META_BYTES_MAX).read_to_end(&mut bytes)?;
-    let spoken = match MetaState::decode(&bytes) {
+    let active = match MetaState::decode(&bytes) {
         Ok(state) if state.protocol <= protocol::NEWEST => return Ok(state),
         Ok(state) => state.protocol,
         Err(DecodeError::Newer { found }) => found.into(),
         Err(error) => return Err(undecodable("meta", &error)),
     };
-    Err(BackupError::LaterProtocol { spoken })
+    Err(BackupError::LaterProtocol { active })
 }
 
 fn undecodable(group: &str, why: &dyn std::fmt::Display) -> BackupError {

@@ -18,9 +18,9 @@ use qiang_engine::{Replica, codec, protocol};
 use qiang_storage::{Identity, OpenError, Options, Store};
 
 use super::format::{BackupError, Cut, Header, Reader};
-use super::place::{Place, check_empty};
+use super::staging::{StagingDir, check_empty};
 use super::{Contents, READ_BYTES, inspect};
-use crate::cluster::document::Cluster;
+use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC, check_dc};
 use crate::cluster::placement::{Placement, plan};
 use crate::cluster::state::MetaState;
@@ -28,7 +28,7 @@ use crate::legacy::old_logs::joined;
 use crate::log::group_id::{META_GROUP, name};
 use crate::log::log_store::encode_log_id;
 use crate::log::types::{Entry, LogId, StoredMembership, encode_entry};
-use crate::world::random_u64;
+use crate::runtime::random_u64;
 
 /// Who the restored cluster's only node is.
 #[derive(Debug, Clone)]
@@ -111,9 +111,9 @@ pub fn restore(path: &Path, options: &RestoreOptions) -> Result<Restored, Restor
     check_empty(&options.data_dir)?;
     let contents = inspect(path)?;
     let cluster_id = format!("{:016x}", random_u64());
-    let place = Place::make(&options.data_dir)?;
-    make_store(&place.unfinished(), path, &contents, &cluster_id, options)?;
-    place.finish()?;
+    let staging = StagingDir::make(&options.data_dir)?;
+    make_store(&staging.unfinished(), path, &contents, &cluster_id, options)?;
+    staging.finish()?;
     Ok(Restored {
         cluster_id,
         contents,
@@ -181,29 +181,29 @@ fn fill_store(
     let mut of_old_logs = Vec::new();
     while let Some(cut) = reader.next_group()? {
         let group = cut.group_id();
-        let wrong = |source: io::Error| RestoreError::Write {
+        let to_error = |source: io::Error| RestoreError::Write {
             group: name(group),
             source,
         };
         if group == META_GROUP {
-            let state = alone(contents, options.node_id, &options.info);
+            let state = single_node_state(contents, options.node_id, &options.info);
             let state = state.encode();
-            let begin = Beginning::new(&cut, options);
-            begin.write(store, &mut &state[..]).map_err(wrong)?;
+            let begin = GroupStart::new(&cut, options);
+            begin.write(store, &mut &state[..]).map_err(to_error)?;
         } else if contents.logs() == 1 {
-            let begin = Beginning::new(&cut, options);
-            begin.write(store, &mut reader).map_err(wrong)?;
+            let begin = GroupStart::new(&cut, options);
+            begin.write(store, &mut reader).map_err(to_error)?;
         } else {
             let replica = Replica::load(&mut reader, random_u64());
-            of_old_logs.push(replica.map_err(|error| wrong(io::Error::other(error)))?);
+            of_old_logs.push(replica.map_err(|error| to_error(io::Error::other(error)))?);
             if of_old_logs.len() == usize::from(contents.logs()) {
                 // The shards share one log from now on, which goes on behind all of theirs.
-                let joined = joined(std::mem::take(&mut of_old_logs)).map_err(wrong)?;
+                let joined = joined(std::mem::take(&mut of_old_logs)).map_err(to_error)?;
                 let cut = contents.last_cut(cut);
                 let mut state = Vec::new();
-                joined.save(&mut state).map_err(wrong)?;
-                let begin = Beginning::new(&cut, options);
-                begin.write(store, &mut &state[..]).map_err(wrong)?;
+                joined.save(&mut state).map_err(to_error)?;
+                let begin = GroupStart::new(&cut, options);
+                begin.write(store, &mut &state[..]).map_err(to_error)?;
             }
         }
     }
@@ -218,7 +218,7 @@ fn changed() -> BackupError {
 }
 
 /// The cluster's own state when `node_id` is all that is left of it.
-fn alone(contents: &Contents, node_id: u64, info: &NodeInfo) -> MetaState {
+fn single_node_state(contents: &Contents, node_id: u64, info: &NodeInfo) -> MetaState {
     let state = &contents.meta;
     let before = &state.cluster;
     let mut removed: BTreeSet<u64> = before.removed.clone();
@@ -244,7 +244,7 @@ fn alone(contents: &Contents, node_id: u64, info: &NodeInfo) -> MetaState {
 }
 
 /// How a group begins.
-struct Beginning<'a> {
+struct GroupStart<'a> {
     cut: &'a Cut,
     last: LogId,
     /// Above every term of the past.
@@ -252,10 +252,10 @@ struct Beginning<'a> {
     options: &'a RestoreOptions,
 }
 
-impl<'a> Beginning<'a> {
+impl<'a> GroupStart<'a> {
     fn new(cut: &'a Cut, options: &'a RestoreOptions) -> Self {
         let leader = |term, node_id| LeaderId { term, node_id };
-        Beginning {
+        GroupStart {
             cut,
             last: LogId {
                 leader_id: leader(cut.term, cut.leader),

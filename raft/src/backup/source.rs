@@ -11,10 +11,10 @@ use qiang_storage::{GroupLog, SnapshotDir, SnapshotReader, Store};
 use crate::log::group_id::SALES;
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, decode_log_id};
-use crate::snapshot::{self, Folding};
+use crate::snapshot::{self, ReplayState};
 
 /// What the state of the shards is made of.
-pub(super) struct Source {
+pub(super) struct ShardSource {
     log: GroupLog,
     /// The newest snapshot that is not past the cut.
     snapshot: Option<SnapshotReader>,
@@ -23,14 +23,14 @@ pub(super) struct Source {
     pub(super) cut: LogId,
 }
 
-impl Source {
+impl ShardSource {
     /// Opens what the shards' state at the log index `cut` is made of.
     pub(super) fn open(store: &Store, cut: u64) -> io::Result<Self> {
         let log = store.log(SALES).map_err(io::Error::other)?;
         let snapshot = newest_up_to(&store.snapshots(SALES), cut)?;
-        let from = snapshot::fold_from(&log, snapshot.as_ref().map(SnapshotReader::index))?;
+        let from = snapshot::replay_start(&log, snapshot.as_ref().map(SnapshotReader::index))?;
         let cut = log_id_at(&log, cut, snapshot.as_ref())?;
-        Ok(Source {
+        Ok(ShardSource {
             log,
             snapshot,
             from,
@@ -40,14 +40,14 @@ impl Source {
 
     /// Writes the shards' state at the cut.
     pub(super) fn write(self, out: &mut impl Write) -> io::Result<()> {
-        let mut folding = Folding::new(usize::from(SHARDS));
+        let mut state = ReplayState::new(usize::from(SHARDS));
         if let Some(mut reader) = self.snapshot {
-            folding.replica = snapshot::load(&mut reader)?;
+            state.replica = snapshot::load(&mut reader)?;
         }
         if self.from <= self.cut.index {
-            snapshot::fold(&mut folding, &self.log, self.from, self.cut.index)?;
+            snapshot::replay(&mut state, &self.log, self.from, self.cut.index)?;
         }
-        folding.replica.save(out)
+        state.replica.save(out)
     }
 }
 

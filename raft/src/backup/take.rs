@@ -14,20 +14,20 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::format::{Cut, Header, Writer};
-use super::source::Source;
-use crate::flows::keeper::make_snapshot;
+use super::source::ShardSource;
+use crate::flows::compactor::make_snapshot;
 use crate::group::status::GroupStatus;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES};
 use crate::log::types::LogId;
 use crate::node::Node;
+use crate::runtime::blocking;
 use crate::snapshot;
-use crate::world::blocking;
 
 /// How long this node may take to hear of what leaders have committed.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
 
 /// The pause between two looks whether it has.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Why no backup was begun; nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +41,7 @@ pub enum TakeError {
     /// Groups have no replica here.
     #[error(
         "this node holds no replica of {}, and a backup is taken from one node: ask one that holds every group{}",
-        .missing.join(", "), who(.others)
+        .missing.join(", "), suggest_nodes(.others)
     )]
     NotHeld {
         /// The groups.
@@ -65,7 +65,7 @@ pub enum TakeError {
     },
 }
 
-fn who(others: &[u64]) -> String {
+fn suggest_nodes(others: &[u64]) -> String {
     let others: Vec<String> = others
         .iter()
         .map(|id| node_number(*id).to_string())
@@ -78,7 +78,7 @@ fn who(others: &[u64]) -> String {
 }
 
 /// What people call a group in a sentence.
-fn called(group: GroupId) -> String {
+fn group_label(group: GroupId) -> String {
     if group == META_GROUP {
         "the meta group".to_owned()
     } else {
@@ -88,7 +88,7 @@ fn called(group: GroupId) -> String {
 
 fn unreadable(group: GroupId, source: impl Into<io::Error>) -> TakeError {
     TakeError::Read {
-        group: called(group),
+        group: group_label(group),
         source: source.into(),
     }
 }
@@ -97,7 +97,7 @@ fn unreadable(group: GroupId, source: impl Into<io::Error>) -> TakeError {
 /// however long it waits to be written.
 pub struct Backup {
     header: Header,
-    shards: Source,
+    shards: ShardSource,
     meta: SnapshotReader,
     _only_one: OwnedSemaphorePermit,
 }
@@ -115,13 +115,13 @@ impl Node {
             if Instant::now() >= until {
                 return Err(TakeError::NotFounded);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         self.check_holds_all()?;
         let reached = self.catch_up().await?;
         let meta = self.meta_snapshot(reached[&META_GROUP]).await?;
         let (groups, cut) = (self.groups().clone(), reached[&SALES]);
-        let shards = blocking(move || Source::open(&groups.store, cut)).await;
+        let shards = blocking(move || ShardSource::open(&groups.store, cut)).await;
         let shards = shards.and_then(|opened| opened);
         let shards = shards.map_err(|error| unreadable(SALES, error))?;
         let meta_cut = snapshot::read_meta(&meta)
@@ -154,15 +154,15 @@ impl Node {
         }
         let cluster = self.cluster();
         Err(TakeError::NotHeld {
-            missing: missing.into_iter().map(called).collect(),
+            missing: missing.into_iter().map(group_label).collect(),
             others: cluster.voters().to_vec(),
         })
     }
 
     fn committed_in(&self, group: GroupId) -> Result<u64, TakeError> {
         let raft = self.groups().raft(group);
-        let raft = raft.ok_or_else(|| TakeError::Behind(called(group)))?;
-        Ok(raft.look(|metrics| {
+        let raft = raft.ok_or_else(|| TakeError::Behind(group_label(group)))?;
+        Ok(raft.with_metrics(|metrics| {
             metrics
                 .local_committed
                 .map_or(0, |committed| committed.index)
@@ -173,13 +173,13 @@ impl Node {
     /// until this node knows that, too.
     async fn catch_up(&self) -> Result<BTreeMap<GroupId, u64>, TakeError> {
         let until = Instant::now() + CATCH_UP_WAIT;
-        let reached = self.ask_leaders(until).await?;
+        let reached = self.fetch_commit_indexes(until).await?;
         for (group, led) in &reached {
             while self.committed_in(*group)? < *led {
                 if Instant::now() >= until {
-                    return Err(TakeError::Behind(called(*group)));
+                    return Err(TakeError::Behind(group_label(*group)));
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(reached)
@@ -187,7 +187,10 @@ impl Node {
 
     /// Up to where every group is committed, as its leader says: one that decides has committed an
     /// entry of its own term, and so knows of everything that was committed before.
-    async fn ask_leaders(&self, until: Instant) -> Result<BTreeMap<GroupId, u64>, TakeError> {
+    async fn fetch_commit_indexes(
+        &self,
+        until: Instant,
+    ) -> Result<BTreeMap<GroupId, u64>, TakeError> {
         loop {
             let survey = self.survey().await;
             let mut led: BTreeMap<GroupId, u64> = BTreeMap::new();
@@ -203,23 +206,24 @@ impl Node {
                 return Ok(led);
             };
             if Instant::now() >= until {
-                return Err(TakeError::NoLeader(called(without)));
+                return Err(TakeError::NoLeader(group_label(without)));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// A snapshot of the cluster's own state that reaches up to `index` at least.
     async fn meta_snapshot(&self, index: u64) -> Result<SnapshotReader, TakeError> {
-        let behind = || TakeError::Behind(called(META_GROUP));
+        let behind = || TakeError::Behind(group_label(META_GROUP));
         let raft = self.groups().raft(META_GROUP).ok_or_else(behind)?;
-        let applied = || raft.look(|metrics| metrics.last_applied.map_or(0, |last| last.index));
+        let applied =
+            || raft.with_metrics(|metrics| metrics.last_applied.map_or(0, |last| last.index));
         let until = Instant::now() + CATCH_UP_WAIT;
         while applied() < index {
             if Instant::now() >= until {
                 return Err(behind());
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         let made = make_snapshot(self.groups(), META_GROUP, &raft, 0).await;
         made.map_err(|error| unreadable(META_GROUP, io::Error::other(error)))?;

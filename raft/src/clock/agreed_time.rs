@@ -17,15 +17,15 @@ use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use qiang_storage::node_number;
 use tokio::time::Instant;
 
-use crate::world::Clock;
+use crate::runtime::Clock;
 
 /// How long a jump of the wall clock must last to be followed, unless most clocks say the same.
 /// Longer than a slip of the hand or of a time service; and short, for a machine that was
 /// suspended is right to jump.
-pub const JUMP_BELIEVED_AFTER: Duration = Duration::from_secs(10);
+pub const CLOCK_JUMP_ACCEPTED_AFTER: Duration = Duration::from_secs(10);
 
 /// How long what a node said of its clock is fresh: longer than a restart or a pause of that node.
-const READING_LASTS: Duration = Duration::from_secs(10);
+const READING_TTL: Duration = Duration::from_secs(10);
 
 /// The time. Clones share it.
 #[derive(Debug, Clone)]
@@ -49,7 +49,7 @@ struct Clocks {
     jump: Option<Reading>,
     others: BTreeMap<u64, Reading>,
     /// Nodes whose clocks the log has called wrong.
-    wrong: BTreeSet<u64>,
+    to_error: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -71,7 +71,7 @@ impl AgreedTime {
                 own,
                 jump: None,
                 others: BTreeMap::new(),
-                wrong: BTreeSet::new(),
+                to_error: BTreeSet::new(),
             }),
         }))
     }
@@ -95,14 +95,14 @@ impl AgreedTime {
 
     /// Notes that the clock of another node showed `shown` at some moment since `asked_at`. Of all
     /// such moments the one is taken that makes it differ least: a slow answer accuses no clock.
-    pub fn note(&self, node: u64, shown: UnixMs, asked_at: Instant) {
+    pub fn record(&self, node: u64, reported: UnixMs, requested_at: Instant) {
         let at = Instant::now();
-        let origin_if = |moment| shown.0.cast_signed().saturating_sub(self.age_ms(moment));
+        let origin_if = |moment| reported.0.cast_signed().saturating_sub(self.age_ms(moment));
         let agreed = self.0.agreed.load(Ordering::Relaxed);
-        let origin = agreed.clamp(origin_if(at), origin_if(asked_at));
+        let origin = agreed.clamp(origin_if(at), origin_if(requested_at));
         let mut clocks = self.lock();
         clocks.others.insert(node, Reading { origin, at });
-        self.0.agreed.store(clocks.middle(), Ordering::Relaxed);
+        self.0.agreed.store(clocks.median(), Ordering::Relaxed);
     }
 
     /// Looks at the wall clock, and tells the log which clocks are wrong. Called with every beat.
@@ -122,30 +122,30 @@ impl AgreedTime {
         }
         let wall = self.wall_origin();
         clocks.follow(wall);
-        self.0.agreed.store(clocks.middle(), Ordering::Relaxed);
+        self.0.agreed.store(clocks.median(), Ordering::Relaxed);
         let offsets = self.offsets_of(&clocks, wall);
-        clocks.tell(&offsets);
+        clocks.log_skew(&offsets);
     }
 
     /// Forgets the clocks of nodes that are no longer members.
-    pub fn keep(&self, is_member: impl Fn(u64) -> bool) {
+    pub fn retain(&self, is_member: impl Fn(u64) -> bool) {
         self.lock().others.retain(|node, _| is_member(*node));
     }
 
     /// How much earlier it is by half of the clocks, in milliseconds, where these disagree with the
     /// other half.
-    pub fn doubt_ms(&self) -> u64 {
+    pub fn uncertainty_ms(&self) -> u64 {
         let clocks = self.lock();
-        let ([earlier, _], middle) = (clocks.middle_two(), clocks.middle());
-        if agree(middle, earlier) {
+        let ([earlier, _], median) = (clocks.median_pair(), clocks.median());
+        if agree(median, earlier) {
             0
         } else {
-            middle.abs_diff(earlier)
+            median.abs_diff(earlier)
         }
     }
 
     /// Whether it is known what the clock of a node shows.
-    pub fn has_heard(&self, node: u64) -> bool {
+    pub fn has_reading(&self, node: u64) -> bool {
         node == self.0.node_id || self.lock().others.contains_key(&node)
     }
 
@@ -183,7 +183,7 @@ impl AgreedTime {
 
 impl Reading {
     fn is_fresh(&self) -> bool {
-        self.at.elapsed() < READING_LASTS
+        self.at.elapsed() < READING_TTL
     }
 }
 
@@ -192,10 +192,10 @@ impl Clocks {
     fn follow(&mut self, wall: i64) {
         let same = self.jump.take().filter(|jump| agree(wall, jump.origin));
         let at = same.map_or_else(Instant::now, |jump| jump.at);
-        let is_believed = agree(wall, self.own)
-            || agree(wall, self.middle())
-            || at.elapsed() >= JUMP_BELIEVED_AFTER;
-        if !is_believed {
+        let is_accepted = agree(wall, self.own)
+            || agree(wall, self.median())
+            || at.elapsed() >= CLOCK_JUMP_ACCEPTED_AFTER;
+        if !is_accepted {
             self.jump = Some(Reading { origin: wall, at });
             return;
         }
@@ -206,13 +206,13 @@ impl Clocks {
     }
 
     /// This node's origin, moved as far as more than half of all clocks say that it is wrong.
-    fn middle(&self) -> i64 {
-        let [earlier, later] = self.middle_two();
+    fn median(&self) -> i64 {
+        let [earlier, later] = self.median_pair();
         self.own.clamp(earlier, later)
     }
 
     /// The origins in the middle of all: of an odd number the same one twice.
-    fn middle_two(&self) -> [i64; 2] {
+    fn median_pair(&self) -> [i64; 2] {
         let others = self.others.values().map(|reading| reading.origin);
         let mut origins: Vec<i64> = others.chain([self.own]).collect();
         origins.sort_unstable();
@@ -221,17 +221,17 @@ impl Clocks {
     }
 
     /// Logs a clock that has become wrong, and one that is well within the tolerance again.
-    fn tell(&mut self, offsets: &BTreeMap<u64, i64>) {
-        self.wrong.retain(|node| offsets.contains_key(node));
+    fn log_skew(&mut self, offsets: &BTreeMap<u64, i64>) {
+        self.to_error.retain(|node| offsets.contains_key(node));
         for (&id, &ahead_ms) in offsets {
             let node = node_number(id);
-            if !agree(ahead_ms, 0) && self.wrong.insert(id) {
+            if !agree(ahead_ms, 0) && self.to_error.insert(id) {
                 tracing::warn!(
                     node,
                     ahead_ms,
                     "a clock differs from the time that this node decides by: see to the time service of its machine"
                 );
-            } else if agree(ahead_ms.saturating_mul(2), 0) && self.wrong.remove(&id) {
+            } else if agree(ahead_ms.saturating_mul(2), 0) && self.to_error.remove(&id) {
                 tracing::info!(node, "a clock differs no more");
             }
         }

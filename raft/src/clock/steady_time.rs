@@ -14,17 +14,17 @@ use std::time::Duration;
 use qiang_engine::UnixMs;
 use tokio::time::Instant;
 
-use crate::world::blocking;
+use crate::runtime::blocking;
 
 /// Where it is kept in the data directory, in milliseconds of Unix time.
 const FILE: &str = "steady-time";
 
-/// How often it is written down: often enough that a restart costs nothing, see [`BELIEVED`].
+/// How often it is written down: often enough that a restart costs nothing, see [`TOLERANCE`].
 const SAVE_EVERY: Duration = Duration::from_mins(10);
 
 /// A wall clock that differs by no more than this is right: nodes restart, machines are suspended
 /// for a moment, and clocks are set. It is little beside the time that anything is kept.
-const BELIEVED: Duration = Duration::from_hours(1);
+const TOLERANCE: Duration = Duration::from_hours(1);
 
 /// The start of 2026, in milliseconds. A clock that shows an earlier time than there is any data of
 /// is not set yet, as on machines that have none of their own while they are off.
@@ -32,7 +32,7 @@ pub const EARLIEST: UnixMs = UnixMs(1_767_225_600_000);
 
 /// How long the wall clock must have been behind to be right after all, as where it was ahead when
 /// the directory was made. Some machines start with a clock that is years behind for a moment.
-const BEHIND_FOR: Duration = Duration::from_hours(24);
+const BEHIND_ACCEPTED_AFTER: Duration = Duration::from_hours(24);
 
 /// Steady time. Clones share it.
 #[derive(Debug, Clone)]
@@ -81,28 +81,28 @@ fn ms(duration: Duration) -> u64 {
 
 /// Keeps steady time: compares it with the wall clock, and writes it down.
 #[derive(Debug)]
-pub struct Timekeeper {
+pub struct SteadyTimeUpdater {
     time: SteadyTime,
     dir: PathBuf,
     behind_since: Option<Instant>,
     saved_at: Option<Instant>,
 }
 
-impl Timekeeper {
+impl SteadyTimeUpdater {
     /// Goes on from where steady time stood in this data directory. One that has none yet begins
     /// with what the wall clock shows.
     pub fn new(dir: &Path, wall: UnixMs) -> Self {
         let known = fs::read_to_string(dir.join(FILE)).ok();
         let known = known.and_then(|text| text.trim().parse().ok()).map(UnixMs);
-        let mut keeper = Timekeeper {
+        let mut updater = SteadyTimeUpdater {
             time: SteadyTime::from(known.unwrap_or(wall)),
             dir: dir.to_owned(),
             behind_since: None,
             saved_at: None,
         };
-        keeper.compare(wall);
-        let ahead_ms = keeper.time.ahead_ms(wall);
-        if ahead_ms > ms(BELIEVED) {
+        updater.compare(wall);
+        let ahead_ms = updater.time.ahead_ms(wall);
+        if ahead_ms > ms(TOLERANCE) {
             tracing::warn!(
                 hours = ahead_ms / ms(Duration::from_hours(1)),
                 file = %dir.join(FILE).display(),
@@ -110,7 +110,7 @@ impl Timekeeper {
                  if the clock is right, as after a long stop, stop the node, delete the file and start it again"
             );
         }
-        keeper
+        updater
     }
 
     /// What it keeps.
@@ -119,7 +119,7 @@ impl Timekeeper {
     }
 
     /// To be called every few seconds.
-    pub async fn look(&mut self, wall: UnixMs) {
+    pub async fn update(&mut self, wall: UnixMs) {
         self.compare(wall);
         if self.saved_at.is_some_and(|at| at.elapsed() < SAVE_EVERY) {
             return;
@@ -135,11 +135,11 @@ impl Timekeeper {
 
     fn compare(&mut self, wall: UnixMs) {
         let known = self.time.now();
-        let is_right = wall.0.abs_diff(known.0) <= ms(BELIEVED) || known < EARLIEST;
+        let is_right = wall.0.abs_diff(known.0) <= ms(TOLERANCE) || known < EARLIEST;
         let behind_since = (wall < known && !is_right)
             .then(|| *self.behind_since.get_or_insert_with(Instant::now));
         self.behind_since = behind_since;
-        if is_right || behind_since.is_some_and(|since| since.elapsed() >= BEHIND_FOR) {
+        if is_right || behind_since.is_some_and(|since| since.elapsed() >= BEHIND_ACCEPTED_AFTER) {
             self.time.set(wall);
         }
     }
@@ -164,59 +164,59 @@ mod tests {
 
     /// Shows the keeper a wall clock that is so far ahead, every hour for so many hours; how far
     /// steady time has gone since `BEGAN`.
-    async fn runs(keeper: &mut Timekeeper, hours: u64, ahead: i64) -> u64 {
+    async fn runs(updater: &mut SteadyTimeUpdater, hours: u64, ahead: i64) -> u64 {
         for _ in 0..hours {
             tokio::time::advance(Duration::from_hours(1)).await;
-            let right = BEGAN + ms(keeper.time.began.elapsed());
-            keeper
-                .look(UnixMs(right.saturating_add_signed(ahead)))
+            let right = BEGAN + ms(updater.time.began.elapsed());
+            updater
+                .update(UnixMs(right.saturating_add_signed(ahead)))
                 .await;
         }
-        keeper.time.now().0 - BEGAN
+        updater.time.now().0 - BEGAN
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_is_ahead_makes_nothing_older_however_long_it_is() {
         let dir = tempfile::tempdir().unwrap();
-        let mut keeper = Timekeeper::new(dir.path(), UnixMs(BEGAN));
+        let mut updater = SteadyTimeUpdater::new(dir.path(), UnixMs(BEGAN));
         let days = |days: u64| i64::try_from(days * DAY).unwrap();
-        assert_eq!(runs(&mut keeper, 24, 0).await, DAY);
-        assert_eq!(runs(&mut keeper, 240, days(100)).await, 11 * DAY);
+        assert_eq!(runs(&mut updater, 24, 0).await, DAY);
+        assert_eq!(runs(&mut updater, 240, days(100)).await, 11 * DAY);
         let wall = UnixMs(BEGAN + 111 * DAY);
-        assert_eq!(keeper.time.before(wall, DAY), UnixMs(BEGAN + 10 * DAY));
-        assert_eq!(keeper.time.ahead_ms(wall), 100 * DAY);
+        assert_eq!(updater.time.before(wall, DAY), UnixMs(BEGAN + 10 * DAY));
+        assert_eq!(updater.time.ahead_ms(wall), 100 * DAY);
         // Neither does a restart help it.
-        let mut keeper = Timekeeper::new(dir.path(), wall);
-        assert_eq!(keeper.time.now(), UnixMs(BEGAN + 11 * DAY));
+        let mut updater = SteadyTimeUpdater::new(dir.path(), wall);
+        assert_eq!(updater.time.now(), UnixMs(BEGAN + 11 * DAY));
         // The clock is set right.
-        keeper.look(UnixMs(BEGAN + 11 * DAY + HOUR / 2)).await;
-        assert_eq!(keeper.time.now(), UnixMs(BEGAN + 11 * DAY + HOUR / 2));
+        updater.update(UnixMs(BEGAN + 11 * DAY + HOUR / 2)).await;
+        assert_eq!(updater.time.now(), UnixMs(BEGAN + 11 * DAY + HOUR / 2));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_is_behind_for_a_moment_sets_nothing_back_and_one_that_stays_so_is_right()
     {
         let dir = tempfile::tempdir().unwrap();
-        let mut keeper = Timekeeper::new(dir.path(), UnixMs(BEGAN));
+        let mut updater = SteadyTimeUpdater::new(dir.path(), UnixMs(BEGAN));
         let year = i64::try_from(365 * DAY).unwrap();
-        assert_eq!(runs(&mut keeper, 12, -year).await, DAY / 2);
+        assert_eq!(runs(&mut updater, 12, -year).await, DAY / 2);
         assert_eq!(
-            keeper.time.before(UnixMs(BEGAN - DAY), DAY),
+            updater.time.before(UnixMs(BEGAN - DAY), DAY),
             UnixMs(BEGAN - 2 * DAY)
         );
-        assert_eq!(runs(&mut keeper, 12, 0).await, DAY);
+        assert_eq!(runs(&mut updater, 12, 0).await, DAY);
         for _ in 0..26 {
             tokio::time::advance(Duration::from_hours(1)).await;
-            keeper.look(UnixMs(BEGAN - 365 * DAY)).await;
+            updater.update(UnixMs(BEGAN - 365 * DAY)).await;
         }
-        assert_eq!(keeper.time.now(), UnixMs(BEGAN - 365 * DAY));
+        assert_eq!(updater.time.now(), UnixMs(BEGAN - 365 * DAY));
     }
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_was_not_set_at_the_first_start_is_no_beginning() {
         let dir = tempfile::tempdir().unwrap();
-        let mut keeper = Timekeeper::new(dir.path(), UnixMs(1_000));
-        keeper.look(UnixMs(3_000)).await;
-        keeper.look(UnixMs(BEGAN)).await;
-        assert_eq!(keeper.time.now(), UnixMs(BEGAN));
+        let mut updater = SteadyTimeUpdater::new(dir.path(), UnixMs(1_000));
+        updater.update(UnixMs(3_000)).await;
+        updater.update(UnixMs(BEGAN)).await;
+        assert_eq!(updater.time.now(), UnixMs(BEGAN));
     }
 }

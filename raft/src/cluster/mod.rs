@@ -1,7 +1,7 @@
 //! The cluster as it should be, and the configuration: values, and what decides how they change.
 
-pub mod document;
+pub mod desired_state;
 pub mod member;
-pub mod newcomers;
+pub mod number_reservations;
 pub mod placement;
 pub mod state;

@@ -12,7 +12,7 @@ use qiang_engine::UnixMs;
 use qiang_engine::codec::{self, DECODED_BYTES_MAX, DecodeError};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::document::Cluster;
+use crate::cluster::desired_state::Cluster;
 
 /// Versions of the configuration that are kept for `history` and `rollback`.
 const HISTORY_MAX: usize = 100;
@@ -51,7 +51,7 @@ pub enum MetaCommand {
     PutCluster { next: Cluster },
     /// Every node knows this protocol: it is spoken from now on, and what it can say may be
     /// written.
-    Speak { protocol: u16 },
+    SetProtocol { protocol: u16 },
 }
 
 impl MetaCommand {
@@ -61,8 +61,8 @@ impl MetaCommand {
 
     /// The command in the entry at `index`.
     pub fn decode(index: u64, payload: &[u8]) -> io::Result<Self> {
-        let wrong = |error| io::Error::other(format!("meta log entry {index}: {error}"));
-        codec::decode(payload).map_err(wrong)
+        let to_error = |error| io::Error::other(format!("meta log entry {index}: {error}"));
+        codec::decode(payload).map_err(to_error)
     }
 }
 
@@ -167,7 +167,7 @@ impl MetaState {
                 self.cluster = Arc::new(next);
                 EntryOutcome::Done(current + 1)
             }
-            MetaCommand::Speak { protocol } => {
+            MetaCommand::SetProtocol { protocol } => {
                 self.protocol = self.protocol.max(protocol);
                 EntryOutcome::Done(protocol.into())
             }

@@ -18,23 +18,25 @@ use tokio::time::Instant;
 
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::steady_time::SteadyTime;
-use crate::commands::board::Board;
-use crate::commands::proposal::Proposal;
+use crate::commands::proposal::propose;
+use crate::commands::read_view::ReadView;
 use crate::group::shard_group::ShardGroup;
 use crate::group::status::{members, raft_status};
 use crate::lease::liveness::Lease;
 use crate::log::types::LogId;
 use crate::mailbox::LogEvent;
-use crate::mailbox::question::{Asked, Reply};
+use crate::mailbox::command_batch::{CommandSlice, ReplySender};
 use crate::options::PolicyCell;
-use crate::world::{HoldUps, Random, is_simulated, random_u64, room, sleep_to_beat, spawn};
+use crate::runtime::{
+    InjectedDelays, Random, capacity, is_simulated, random_u64, sleep_to_tick, spawn,
+};
 
 /// Log events and commands taken in one round, so that a busy actor lets other tasks run.
 const ROUND_EVENTS_MAX: usize = 1024;
 
 /// How long an actor sleeps at most: deadlines are looked at this often, and a tenth of a second is
 /// little beside the second that they are promised within.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often an actor looks at ends of promotions and retention.
 const CHORES_INTERVAL: Duration = Duration::from_millis(200);
@@ -51,12 +53,12 @@ const CUT_OFF_AFTER: Duration = Duration::from_millis(500);
 
 /// How long a node that leads right after its start waits for the clocks of the other voters. They
 /// have just elected it, so they answer within a beat; this only bounds the wait.
-const CLOCKS_HEARD_WITHIN: Duration = Duration::from_secs(2);
+const CLOCK_READINGS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What the actor works with, beside its group.
 #[derive(Clone)]
 pub struct ActorContext {
-    pub board: Board,
+    pub read_view: ReadView,
     pub policy: PolicyCell,
     /// How long a quorum's answer is trusted.
     pub lease: Lease,
@@ -71,14 +73,14 @@ pub struct ActorContext {
 /// An actor in its place: with its mailbox, its group and the node around it.
 pub struct ActorTask {
     group: Arc<ShardGroup>,
-    around: ActorContext,
+    context: ActorContext,
     /// Absent once its shards were stopped.
-    actor: Option<Actor<Reply>>,
+    actor: Option<Actor<ReplySender>>,
     /// The blank entry that this node's present leadership began with.
     leadership: Option<LogId>,
-    effects: Vec<Effect<Reply>>,
+    effects: Vec<Effect<ReplySender>>,
     /// Commands about to be decided.
-    next: Vec<Asked>,
+    next: Vec<CommandSlice>,
     /// Log events, and commands, taken in one round.
     round_max: usize,
     chores_at: Instant,
@@ -89,7 +91,7 @@ pub struct ActorTask {
     first_stint_at: Option<Instant>,
     /// Delays that a simulation draws. Without one only `end_round` does anything: it lets others
     /// go first, so that commands that come together are decided together.
-    hold_ups: HoldUps,
+    injected_delays: InjectedDelays,
 }
 
 /// Why the shards of a group are stopped on this node.
@@ -110,17 +112,17 @@ pub async fn run_actor_task(mut task: ActorTask, stop: Arc<AtomicBool>) {
     let mailbox = task.group.mailbox.clone();
     while !stop.load(Ordering::Acquire) {
         if !task.run_round().await {
-            mailbox.stirred().await;
+            mailbox.wakeup().await;
         }
         task.end_round().await;
     }
-    task.give_up();
+    task.shut_down();
 }
 
-/// Has the actor look around at least every [`LOOK_INTERVAL`], until `stop`.
-pub async fn run_clockwork(group: Arc<ShardGroup>, stop: Arc<AtomicBool>) {
+/// Has the actor look around at least every [`POLL_INTERVAL`], until `stop`.
+pub async fn run_ticker(group: Arc<ShardGroup>, stop: Arc<AtomicBool>) {
     while !stop.load(Ordering::Acquire) {
-        sleep_to_beat(LOOK_INTERVAL).await;
+        sleep_to_tick(POLL_INTERVAL).await;
         group.mailbox.wake();
     }
 }
@@ -141,22 +143,22 @@ impl Drop for AbortOnPanic {
 }
 
 impl ActorTask {
-    pub fn new(group: Arc<ShardGroup>, around: ActorContext) -> Self {
+    pub fn new(group: Arc<ShardGroup>, context: ActorContext) -> Self {
         let now = Instant::now();
         let actor = new_actor(&group);
         ActorTask {
             group,
-            around,
+            context,
             actor: Some(actor),
             leadership: None,
             effects: Vec::new(),
             next: Vec::with_capacity(PREFETCH_MAX),
-            round_max: room(ROUND_EVENTS_MAX),
+            round_max: capacity(ROUND_EVENTS_MAX),
             chores_at: now,
             cut_off_since: None,
             blank_at: now + BLANK_INTERVAL,
             first_stint_at: None,
-            hold_ups: HoldUps::new(),
+            injected_delays: InjectedDelays::new(),
         }
     }
 
@@ -178,11 +180,11 @@ impl ActorTask {
         }
     }
 
-    async fn run_actor(&mut self, actor: &mut Actor<Reply>) -> Result<bool, StopReason> {
-        let heard = self.hear_log(actor)?;
-        self.hold_ups.before_deciding().await;
-        if self.around.waits_for_clocks && actor.deciding() {
-            self.around.waits_for_clocks = self.lacks_clocks();
+    async fn run_actor(&mut self, actor: &mut Actor<ReplySender>) -> Result<bool, StopReason> {
+        let had_events = self.handle_log_events(actor)?;
+        self.injected_delays.before_deciding().await;
+        if self.context.waits_for_clocks && actor.deciding() {
+            self.context.waits_for_clocks = self.lacks_clocks();
         }
         let worked = if self.takes_turn(actor) {
             self.cut_off_since = None;
@@ -197,26 +199,26 @@ impl ActorTask {
         actor.take_effects(&mut self.effects);
         let acted = !self.effects.is_empty();
         // Readers of flows must not be behind an answer.
-        self.group.show(actor);
+        self.group.publish(actor);
         if acted {
-            self.hold_ups.before_acting().await;
+            self.injected_delays.before_acting().await;
         }
-        self.act();
+        self.apply_effects();
         // Whoever refuses from the board must not find it as it was before this stint.
-        let decides = actor.deciding() && !self.around.waits_for_clocks;
+        let decides = actor.deciding() && !self.context.waits_for_clocks;
         let leadership = self.leadership.filter(|_| decides);
         self.group
             .show_stint_term(leadership.map(|leadership| leadership.leader_id.term));
         actor.renew_filters();
         let waits = self.takes_turn(actor) && !self.group.mailbox.idle();
-        Ok(heard || worked || acted || waits)
+        Ok(had_events || worked || acted || waits)
     }
 
     /// Whether the actor is to decide what waits. With its window full it sleeps until the log
     /// speaks, and so it does, or until more comes, while a turn does not pay.
-    fn takes_turn(&self, actor: &Actor<Reply>) -> bool {
+    fn takes_turn(&self, actor: &Actor<ReplySender>) -> bool {
         let paused = self.group.paused.load(Ordering::Acquire);
-        let waits = paused || self.around.waits_for_clocks;
+        let waits = paused || self.context.waits_for_clocks;
         actor.ready() && !waits && actor.pays(self.group.mailbox.depth())
     }
 
@@ -224,44 +226,47 @@ impl ActorTask {
     /// wrong since its machine was switched on.
     fn lacks_clocks(&mut self) -> bool {
         let since = *self.first_stint_at.get_or_insert_with(Instant::now);
-        let voters = self.group.look(|metrics| members(metrics).0);
+        let voters = self.group.with_metrics(|metrics| members(metrics).0);
         let voters = voters.unwrap_or_default();
-        let heard = |voter: &&u64| self.around.clock.has_heard(**voter);
+        let has_reading = |voter: &&u64| self.context.clock.has_reading(**voter);
         // It takes two to overrule one.
         let needed = (voters.len() / 2 + 1).max(3).min(voters.len());
-        voters.iter().filter(heard).count() < needed && since.elapsed() < CLOCKS_HEARD_WITHIN
+        voters.iter().filter(has_reading).count() < needed
+            && since.elapsed() < CLOCK_READINGS_TIMEOUT
     }
 
     /// Takes what the log has to say.
-    fn hear_log(&mut self, actor: &mut Actor<Reply>) -> Result<bool, Fatal> {
-        let mut heard = false;
+    fn handle_log_events(&mut self, actor: &mut Actor<ReplySender>) -> Result<bool, Fatal> {
+        let mut had_events = false;
         for _ in 0..self.round_max {
             let Some(event) = self.group.mailbox.take_log() else {
                 break;
             };
-            heard = true;
-            self.group.note(&event);
+            had_events = true;
+            self.group.record_event(&event);
             match event {
                 LogEvent::Batch { index, bytes } => actor.handle_batch(index, &bytes)?,
-                LogEvent::Blank { index, leader } => self.hear_blank(actor, index, leader)?,
+                LogEvent::Blank { index, leader } => {
+                    self.handle_blank_entry(actor, index, leader)?;
+                }
                 LogEvent::Other { index } => actor.handle_other(index),
                 LogEvent::Snapshot { index, replica } => actor.handle_snapshot(index, *replica)?,
                 LogEvent::Refused { tag } => actor.handle_refused(tag)?,
                 LogEvent::Unknown { tag } => actor.handle_unknown(tag),
-                LogEvent::Reset => self.begin_anew(actor),
+                LogEvent::Reset => self.reset(actor),
             }
         }
-        Ok(heard)
+        Ok(had_events)
     }
 
     /// The group was stopped on this node: whoever waits learns that the outcome is unknown, and
     /// the actor begins from nothing.
-    fn begin_anew(&mut self, actor: &mut Actor<Reply>) {
+    fn reset(&mut self, actor: &mut Actor<ReplySender>) {
         let old = std::mem::replace(actor, new_actor(&self.group));
         self.effects.extend(old.abandon());
         self.leadership = None;
         self.group.set_stopped(None);
-        self.around.board.clear();
+        self.context.read_view.clear();
     }
 
     /// After a fault: commands are refused and the log is not heard, until the group begins anew.
@@ -271,18 +276,18 @@ impl ActorTask {
             any = true;
             if matches!(event, LogEvent::Reset) {
                 let mut actor = new_actor(&self.group);
-                self.begin_anew(&mut actor);
+                self.reset(&mut actor);
                 self.actor = Some(actor);
                 return any;
             }
         }
-        self.leave_to_others();
+        self.shut_down_raft();
         any
     }
 
     /// Ends this node's part in the group's Raft: it would be elected and decide nothing. While the
     /// log is read at a start, Raft does not run yet, so this is asked again until it does.
-    fn leave_to_others(&self) {
+    fn shut_down_raft(&self) {
         if self.group.is_alive()
             && let Some(raft) = self.group.raft()
         {
@@ -293,9 +298,9 @@ impl ActorTask {
     /// A blank entry of this node's own leadership begins a stint. A further one of the
     /// same leadership, while that stint is under way, says nothing: what is pending
     /// lies in the same term and lives.
-    fn hear_blank(
+    fn handle_blank_entry(
         &mut self,
-        actor: &mut Actor<Reply>,
+        actor: &mut Actor<ReplySender>,
         index: u64,
         leader: Option<LogId>,
     ) -> Result<(), Fatal> {
@@ -309,9 +314,9 @@ impl ActorTask {
     }
 
     /// Decides what waits, and then what the time brings.
-    fn run_turn(&mut self, actor: &mut Actor<Reply>) -> Result<bool, Fatal> {
-        let policy = self.around.policy.get();
-        let now = self.around.clock.now();
+    fn run_turn(&mut self, actor: &mut Actor<ReplySender>) -> Result<bool, Fatal> {
+        let policy = self.context.policy.get();
+        let now = self.context.clock.now();
         let moment = DecisionContext {
             now,
             default_rate: policy.default_rate,
@@ -328,10 +333,10 @@ impl ActorTask {
             }
             commands += next;
             if next > 1 {
-                actor.prefetch(self.next.iter().flat_map(Asked::commands));
+                actor.prefetch(self.next.iter().flat_map(CommandSlice::commands));
             }
-            for asked in self.next.drain(..) {
-                asked.decide(|place, command, reply| {
+            for slice in self.next.drain(..) {
+                slice.decide(|place, command, reply| {
                     is_full |= actor.split_turn();
                     actor.handle_command(place, command, reply)
                 })?;
@@ -344,11 +349,11 @@ impl ActorTask {
             commands += search.len();
             search.decide(|place, command, reply| actor.handle_command(place, command, reply))?;
         }
-        actor.run_deadlines(self.around.clock.doubt_ms())?;
+        actor.run_deadlines(self.context.clock.uncertainty_ms())?;
         if self.chores_at <= Instant::now() {
             self.chores_at = Instant::now() + CHORES_INTERVAL;
-            actor.undo_early_ends(self.around.steady_time.now())?;
-            let ahead_ms = self.around.steady_time.ahead_ms(now);
+            actor.undo_early_ends(self.context.steady_time.now())?;
+            let ahead_ms = self.context.steady_time.ahead_ms(now);
             let closed_ms = policy.order_retention_ms;
             let is_behind = actor.run_chores(Retention {
                 closed_ms: closed_ms.saturating_add(ahead_ms),
@@ -378,11 +383,11 @@ impl ActorTask {
     fn take_commands(&mut self) -> usize {
         let mut count = 0;
         while count < PREFETCH_MAX {
-            let Some(asked) = self.group.mailbox.take_commands() else {
+            let Some(slice) = self.group.mailbox.take_commands() else {
                 break;
             };
-            count += asked.len();
-            self.next.push(asked);
+            count += slice.len();
+            self.next.push(slice);
         }
         count
     }
@@ -393,7 +398,8 @@ impl ActorTask {
     fn has_lease(&self) -> bool {
         self.leadership.is_some_and(|leadership| {
             let term = leadership.leader_id.term;
-            self.group.is_vouched_for(term, self.around.lease.get())
+            self.group
+                .is_confirmed_leader(term, self.context.lease.get())
         })
     }
 
@@ -408,12 +414,12 @@ impl ActorTask {
     }
 
     async fn end_round(&mut self) {
-        let (group, lease) = (&self.group, self.around.lease.get());
+        let (group, lease) = (&self.group, self.context.lease.get());
         let leads_without_lease = || {
-            let status = group.look(|metrics| raft_status(metrics, lease));
+            let status = group.with_metrics(|metrics| raft_status(metrics, lease));
             status.is_some_and(|status| status.leads && !status.has_quorum)
         };
-        self.hold_ups.end_round(leads_without_lease).await;
+        self.injected_delays.end_round(leads_without_lease).await;
     }
 
     /// A leader that may not decide asks for a blank entry, from which on it may: after a refused
@@ -443,23 +449,17 @@ impl ActorTask {
         Ok(())
     }
 
-    fn act(&mut self) {
+    fn apply_effects(&mut self) {
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             match effect {
                 Effect::Reply { to, result } => to.send(result),
                 Effect::Propose { tag, bytes } => {
-                    let leadership = self.leadership;
-                    let proposal = Proposal {
-                        leadership,
-                        tag,
-                        bytes,
-                    };
-                    proposal.hand_over(&self.group);
+                    propose(&self.group, self.leadership, tag, bytes);
                 }
                 Effect::Publish(changes) => changes
                     .into_iter()
-                    .for_each(|change| self.around.board.publish(change)),
+                    .for_each(|change| self.context.read_view.publish(change)),
             }
         }
         // Empty again, and as large as a turn needs.
@@ -468,24 +468,24 @@ impl ActorTask {
 
     /// Stops the group's shards on this node, loudly. Its state in memory
     /// cannot be trusted; the log can.
-    fn stop(&mut self, actor: Actor<Reply>, why: &str) {
+    fn stop(&mut self, actor: Actor<ReplySender>, why: &str) {
         tracing::error!(
             why,
             "the shards stopped: restart the node to recover them from their flows"
         );
         self.group.set_stopped(Some(why.to_owned()));
         self.effects = actor.abandon();
-        self.act();
+        self.apply_effects();
         self.group.deciding.store(false, Ordering::Relaxed);
         self.group.show_stint_term(None);
-        self.leave_to_others();
+        self.shut_down_raft();
     }
 
     /// The node is stopping: whoever still waits is answered.
-    fn give_up(&mut self) {
+    fn shut_down(&mut self) {
         if let Some(actor) = self.actor.take() {
             self.effects = actor.abandon();
-            self.act();
+            self.apply_effects();
         }
         self.refuse_all();
     }
@@ -496,7 +496,7 @@ impl ActorTask {
     }
 }
 
-fn new_actor(group: &ShardGroup) -> Actor<Reply> {
+fn new_actor(group: &ShardGroup) -> Actor<ReplySender> {
     let replica = Replica::new(usize::from(SHARDS), random_u64());
     Actor::new(replica, 0, group.met.clone())
 }
@@ -505,8 +505,8 @@ fn new_actor(group: &ShardGroup) -> Actor<Reply> {
 fn refuse_waiting(group: &ShardGroup) -> bool {
     let mut any = false;
     let mailbox = &group.mailbox;
-    while let Some(asked) = mailbox.take_commands().or_else(|| mailbox.take_search()) {
-        asked.refuse(&Refusal::Unavailable);
+    while let Some(slice) = mailbox.take_commands().or_else(|| mailbox.take_search()) {
+        slice.refuse(&Refusal::Unavailable);
         any = true;
     }
     any

@@ -14,9 +14,9 @@ use qiang_engine::{Command, Place, PromotionId, Replica, UnixMs};
 use super::*;
 use crate::log::group_id::SALES;
 use crate::mailbox::Mailbox;
-use crate::mailbox::question::Question;
+use crate::mailbox::command_batch::CommandBatch;
 use crate::options::{Policy, Timing};
-use crate::world::Clock;
+use crate::runtime::Clock;
 
 fn task() -> ActorTask {
     let policy = Policy {
@@ -25,8 +25,8 @@ fn task() -> ActorTask {
         order_retention_ms: 1,
         flow_retention_ms: 1,
     };
-    let around = ActorContext {
-        board: Board::default(),
+    let context = ActorContext {
+        read_view: ReadView::default(),
         policy: PolicyCell::new(policy),
         lease: Lease::of(Timing { election_ms_min: 0 }),
         clock: AgreedTime::new(1, Clock::default()),
@@ -34,7 +34,7 @@ fn task() -> ActorTask {
         steady_time: SteadyTime::from(Clock::default().now()),
     };
     let mailbox = Mailbox::new();
-    ActorTask::new(Arc::new(ShardGroup::new(mailbox)), around)
+    ActorTask::new(Arc::new(ShardGroup::new(mailbox)), context)
 }
 
 #[tokio::test]
@@ -53,7 +53,11 @@ async fn who_cannot_read_an_entry_when_it_starts_does_not_lead() {
     assert!(task.group.stopped().is_some());
     // Raft is there only when all that was committed has been read.
     groups.start(SALES).await.expect("it starts");
-    let runs = || groups.shards.look(|metrics| metrics.running_state.is_ok());
+    let runs = || {
+        groups
+            .shards
+            .with_metrics(|metrics| metrics.running_state.is_ok())
+    };
     while runs() == Some(true) {
         task.run_round().await;
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -75,20 +79,20 @@ fn create(id: &str) -> Command {
 }
 
 /// An actor that decides since blank 1 of term 1, with one batch pending.
-fn actor_with_a_pending_batch(task: &mut ActorTask) -> Actor<Reply> {
+fn actor_with_a_pending_batch(task: &mut ActorTask) -> Actor<ReplySender> {
     actor_with_pending(task, 1)
 }
 
 /// The same, with so many records in that batch.
-fn actor_with_pending(task: &mut ActorTask, records: usize) -> Actor<Reply> {
+fn actor_with_pending(task: &mut ActorTask, records: usize) -> Actor<ReplySender> {
     let mut actor = Actor::new(Replica::new(1, 0), 0, Met::new(1, 0));
-    task.hear_blank(&mut actor, 1, Some(own_blank(1, 1)))
+    task.handle_blank_entry(&mut actor, 1, Some(own_blank(1, 1)))
         .expect("a blank");
     actor.begin_turn(DecisionContext::at(UnixMs(1)));
     for record in 0..records {
         let create = create(&format!("A{record}"));
         actor
-            .handle_command(Place(0), &create, Reply::to_nobody())
+            .handle_command(Place(0), &create, ReplySender::detached())
             .expect("a command");
     }
     actor.end_turn(true);
@@ -100,7 +104,7 @@ fn actor_with_pending(task: &mut ActorTask, records: usize) -> Actor<Reply> {
 async fn a_further_blank_of_the_same_leadership_leaves_what_is_pending_alone() {
     let mut task = task();
     let mut actor = actor_with_a_pending_batch(&mut task);
-    task.hear_blank(&mut actor, 2, Some(own_blank(1, 2)))
+    task.handle_blank_entry(&mut actor, 2, Some(own_blank(1, 2)))
         .expect("a blank");
     assert_eq!(
         (actor.deciding(), actor.pending(), actor.applied_index()),
@@ -112,7 +116,7 @@ async fn a_further_blank_of_the_same_leadership_leaves_what_is_pending_alone() {
 async fn a_blank_of_a_later_leadership_of_this_node_ends_what_was_pending() {
     let mut task = task();
     let mut actor = actor_with_a_pending_batch(&mut task);
-    task.hear_blank(&mut actor, 2, Some(own_blank(2, 2)))
+    task.handle_blank_entry(&mut actor, 2, Some(own_blank(2, 2)))
         .expect("a blank");
     assert_eq!((actor.deciding(), actor.pending()), (true, 0));
 }
@@ -121,16 +125,17 @@ async fn a_blank_of_a_later_leadership_of_this_node_ends_what_was_pending() {
 async fn a_blank_of_another_node_ends_what_was_pending_and_the_deciding() {
     let mut task = task();
     let mut actor = actor_with_a_pending_batch(&mut task);
-    task.hear_blank(&mut actor, 2, None).expect("a blank");
+    task.handle_blank_entry(&mut actor, 2, None)
+        .expect("a blank");
     assert_eq!((actor.deciding(), actor.pending()), (false, 0));
     // And this node leads the old term no more: its blank of that term begins a stint anew.
-    task.hear_blank(&mut actor, 3, Some(own_blank(1, 3)))
+    task.handle_blank_entry(&mut actor, 3, Some(own_blank(1, 3)))
         .expect("a blank");
     assert!(actor.deciding());
 }
 
 /// The bytes of the only batch that an actor has proposed and not told yet.
-fn proposed(actor: &mut Actor<Reply>) -> Vec<u8> {
+fn proposed(actor: &mut Actor<ReplySender>) -> Vec<u8> {
     let mut effects = Vec::new();
     actor.take_effects(&mut effects);
     let proposed = effects.into_iter().find_map(|effect| match effect {
@@ -147,13 +152,13 @@ async fn who_sees_that_a_stint_has_begun_finds_all_that_was_before_on_the_board(
     let bytes = Bytes::from(proposed(&mut before));
 
     let mut task = task();
-    let (group, board) = (task.group.clone(), task.around.board.clone());
+    let (group, read_view) = (task.group.clone(), task.context.read_view.clone());
     let looking = thread::spawn(move || {
         while group.stint_term().is_none() {
             thread::yield_now();
         }
         let last = PromotionId::new(&format!("A{}", PROMOTIONS - 1)).expect("an id");
-        board.get(&last).is_some()
+        read_view.get(&last).is_some()
     });
     let mailbox = &task.group.mailbox;
     mailbox.push_log(LogEvent::Batch { index: 1, bytes });
@@ -170,19 +175,19 @@ async fn what_waits_beside_many_records_is_decided_when_it_is_half_as_many_or_th
     let mut task = task();
     let mut actor = actor_with_pending(&mut task, 20);
     let deadline = Instant::now() + Duration::from_mins(1);
-    let ask = |number: usize| {
+    let execute = |number: usize| {
         let mailbox = task.group.mailbox.clone();
         let command = create(&format!("B{number}"));
-        let question = Question::new([command]);
-        spawn(async move { mailbox.ask(Place(0), &question, deadline).await })
+        let batch = CommandBatch::new([command]);
+        spawn(async move { mailbox.execute(Place(0), &batch, deadline).await })
     };
-    let asked: Vec<_> = (0..9).map(ask).collect();
-    while task.group.mailbox.depth() < asked.len() {
+    let callers: Vec<_> = (0..9).map(execute).collect();
+    while task.group.mailbox.depth() < callers.len() {
         tokio::task::yield_now().await;
     }
     assert!(!task.takes_turn(&actor));
-    let tenth = ask(9);
-    while task.group.mailbox.depth() == asked.len() {
+    let tenth = execute(9);
+    while task.group.mailbox.depth() == callers.len() {
         tokio::task::yield_now().await;
     }
     assert!(task.takes_turn(&actor));
@@ -195,8 +200,8 @@ async fn what_waits_beside_many_records_is_decided_when_it_is_half_as_many_or_th
     actor.handle_batch(2, &proposed).expect("its own batch");
     assert!(task.takes_turn(&actor));
     // Who was taken out of the mailbox and not decided is told so; the last one still waits.
-    for asked in asked {
-        asked.await.expect("a task");
+    for caller in callers {
+        caller.await.expect("a task");
     }
     tenth.abort();
 }
@@ -214,8 +219,8 @@ async fn a_turn_has_one_search_and_all_else_that_waits() {
         }))
     };
     let mailbox = task.group.mailbox.clone();
-    for asked in [search(), search(), create("B"), search(), create("C")] {
-        mailbox.tell(Place(0), &Question::new([asked]));
+    for command in [search(), search(), create("B"), search(), create("C")] {
+        mailbox.submit(Place(0), &CommandBatch::new([command]));
     }
     for left in [2, 1, 0] {
         assert!(!mailbox.idle());

@@ -6,8 +6,8 @@ use std::iter::zip;
 
 use qiang_engine::{Command, ShardId};
 
-use crate::commands::journey::Tried;
-use crate::mailbox::question::own_shard;
+use crate::commands::retry::AttemptResult;
+use crate::mailbox::command_batch::own_shard;
 
 /// Grabs, shard after shard.
 pub struct ByShard {
@@ -25,20 +25,20 @@ impl ByShard {
     }
 
     /// All of them, in pieces of one shard and at most so many grabs.
-    pub fn pieces(&self, grabs_max: usize) -> Vec<(ShardId, &[Command])> {
+    pub fn chunks(&self, grabs_max: usize) -> Vec<(ShardId, &[Command])> {
         let of_shards = self.grabs.chunk_by(|a, b| own_shard(a) == own_shard(b));
-        let pieces = of_shards.flat_map(|grabs| grabs.chunks(grabs_max));
-        pieces.map(|piece| (own_shard(&piece[0]), piece)).collect()
+        let chunks = of_shards.flat_map(|grabs| grabs.chunks(grabs_max));
+        chunks.map(|chunk| (own_shard(&chunk[0]), chunk)).collect()
     }
 
     /// What the pieces came to, in the order that the grabs had before.
-    pub fn in_order(&self, tried: Tried) -> Tried {
-        let Tried::Answered(outcomes) = tried else {
-            return tried;
+    pub fn in_order(&self, result: AttemptResult) -> AttemptResult {
+        let AttemptResult::Completed(outcomes) = result else {
+            return result;
         };
         let mut placed: Vec<_> = zip(&self.positions, outcomes).collect();
         placed.sort_by_key(|(position, _)| **position);
-        Tried::Answered(placed.into_iter().map(|(_, outcome)| outcome).collect())
+        AttemptResult::Completed(placed.into_iter().map(|(_, outcome)| outcome).collect())
     }
 }
 
@@ -50,7 +50,7 @@ mod tests {
     use qiang_engine::{OrderId, Pin, PromotionId, Refusal, Rejection};
 
     use super::*;
-    use crate::mailbox::question::{Each, Outcome};
+    use crate::mailbox::command_batch::{CommandResult, PerCommand};
 
     fn grab(number: usize) -> Command {
         let item = Item {
@@ -68,7 +68,7 @@ mod tests {
     }
 
     /// An answer that names the promotion of its grab.
-    fn answer(command: &Command) -> Outcome {
+    fn answer(command: &Command) -> CommandResult {
         let Command::Grab(grab) = command else {
             panic!("only grabs were given");
         };
@@ -83,17 +83,22 @@ mod tests {
     fn each_shard_is_asked_its_grabs_in_their_order_and_each_grab_gets_its_own_answer() {
         let grabs: Vec<Command> = (0..100).map(grab).collect();
         let sorted = ByShard::of(&grabs);
-        let pieces = sorted.pieces(3);
-        for (shard, piece) in &pieces {
-            assert!(piece.len() <= 3);
-            let asked = pieces.iter().filter(|(other, _)| other == shard);
+        let chunks = sorted.chunks(3);
+        for (shard, chunk) in &chunks {
+            assert!(chunk.len() <= 3);
+            let asked = chunks.iter().filter(|(other, _)| other == shard);
             let own = grabs.iter().filter(|grab| own_shard(grab) == *shard);
-            assert!(asked.flat_map(|(_, piece)| *piece).eq(own), "{shard:?}");
+            assert!(asked.flat_map(|(_, chunk)| *chunk).eq(own), "{shard:?}");
         }
-        let outcomes = pieces.iter().flat_map(|(_, piece)| *piece).map(answer);
-        let Tried::Answered(outcomes) = sorted.in_order(Tried::Answered(outcomes.collect())) else {
+        let outcomes = chunks.iter().flat_map(|(_, chunk)| *chunk).map(answer);
+        let AttemptResult::Completed(outcomes) =
+            sorted.in_order(AttemptResult::Completed(outcomes.collect()))
+        else {
             panic!("all were answered");
         };
-        assert_eq!(outcomes, grabs.iter().map(answer).collect::<Each<_>>());
+        assert_eq!(
+            outcomes,
+            grabs.iter().map(answer).collect::<PerCommand<_>>()
+        );
     }
 }

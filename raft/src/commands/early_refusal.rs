@@ -15,7 +15,7 @@ use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Place, Rejection, UnixMs, early};
 
 use crate::clock::agreed_time::AgreedTime;
-use crate::commands::board::Board;
+use crate::commands::read_view::ReadView;
 use crate::group::shard_group::ShardGroup;
 use crate::lease::liveness::Lease;
 use crate::options::PolicyCell;
@@ -23,7 +23,7 @@ use crate::options::PolicyCell;
 /// What early refusals rest on.
 #[derive(Clone)]
 pub struct EarlyRefusals {
-    pub board: Board,
+    pub read_view: ReadView,
     pub policy: PolicyCell,
     pub clock: AgreedTime,
     /// How long a quorum's answer is trusted.
@@ -49,11 +49,11 @@ impl EarlyRefusals {
             rate_percent: policy.rate_percent,
             protocol: group.protocol(),
         };
-        self.board.look(&item.promotion_id, |shown| {
+        self.read_view.with_promotion(&item.promotion_id, |shown| {
             let refused = early::refuse(shown, grab, (&group.met, place), &moment)?;
             // Asked after the board was read, of the term that was seen before:
             // nobody else has led in between.
-            if !group.is_vouched_for(term, self.lease.get()) {
+            if !group.is_confirmed_leader(term, self.lease.get()) {
                 return None;
             }
             if refused.counts {

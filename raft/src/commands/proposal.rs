@@ -10,23 +10,15 @@ use openraft::raft::ClientWriteResult;
 use qiang_engine::Tag;
 
 use crate::group::shard_group::ShardGroup;
-use crate::log::types::{LogId, OnEnd, Payload, TypeConfig};
+use crate::log::types::{LogId, Payload, ProposalCallback, TypeConfig};
 use crate::mailbox::LogEvent;
 
-/// A batch that an actor has decided.
-pub struct Proposal {
-    /// The leadership that it was decided under.
-    pub leadership: Option<LogId>,
-    pub tag: Tag,
-    pub bytes: Vec<u8>,
-}
-
-impl Proposal {
-    /// Hands it to Raft, for this leadership only, as one entry.
-    pub fn hand_over(self, group: &ShardGroup) {
-        let tag = self.tag;
-        let mailbox = group.mailbox.clone();
-        let on_end = OnEnd::new(
+/// Proposes a decided batch to Raft as one entry. Raft accepts it only under `leadership`, the
+/// leadership under which the batch was decided.
+pub fn propose(group: &ShardGroup, leadership: Option<LogId>, tag: Tag, bytes: Vec<u8>) {
+    let mailbox = group.mailbox.clone();
+    let callback =
+        ProposalCallback::new(
             move |result: Option<ClientWriteResult<TypeConfig>>| match result {
                 // Committed: the entry itself has said so, in its place in the log.
                 Some(Ok(_)) => {}
@@ -36,19 +28,18 @@ impl Proposal {
                 Some(Err(_)) | None => mailbox.push_log(LogEvent::Unknown { tag }),
             },
         );
-        let refused = || group.mailbox.push_log(LogEvent::Refused { tag });
-        let (Some(raft), Some(leadership)) = (group.raft(), self.leadership) else {
-            return refused();
-        };
-        let write = raft
-            .write(Payload(Bytes::from(self.bytes)))
-            .with_leader(leadership.leader_id)
-            .responder(on_end);
-        // Handing over needs no waiting unless Raft's queue is full; what was not handed over was
-        // never appended.
-        match write.into_future().now_or_never() {
-            Some(Ok(())) => {}
-            Some(Err(_)) | None => refused(),
-        }
+    let refused = || group.mailbox.push_log(LogEvent::Refused { tag });
+    let (Some(raft), Some(leadership)) = (group.raft(), leadership) else {
+        return refused();
+    };
+    let write = raft
+        .write(Payload(Bytes::from(bytes)))
+        .with_leader(leadership.leader_id)
+        .responder(callback);
+    // Handing over needs no waiting unless Raft's queue is full; what was not handed over was
+    // never appended.
+    match write.into_future().now_or_never() {
+        Some(Ok(())) => {}
+        Some(Err(_)) | None => refused(),
     }
 }

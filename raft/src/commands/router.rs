@@ -15,24 +15,26 @@ use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::by_shard::ByShard;
-use crate::commands::detour::Detour;
 use crate::commands::early_refusal::EarlyRefusals;
-use crate::commands::forward::{ANY_SHARD, ForwardAnswer, Forwarded, PASS_ON};
-use crate::commands::journey::{Journey, Tried, are_final};
+use crate::commands::forward::{ANY_SHARD, ForwardResponse, Forwarded, RELAY_FLAG};
+use crate::commands::relay::Relay;
+use crate::commands::retry::{AttemptResult, RetryState, are_final};
 use crate::group::groups::Groups;
 use crate::log::group_id::SALES;
 use crate::log::types::TypeConfig;
-use crate::mailbox::question::{Each, Outcome, Question, place_of, shard_of_grab};
-use crate::peer::rpc::{self, Kind};
+use crate::mailbox::command_batch::{
+    CommandBatch, CommandResult, PerCommand, place_of, shard_of_grab,
+};
+use crate::peer::rpc::{self, MessageKind};
 use crate::peer::{CallError, Lane, Responder};
-use crate::world::spawn;
+use crate::runtime::spawn;
 
 /// The pause before a leader is looked for again: the first, and the longest.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(40);
+const BACKOFF_MIN: Duration = Duration::from_millis(2);
+const BACKOFF_MAX: Duration = Duration::from_millis(40);
 
 /// How long the leader is waited for on behalf of another node: longer than anybody waits there.
-const PASSED_ON_MAX: Duration = Duration::from_mins(1);
+const RELAY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Commands that are forwarded as one question. A refusal may show an order of some 15 KB, and all
 /// answers must fit a frame.
@@ -40,11 +42,11 @@ const FORWARDED_MAX: usize = 1024;
 
 /// Whom commands are given to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Target {
     /// The node that leads.
     Leader(u64),
     /// A node that reaches it where this one does not.
-    Through(u64),
+    Relay(u64),
 }
 
 /// The place of a shard; none for [`ANY_SHARD`].
@@ -57,54 +59,58 @@ fn place(shard: ShardId) -> Option<Place> {
 pub struct Router {
     groups: Arc<Groups>,
     early: EarlyRefusals,
-    detour: Detour,
+    relay: Relay,
 }
 
 impl Router {
     pub fn new(groups: Arc<Groups>, early: EarlyRefusals) -> Self {
-        let detour = Detour::default();
+        let relay = Relay::default();
         Router {
             groups,
             early,
-            detour,
+            relay,
         }
     }
 
     /// Has the leader answer each command of `question`, which are for `shard`, in their order.
-    pub async fn ask(
+    pub async fn execute(
         &self,
         shard: ShardId,
-        question: &Arc<Question>,
+        batch: &Arc<CommandBatch>,
         deadline: Instant,
-    ) -> Each<Outcome> {
-        let commands = question.commands();
+    ) -> PerCommand<CommandResult> {
+        let commands = batch.commands();
         if shard.0 >= SHARDS {
-            return Journey::of(commands).end();
+            return RetryState::new(commands).finish();
         }
         if let [command] = commands
             && let Some(refused) = self.refuse_command(shard, command)
         {
             return smallvec![refused];
         }
-        let way = self.way(0);
-        let tried = self.attempt(way, shard, question, deadline).await;
-        match tried {
-            Tried::Answered(outcomes) if are_final(commands, &outcomes) => outcomes,
-            tried => Box::pin(self.try_again(shard, commands, (way, tried), deadline)).await,
+        let target = self.target(0);
+        let result = self.attempt(target, shard, batch, deadline).await;
+        match result {
+            AttemptResult::Completed(outcomes) if are_final(commands, &outcomes) => outcomes,
+            result => Box::pin(self.retry(shard, commands, (target, result), deadline)).await,
         }
     }
 
     /// Has the leader answer grabs of any shards, in their order.
-    pub async fn ask_grabs(&self, grabs: Vec<Command>, deadline: Instant) -> Each<Outcome> {
+    pub async fn execute_grabs(
+        &self,
+        grabs: Vec<Command>,
+        deadline: Instant,
+    ) -> PerCommand<CommandResult> {
         if grabs.is_empty() {
-            return Each::new();
+            return PerCommand::new();
         }
-        let (way, question) = (self.way(0), Question::new(grabs));
-        let tried = self.attempt(way, ANY_SHARD, &question, deadline).await;
-        let grabs = question.commands();
-        match tried {
-            Tried::Answered(outcomes) if are_final(grabs, &outcomes) => outcomes,
-            tried => Box::pin(self.try_again(ANY_SHARD, grabs, (way, tried), deadline)).await,
+        let (target, batch) = (self.target(0), CommandBatch::new(grabs));
+        let result = self.attempt(target, ANY_SHARD, &batch, deadline).await;
+        let grabs = batch.commands();
+        match result {
+            AttemptResult::Completed(outcomes) if are_final(grabs, &outcomes) => outcomes,
+            result => Box::pin(self.retry(ANY_SHARD, grabs, (target, result), deadline)).await,
         }
     }
 
@@ -112,88 +118,92 @@ impl Router {
     /// last.
     ///
     /// If the actor never answers, nor does this: the caller has to keep the deadline, too.
-    pub fn tell(
+    pub fn submit(
         self: &Arc<Self>,
         grabs: Vec<Command>,
         deadline: Instant,
-        told: impl FnOnce(Each<Outcome>) + Send + 'static,
+        on_complete: impl FnOnce(PerCommand<CommandResult>) + Send + 'static,
     ) {
         let router = self.clone();
         if self.leader(0) != Some(self.groups.node_id) {
-            let ask = async move { told(router.ask_grabs(grabs, deadline).await) };
-            return drop(self.groups.home.host(|| spawn(ask)));
+            let ask = async move { on_complete(router.execute_grabs(grabs, deadline).await) };
+            return drop(self.groups.node_runtime.enter(|| spawn(ask)));
         }
-        let taker = move |grabs: &[Command], outcomes: Each<Outcome>| {
+        let on_first_attempt = move |grabs: &[Command], outcomes: PerCommand<CommandResult>| {
             if are_final(grabs, &outcomes) {
-                return told(outcomes);
+                return on_complete(outcomes);
             }
-            let (grabs, home) = (grabs.to_vec(), router.groups.home.clone());
+            let (grabs, node_runtime) = (grabs.to_vec(), router.groups.node_runtime.clone());
             let ask = async move {
-                let here = Some(Way::Leader(router.groups.node_id));
-                let tried = (here, Tried::Answered(outcomes));
-                told(router.try_again(ANY_SHARD, &grabs, tried, deadline).await);
+                let here = Some(Target::Leader(router.groups.node_id));
+                let result = (here, AttemptResult::Completed(outcomes));
+                on_complete(router.retry(ANY_SHARD, &grabs, result, deadline).await);
             };
-            home.host(|| spawn(ask));
+            node_runtime.enter(|| spawn(ask));
         };
         let mailbox = &self.groups.shards.mailbox;
-        mailbox.put(None, &Question::for_taker(grabs.into(), taker));
+        mailbox.put(
+            None,
+            &CommandBatch::with_callback(grabs.into(), on_first_attempt),
+        );
         mailbox.wake();
     }
 
     /// Asks anew, until the deadline, what the first attempt did not bring to its end.
-    async fn try_again(
+    async fn retry(
         &self,
         shard: ShardId,
         commands: &[Command],
-        (mut way, mut tried): (Option<Way>, Tried),
+        (mut target, mut result): (Option<Target>, AttemptResult),
         deadline: Instant,
-    ) -> Each<Outcome> {
-        let mut journey = Journey::of(commands);
-        let mut open = journey.open();
-        let mut pause = PAUSE_MIN;
+    ) -> PerCommand<CommandResult> {
+        let mut retry = RetryState::new(commands);
+        let mut unresolved = retry.unresolved();
+        let mut backoff = BACKOFF_MIN;
         let mut attempt = 0;
         loop {
-            let unreached = way.filter(|_| matches!(tried, Tried::NotSent));
-            let hint = journey.take_all(open, tried);
-            open = journey.open();
-            let in_vain = || Instant::now() + pause >= deadline || self.is_hopeless();
-            if open.is_empty() || in_vain() {
-                return journey.end();
+            let unreached = target.filter(|_| matches!(result, AttemptResult::NotSent));
+            let hint = retry.record_attempt(unresolved, result);
+            unresolved = retry.unresolved();
+            let should_stop =
+                || Instant::now() + backoff >= deadline || self.is_permanently_unavailable();
+            if unresolved.is_empty() || should_stop() {
+                return retry.finish();
             }
             attempt += 1;
             if hint.is_none() {
-                sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                sleep(backoff).await;
+                backoff = (backoff * 2).min(BACKOFF_MAX);
             }
-            way = hint.map(Way::Leader).or_else(|| self.way(attempt));
-            if (way.is_none() || way == unreached) && self.has_lost_leader() {
-                let through = self.detour.through(&self.groups);
-                way = through.map(Way::Through).or(way);
+            target = hint.map(Target::Leader).or_else(|| self.target(attempt));
+            if (target.is_none() || target == unreached) && self.has_lost_leader() {
+                let relay = self.relay.find(&self.groups);
+                target = relay.map(Target::Relay).or(target);
             }
-            let again = open.iter().map(|at| commands[*at].clone());
-            let again = Question::new(again.collect::<Each<_>>());
-            tried = self.attempt(way, shard, &again, deadline).await;
+            let again = unresolved.iter().map(|at| commands[*at].clone());
+            let again = CommandBatch::new(again.collect::<PerCommand<_>>());
+            result = self.attempt(target, shard, &again, deadline).await;
         }
     }
 
     /// Asks whoever stands on this way.
     async fn attempt(
         &self,
-        way: Option<Way>,
+        target: Option<Target>,
         shard: ShardId,
-        question: &Arc<Question>,
+        batch: &Arc<CommandBatch>,
         deadline: Instant,
-    ) -> Tried {
-        match way {
-            Some(Way::Leader(leader)) if leader == self.groups.node_id => {
+    ) -> AttemptResult {
+        match target {
+            Some(Target::Leader(leader)) if leader == self.groups.node_id => {
                 let mailbox = &self.groups.shards.mailbox;
-                Tried::Answered(mailbox.ask(place(shard), question, deadline).await)
+                AttemptResult::Completed(mailbox.execute(place(shard), batch, deadline).await)
             }
-            Some(way) => {
-                let commands = question.commands();
-                self.forward(way, shard, commands, deadline).await
+            Some(target) => {
+                let commands = batch.commands();
+                self.forward(target, shard, commands, deadline).await
             }
-            None => Tried::NotDone { leader: None },
+            None => AttemptResult::NotLeader { leader: None },
         }
     }
 
@@ -205,7 +215,7 @@ impl Router {
     }
 
     /// The same of a command that `shard` is asked.
-    fn refuse_command(&self, shard: ShardId, command: &Command) -> Option<Outcome> {
+    fn refuse_command(&self, shard: ShardId, command: &Command) -> Option<CommandResult> {
         let Command::Grab(grab) = command else {
             return None;
         };
@@ -215,87 +225,97 @@ impl Router {
     }
 
     /// Answers another node's question; it believes that this one leads.
-    pub fn answer_forwarded(&self, forwarded: Forwarded<Each<Command>>, to: Responder) {
+    pub fn handle_forwarded(&self, forwarded: Forwarded<PerCommand<Command>>, to: Responder) {
         let Forwarded {
             shard,
             mut commands,
         } = forwarded;
-        let is_to_be_passed_on = shard & PASS_ON != 0;
-        let shard = ShardId(shard & !PASS_ON);
+        let should_relay = shard & RELAY_FLAG != 0;
+        let shard = ShardId(shard & !RELAY_FLAG);
         let answer = |to: Responder, answer| {
-            to.answer(&rpc::encode_answer::<ForwardAnswer>(&Ok(answer)));
+            to.respond(&rpc::encode_response::<ForwardResponse>(&Ok(answer)));
         };
         let is_known = shard.0 < SHARDS || shard == ANY_SHARD;
-        if !is_known || commands.is_empty() && !is_to_be_passed_on {
-            return answer(to, ForwardAnswer::Elsewhere { leader: None });
+        if !is_known || commands.is_empty() && !should_relay {
+            return answer(to, ForwardResponse::NotLeader { leader: None });
         }
         let group = &self.groups.shards;
-        if group.look(|metrics| metrics.state.is_leader()) != Some(true) {
-            let leader = group.look(|metrics| metrics.current_leader).flatten();
+        if group.with_metrics(|metrics| metrics.state.is_leader()) != Some(true) {
+            let leader = group
+                .with_metrics(|metrics| metrics.current_leader)
+                .flatten();
             let mut leader = leader.filter(|leader| *leader != self.groups.node_id);
-            if is_to_be_passed_on {
+            if should_relay {
                 // A follower does not forget a leader that is gone.
                 leader = leader.filter(|_| !self.has_lost_leader());
                 if let Some(leader) = leader.filter(|_| !commands.is_empty()) {
                     let router = self.clone();
-                    let passed_on =
-                        async move { answer(to, router.pass_on(leader, shard, &commands).await) };
-                    drop(spawn(passed_on));
+                    let relayed = async move {
+                        answer(to, router.relay_to_leader(leader, shard, &commands).await);
+                    };
+                    drop(spawn(relayed));
                     return;
                 }
             }
-            return answer(to, ForwardAnswer::Elsewhere { leader });
+            return answer(to, ForwardResponse::NotLeader { leader });
         }
         if commands.is_empty() {
             let leader = Some(self.groups.node_id);
-            return answer(to, ForwardAnswer::Elsewhere { leader });
+            return answer(to, ForwardResponse::NotLeader { leader });
         }
         // What follows a command that goes to the actor may rest on it.
         let refuse = |command| self.refuse_command(shard, command);
-        let refused: Each<Outcome> = commands.iter().map_while(refuse).collect();
+        let refused: PerCommand<CommandResult> = commands.iter().map_while(refuse).collect();
         commands.drain(..refused.len());
         if commands.is_empty() {
-            return answer(to, ForwardAnswer::Decided(refused));
+            return answer(to, ForwardResponse::Decided(refused));
         }
-        let taker = move |_: &[Command], mut outcomes: Each<Outcome>| {
+        let on_complete = move |_: &[Command], mut outcomes: PerCommand<CommandResult>| {
             outcomes.insert_many(0, refused);
-            answer(to, ForwardAnswer::Decided(outcomes));
+            answer(to, ForwardResponse::Decided(outcomes));
         };
-        let question = Question::for_taker(commands, taker);
-        group.mailbox.tell(place(shard), &question);
+        let batch = CommandBatch::with_callback(commands, on_complete);
+        group.mailbox.submit(place(shard), &batch);
     }
 
     /// Whom commands are given to: the leader, or, once another node was needed to reach it, that
     /// one until the leader is heard again.
-    fn way(&self, attempt: usize) -> Option<Way> {
+    fn target(&self, attempt: usize) -> Option<Target> {
         let leader = self.leader(attempt);
-        if self.detour.known().is_some() {
+        if self.relay.current().is_some() {
             if leader != Some(self.groups.node_id) && self.has_lost_leader() {
-                let through = self.detour.through(&self.groups);
-                return through.map(Way::Through).or(leader.map(Way::Leader));
+                let relay = self.relay.find(&self.groups);
+                return relay.map(Target::Relay).or(leader.map(Target::Leader));
             }
-            self.detour.forget();
+            self.relay.clear();
         }
-        leader.map(Way::Leader)
+        leader.map(Target::Leader)
     }
 
     /// Whether no leader's word has come for longer than it takes to elect one: the others may well
     /// have one.
     fn has_lost_leader(&self) -> bool {
-        let heard = self.groups.heard(SALES);
-        heard.is_none_or(|heard| heard >= 2 * self.groups.liveness.trust())
+        let elapsed = self.groups.since_leader_contact(SALES);
+        elapsed.is_none_or(|elapsed| elapsed >= 2 * self.groups.liveness.liveness_timeout())
     }
 
     /// Asks the leader on behalf of a node that does not reach it.
-    async fn pass_on(&self, leader: u64, shard: ShardId, commands: &[Command]) -> ForwardAnswer {
-        let deadline = Instant::now() + PASSED_ON_MAX;
-        let way = Way::Leader(leader);
-        match self.forward(way, shard, commands, deadline).await {
-            Tried::Answered(outcomes) => ForwardAnswer::Decided(outcomes),
-            Tried::NotDone { .. } | Tried::NotSent => ForwardAnswer::Elsewhere { leader: None },
-            Tried::Unknown => {
+    async fn relay_to_leader(
+        &self,
+        leader: u64,
+        shard: ShardId,
+        commands: &[Command],
+    ) -> ForwardResponse {
+        let deadline = Instant::now() + RELAY_TIMEOUT;
+        let target = Target::Leader(leader);
+        match self.forward(target, shard, commands, deadline).await {
+            AttemptResult::Completed(outcomes) => ForwardResponse::Decided(outcomes),
+            AttemptResult::NotLeader { .. } | AttemptResult::NotSent => {
+                ForwardResponse::NotLeader { leader: None }
+            }
+            AttemptResult::Unknown => {
                 let unknown = smallvec![Err(Refusal::OutcomeUnknown); commands.len()];
-                ForwardAnswer::Decided(unknown)
+                ForwardResponse::Decided(unknown)
             }
         }
     }
@@ -306,7 +326,7 @@ impl Router {
             let runs = metrics.running_state.is_ok();
             runs.then_some(metrics.current_leader)
         };
-        if let Some(leader) = self.groups.shards.look(leader).flatten() {
+        if let Some(leader) = self.groups.shards.with_metrics(leader).flatten() {
             return leader;
         }
         let state = self.groups.meta_state.borrow();
@@ -321,8 +341,8 @@ impl Router {
 
     /// Whether waiting for a leader is in vain: the cluster goes on without this node, or the
     /// shards or the whole store stopped here and nobody else has them.
-    fn is_hopeless(&self) -> bool {
-        if self.groups.peers.credentials().out().is_some() {
+    fn is_permanently_unavailable(&self) -> bool {
+        if self.groups.peers.credentials().exclusion().is_some() {
             return true;
         }
         let group = &self.groups.shards;
@@ -338,70 +358,71 @@ impl Router {
     /// Sends commands to another node, in their order.
     async fn forward(
         &self,
-        way: Way,
+        target: Target,
         shard: ShardId,
         commands: &[Command],
         deadline: Instant,
-    ) -> Tried {
-        let tried = if commands.len() <= FORWARDED_MAX {
-            self.forward_piece(way, shard, commands, deadline).await
+    ) -> AttemptResult {
+        let result = if commands.len() <= FORWARDED_MAX {
+            self.forward_chunk(target, shard, commands, deadline).await
         } else {
-            let pieces = commands.chunks(FORWARDED_MAX).map(|piece| (shard, piece));
-            self.forward_pieces(way, pieces.collect(), deadline).await
+            let chunks = commands.chunks(FORWARDED_MAX).map(|chunk| (shard, chunk));
+            self.forward_chunks(target, chunks.collect(), deadline)
+                .await
         };
-        if shard != ANY_SHARD || !matches!(tried, Tried::NotDone { leader: None }) {
-            return tried;
+        if shard != ANY_SHARD || !matches!(result, AttemptResult::NotLeader { leader: None }) {
+            return result;
         }
         // So answers an older leader, too, who needs the shard named.
         let grabs = ByShard::of(commands);
-        let pieces = grabs.pieces(FORWARDED_MAX);
-        grabs.in_order(self.forward_pieces(way, pieces, deadline).await)
+        let chunks = grabs.chunks(FORWARDED_MAX);
+        grabs.in_order(self.forward_chunks(target, chunks, deadline).await)
     }
 
-    async fn forward_pieces(
+    async fn forward_chunks(
         &self,
-        way: Way,
-        pieces: Vec<(ShardId, &[Command])>,
+        target: Target,
+        chunks: Vec<(ShardId, &[Command])>,
         deadline: Instant,
-    ) -> Tried {
-        let pieces = pieces.into_iter().map(|(shard, piece)| async move {
-            let tried = self.forward_piece(way, shard, piece, deadline).await;
-            (piece.len(), tried)
+    ) -> AttemptResult {
+        let chunks = chunks.into_iter().map(|(shard, chunk)| async move {
+            let result = self.forward_chunk(target, shard, chunk, deadline).await;
+            (chunk.len(), result)
         });
-        Tried::of_all(join_all(pieces).await)
+        AttemptResult::merge(join_all(chunks).await)
     }
 
-    async fn forward_piece(
+    async fn forward_chunk(
         &self,
-        way: Way,
+        target: Target,
         shard: ShardId,
         commands: &[Command],
         deadline: Instant,
-    ) -> Tried {
-        let patience = deadline.saturating_duration_since(Instant::now());
-        let (node, pass_on) = match way {
-            Way::Leader(leader) => (leader, 0),
-            Way::Through(node) => (node, PASS_ON),
+    ) -> AttemptResult {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let (node, flag) = match target {
+            Target::Leader(leader) => (leader, 0),
+            Target::Relay(node) => (node, RELAY_FLAG),
         };
         let forwarded = Forwarded {
-            shard: shard.0 | pass_on,
+            shard: shard.0 | flag,
             commands,
         };
         let payload = codec::encode(&forwarded);
-        let call = self
-            .groups
-            .peers
-            .call(node, Lane::Forward, Kind::Forward as u8, &payload);
-        match rpc::answer::<ForwardAnswer>(call.within(patience).await) {
-            Ok(ForwardAnswer::Decided(outcomes)) if outcomes.len() == commands.len() => {
-                Tried::Answered(outcomes)
+        let call =
+            self.groups
+                .peers
+                .call(node, Lane::Forward, MessageKind::Forward as u8, &payload);
+        match rpc::decode_response::<ForwardResponse>(call.with_timeout(timeout).await) {
+            Ok(ForwardResponse::Decided(outcomes)) if outcomes.len() == commands.len() => {
+                AttemptResult::Completed(outcomes)
             }
-            Ok(ForwardAnswer::Decided(_)) => Tried::Unknown,
-            Ok(ForwardAnswer::Elsewhere { leader }) => Tried::NotDone { leader },
-            Err(rpc::Error::Call(CallError::NotSent(_))) => Tried::NotSent,
+            Ok(ForwardResponse::Decided(_)) => AttemptResult::Unknown,
+            Ok(ForwardResponse::NotLeader { leader }) => AttemptResult::NotLeader { leader },
+            Err(rpc::Error::Call(CallError::NotSent(_))) => AttemptResult::NotSent,
             Err(error) => {
                 tracing::debug!(node, shard = shard.0, %error, "the outcome of forwarded commands is not known");
-                Tried::Unknown
+                AttemptResult::Unknown
             }
         }
     }

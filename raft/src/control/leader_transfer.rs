@@ -15,32 +15,32 @@ use crate::cluster::member::Member;
 use crate::group::raft::GroupRaft;
 use crate::log::group_id::{GROUPS, name};
 use crate::node::Node;
-use crate::world::spawn;
+use crate::runtime::spawn;
 
 /// How long the next leader may take to have what is in the log already, while this one still
 /// decides. One whose disk is slower would have everybody wait for it.
-const KEEPS_UP_WITHIN: Duration = Duration::from_millis(200);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How long a leader waits until all it has proposed is committed and the next leader has it.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long the next leader may take to take over.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause between two looks while a leadership is handed over.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Node {
     /// Hands a group over to the first of those who should lead it that can.
-    pub(crate) fn hand_over_as_planned(&self, group: GroupId, planned: Vec<u64>) {
+    pub(crate) fn transfer_as_planned(&self, group: GroupId, planned: Vec<u64>) {
         if !self.begin_change(group) {
             return;
         }
         let node = self.clone();
         spawn(async move {
             for to in planned {
-                let handed = if node.takes_over(to).await {
-                    node.hand_over(group, to).await
+                let handed = if node.can_take_over(to).await {
+                    node.transfer_leadership(group, to).await
                 } else {
                     Err("it is about to stop, or stands still".to_owned())
                 };
@@ -59,15 +59,15 @@ impl Node {
     }
 
     /// Whether a node is there to stay: one that is about to stop gives away what it leads.
-    async fn takes_over(&self, node: u64) -> bool {
-        let report = self.ask_report(node).await;
+    async fn can_take_over(&self, node: u64) -> bool {
+        let report = self.fetch_report(node).await;
         report.is_some_and(|report| !report.draining && report.can_commit())
     }
 
     /// Hands the leadership of a group to `to`: nothing new is decided, what is
     /// pending is committed, the next leader has all of it and takes over.
     /// Commands wait meanwhile and follow it.
-    pub(crate) async fn hand_over(&self, group: GroupId, to: u64) -> Result<(), String> {
+    pub(crate) async fn transfer_leadership(&self, group: GroupId, to: u64) -> Result<(), String> {
         let raft = self
             .groups()
             .raft(group)
@@ -78,7 +78,7 @@ impl Node {
         if to == self.node_id() {
             return Ok(());
         }
-        let votes = raft.look(|metrics| {
+        let votes = raft.with_metrics(|metrics| {
             metrics
                 .membership_config
                 .voter_ids()
@@ -87,20 +87,20 @@ impl Node {
         if !votes {
             return Err(format!("node {} does not vote in it", node_number(to)));
         }
-        let last = raft.look(|metrics| metrics.last_log_index);
-        let until = Instant::now() + KEEPS_UP_WITHIN;
+        let last = raft.with_metrics(|metrics| metrics.last_log_index);
+        let until = Instant::now() + CATCH_UP_TIMEOUT;
         while matched(&raft, to) < last {
             if Instant::now() >= until {
                 return Err(format!("node {} does not keep up", node_number(to)));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
-        let shard = self.groups().shards_of(group);
+        let shard = self.groups().shard_group(group);
         if let Some(shard) = shard {
             shard.paused.store(true, Ordering::Release);
             shard.deciding.store(false, Ordering::Release);
         }
-        let handed = self.hand_over_quietly(group, &raft, to).await;
+        let handed = self.transfer_while_paused(group, &raft, to).await;
         if let Some(shard) = shard {
             shard.paused.store(false, Ordering::Release);
             shard.mailbox.wake();
@@ -108,31 +108,31 @@ impl Node {
         handed
     }
 
-    async fn hand_over_quietly(
+    async fn transfer_while_paused(
         &self,
         group: GroupId,
         raft: &GroupRaft,
         to: u64,
     ) -> Result<(), String> {
-        let until = Instant::now() + HAND_OVER_TIMEOUT;
+        let until = Instant::now() + DRAIN_TIMEOUT;
         while !self.is_settled(group, raft, to) {
             if Instant::now() >= until {
                 return Err(format!("node {} does not have everything", node_number(to)));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         // Word of it may come to the other after this node has given up waiting for it.
-        if let Some(shard) = self.groups().shards_of(group) {
-            shard.give_away(raft.look(|metrics| metrics.current_term));
+        if let Some(shard) = self.groups().shard_group(group) {
+            shard.revoke_lease(raft.with_metrics(|metrics| metrics.current_term));
         }
-        let asked = raft.trigger().transfer_leader(to).await;
-        asked.map_err(|error| error.to_string())?;
+        let triggered = raft.trigger().transfer_leader(to).await;
+        triggered.map_err(|error| error.to_string())?;
         let until = Instant::now() + TAKE_OVER_TIMEOUT;
         while raft.is_leader() {
             if Instant::now() >= until {
                 return Err(format!("node {} has not taken over", node_number(to)));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         let to = node_number(to);
         tracing::info!(group = name(group), to, "handed the leadership over");
@@ -143,30 +143,31 @@ impl Node {
     fn is_settled(&self, group: GroupId, raft: &GroupRaft, to: u64) -> bool {
         let pending = self
             .groups()
-            .shards_of(group)
+            .shard_group(group)
             .is_some_and(|shard| shard.pending.load(Ordering::Acquire) > 0);
-        !pending && matched(raft, to) == raft.look(|metrics| metrics.last_log_index)
+        !pending && matched(raft, to) == raft.with_metrics(|metrics| metrics.last_log_index)
     }
 
     /// Hands every leadership to others; for a node that is about to stop.
-    pub async fn hand_over_all(&self) {
+    pub async fn transfer_all(&self) {
         let led = GROUPS.into_iter().filter_map(|group| {
             let raft = self.groups().raft(group).filter(|raft| raft.is_leader())?;
-            let voters =
-                raft.look(|metrics| metrics.membership_config.voter_ids().collect::<Vec<u64>>());
+            let voters = raft.with_metrics(|metrics| {
+                metrics.membership_config.voter_ids().collect::<Vec<u64>>()
+            });
             let cluster = self.cluster();
             let can_lead = |id: &u64| cluster.nodes.get(id).is_some_and(Member::leads);
             let own_dc = &self.groups().info.dc;
             let mut candidates: Vec<u64> = voters
                 .into_iter()
-                .filter(|id| *id != self.node_id() && can_lead(id) && self.is_well(&raft, *id))
+                .filter(|id| *id != self.node_id() && can_lead(id) && self.is_healthy(&raft, *id))
                 .collect();
             candidates.sort_by_key(|id| (cluster.nodes[id].info.dc != *own_dc, *id));
             Some((group, candidates))
         });
         let all = led.map(|(group, candidates)| async move {
             for to in candidates {
-                match self.hand_over(group, to).await {
+                match self.transfer_leadership(group, to).await {
                     Ok(()) => return,
                     Err(error) => tracing::warn!(
                         group = name(group),
@@ -183,7 +184,7 @@ impl Node {
 
 /// The last entry that another node has, as its leader knows.
 fn matched(raft: &GroupRaft, node: u64) -> Option<u64> {
-    raft.look(|metrics| {
+    raft.with_metrics(|metrics| {
         let progress = metrics.replication.as_ref()?;
         progress.get(&node)?.map(|matched| matched.index)
     })

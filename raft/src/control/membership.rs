@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::{ChangeMembers, RaftMetrics};
 use qiang_storage::GroupId;
 
-use crate::cluster::document::Cluster;
+use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::{Duty, Member, NodeInfo};
 use crate::group::raft::GroupRaft;
 use crate::log::group_id::{META_GROUP, name};
@@ -22,13 +22,13 @@ const CAUGHT_UP_ENTRIES: u64 = 512;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// These are to listen first.
-    Listen(BTreeMap<u64, NodeInfo>),
+    AddLearners(BTreeMap<u64, NodeInfo>),
     /// The voters are to be these; then nobody else is to listen but the rest.
-    Vote(BTreeSet<u64>),
+    SetVoters(BTreeSet<u64>),
     /// These have other addresses now.
     Readdress(BTreeMap<u64, NodeInfo>),
     /// These are no longer to listen.
-    Forget(BTreeSet<u64>),
+    RemoveLearners(BTreeSet<u64>),
 }
 
 impl Node {
@@ -41,30 +41,31 @@ impl Node {
         raft: &GroupRaft,
     ) -> Option<Step> {
         match next_step(cluster, group, raft, self.node_id())? {
-            Step::Forget(leaving) => {
-                let free = self.who_can_go(cluster, group, leaving).await;
-                (!free.is_empty()).then_some(Step::Forget(free))
+            Step::RemoveLearners(leaving) => {
+                let free = self.removable_nodes(cluster, group, leaving).await;
+                (!free.is_empty()).then_some(Step::RemoveLearners(free))
             }
             // It would be begun and never end.
-            Step::Vote(wanted) => {
-                let is_there = |id: &&u64| **id == self.node_id() || self.is_well(raft, **id);
+            Step::SetVoters(wanted) => {
+                let is_there = |id: &&u64| **id == self.node_id() || self.is_healthy(raft, **id);
                 let there = wanted.iter().filter(is_there).count();
                 // Nobody is given a vote that is not there to use it: one more failure would stop
                 // the sale.
                 let votes = |metrics: &RaftMetrics<TypeConfig>| {
                     metrics.membership_config.voter_ids().collect()
                 };
-                let voters: BTreeSet<u64> = raft.look(votes);
+                let voters: BTreeSet<u64> = raft.with_metrics(votes);
                 let come = wanted.difference(&voters).all(|id| is_there(&id));
-                (come && there > wanted.len() / 2).then_some(Step::Vote(wanted))
+                (come && there > wanted.len() / 2).then_some(Step::SetVoters(wanted))
             }
             step => Some(step),
         }
     }
 
     /// Whether a node is alive and not far behind.
-    pub(crate) fn is_well(&self, raft: &GroupRaft, node: u64) -> bool {
-        self.groups().liveness.is_alive(node) && raft.look(|metrics| caught_up(metrics, node))
+    pub(crate) fn is_healthy(&self, raft: &GroupRaft, node: u64) -> bool {
+        self.groups().liveness.is_alive(node)
+            && raft.with_metrics(|metrics| caught_up(metrics, node))
     }
 }
 
@@ -87,12 +88,12 @@ fn next_step(cluster: &Cluster, group: GroupId, raft: &GroupRaft, own: u64) -> O
     wanted.insert(own);
     // All others listen. Who leaves the cluster leaves the sales first, once others have its flows;
     // of its leaving it is told by the meta group.
-    let listens = |(id, member): &(&u64, &Member)| {
+    let is_learner = |(id, member): &(&u64, &Member)| {
         !wanted.contains(id) && (group == META_GROUP || member.duty != Duty::Leaving)
     };
-    let listeners = cluster.nodes.iter().filter(listens);
-    let listeners: BTreeSet<u64> = listeners.map(|(id, _)| *id).collect();
-    raft.look(|metrics| {
+    let learners = cluster.nodes.iter().filter(is_learner);
+    let learners: BTreeSet<u64> = learners.map(|(id, _)| *id).collect();
+    raft.with_metrics(|metrics| {
         let config = &metrics.membership_config;
         let present: BTreeMap<u64, NodeInfo> = config
             .nodes()
@@ -100,19 +101,19 @@ fn next_step(cluster: &Cluster, group: GroupId, raft: &GroupRaft, own: u64) -> O
             .collect();
         let known = |id: &u64| Some((*id, cluster.nodes.get(id)?.info.clone()));
         let missing: BTreeMap<u64, NodeInfo> = wanted
-            .union(&listeners)
+            .union(&learners)
             .filter(|id| !present.contains_key(id))
             .filter_map(known)
             .collect();
         if !missing.is_empty() {
-            return Some(Step::Listen(missing));
+            return Some(Step::AddLearners(missing));
         }
         let voters: BTreeSet<u64> = config.voter_ids().collect();
         let is_joint = config.membership().get_joint_config().len() > 1;
         if voters != wanted || is_joint {
-            let newcomers = wanted.difference(&voters);
-            let ready = newcomers.into_iter().all(|id| caught_up(metrics, *id));
-            return ready.then_some(Step::Vote(wanted));
+            let new_voters = wanted.difference(&voters);
+            let ready = new_voters.into_iter().all(|id| caught_up(metrics, *id));
+            return ready.then_some(Step::SetVoters(wanted));
         }
         let moved: BTreeMap<u64, NodeInfo> = present
             .iter()
@@ -125,16 +126,16 @@ fn next_step(cluster: &Cluster, group: GroupId, raft: &GroupRaft, own: u64) -> O
         let superfluous: BTreeSet<u64> = present
             .keys()
             .copied()
-            .filter(|id| !wanted.contains(id) && !listeners.contains(id))
+            .filter(|id| !wanted.contains(id) && !learners.contains(id))
             .collect();
-        (!superfluous.is_empty()).then_some(Step::Forget(superfluous))
+        (!superfluous.is_empty()).then_some(Step::RemoveLearners(superfluous))
     })
 }
 
 pub(super) async fn take_step(group: GroupId, raft: &GroupRaft, step: Step) -> Result<(), String> {
     tracing::info!(group = name(group), ?step, "changing the members");
     let change = match step {
-        Step::Listen(nodes) => {
+        Step::AddLearners(nodes) => {
             for (node_id, info) in nodes {
                 let added = raft.add_learner(node_id, info, false).await;
                 added.map_err(|error| error.to_string())?;
@@ -142,8 +143,8 @@ pub(super) async fn take_step(group: GroupId, raft: &GroupRaft, step: Step) -> R
             return Ok(());
         }
         // Who no longer votes listens until the next step, so that it hears of it.
-        Step::Vote(voters) => ChangeMembers::ReplaceAllVoters(voters),
-        Step::Forget(nodes) => ChangeMembers::RemoveNodes(nodes),
+        Step::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters),
+        Step::RemoveLearners(nodes) => ChangeMembers::RemoveNodes(nodes),
         Step::Readdress(nodes) => ChangeMembers::SetNodes(nodes),
     };
     let changed = raft.change_membership(change, true).await;

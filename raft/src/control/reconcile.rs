@@ -11,29 +11,29 @@ use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use qiang_storage::{GroupId, node_number};
 use tokio::time::{Instant, timeout};
 
-use crate::cluster::document::{Cluster, ClusterChange};
+use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::member::{Duty, Member};
 use crate::cluster::state::MetaCommand;
 use crate::control::membership::take_step;
 use crate::group::raft::GroupRaft;
 use crate::log::group_id::{GROUPS, META_GROUP, name};
 use crate::node::Node;
-use crate::node::messages::{Members, MetaAnswer, ShardRequest};
-use crate::peer::rpc::Kind;
-use crate::world::spawn;
+use crate::node::messages::{Members, MetaResponse, ShardRequest};
+use crate::peer::rpc::MessageKind;
+use crate::runtime::spawn;
 
 /// How often a node looks, at least; it also looks when the document changes.
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a new leader keeps what it has before it hands it over to whoever should have it.
-const LEADS_AT_LEAST: Duration = Duration::from_secs(2);
+const LEADERSHIP_MIN: Duration = Duration::from_secs(2);
 
 /// The longest pause between two such attempts. Every one has the sale stand still for a moment, in
 /// vain where the other node is slow.
-const TRIES_AGAIN_WITHIN: Duration = Duration::from_mins(2);
+const TRANSFER_BACKOFF_MAX: Duration = Duration::from_mins(2);
 
 /// The same after one that succeeded: the other node has only lost the leadership again.
-const TRIES_AGAIN_AFTER_SUCCESS: Duration = Duration::from_secs(8);
+const TRANSFER_BACKOFF_AFTER_SUCCESS: Duration = Duration::from_secs(8);
 
 /// How long a node is asked for its view of a group.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -44,26 +44,26 @@ const REPLACED_AFTER: Duration = Duration::from_mins(10);
 
 /// How often nodes are asked whether they know a newer protocol, while some do not: a line in their
 /// log each time.
-const ASKS_EVERY: Duration = Duration::from_secs(10);
+const PROTOCOL_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long one change of a group's membership may take before it is looked at anew.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the rounds remember.
 #[derive(Default)]
-pub struct Memory {
+pub struct ReconcilerState {
     /// Since when this node leads a group, by group.
     leads_since: BTreeMap<GroupId, Instant>,
     /// What this node last tried to hand over.
-    tried: BTreeMap<GroupId, Tried>,
+    tried: BTreeMap<GroupId, TransferAttempt>,
     /// When this node last looked for nodes that leave, are lost, or have moved.
     swept_at: Option<Instant>,
     /// When it last asked whether all know a newer protocol, or began to lead.
-    asked_at: Option<Instant>,
+    polled_at: Option<Instant>,
 }
 
 /// An attempt to hand a group over.
-struct Tried {
+struct TransferAttempt {
     /// To which node, by which revision of the document.
     wanted: (u64, u64),
     at: Instant,
@@ -71,29 +71,30 @@ struct Tried {
     pause: Duration,
 }
 
-impl Memory {
+impl ReconcilerState {
     /// Whether to try now to hand a group over as is `wanted`. The pause doubles with every attempt
     /// that follows soon: the one before it has failed, or the leadership came back.
     fn may_try(&mut self, group: GroupId, wanted: (u64, u64), now: Instant) -> bool {
         let before = self.tried.get(&group);
         let pause = match before.filter(|before| before.wanted == wanted) {
-            Some(Tried { at, pause, .. }) if now < *at + *pause => return false,
-            Some(Tried { at, pause, .. }) if now < *at + 4 * *pause => {
-                TRIES_AGAIN_WITHIN.min(2 * *pause)
+            Some(TransferAttempt { at, pause, .. }) if now < *at + *pause => return false,
+            Some(TransferAttempt { at, pause, .. }) if now < *at + 4 * *pause => {
+                TRANSFER_BACKOFF_MAX.min(2 * *pause)
             }
-            _ => LEADS_AT_LEAST / 2,
+            _ => LEADERSHIP_MIN / 2,
         };
         let at = now;
-        self.tried.insert(group, Tried { wanted, at, pause });
+        self.tried
+            .insert(group, TransferAttempt { wanted, at, pause });
         true
     }
 
     /// Another node leads a group, or none.
-    fn on_follows(&mut self, group: GroupId, leader: Option<u64>) {
+    fn on_not_leader(&mut self, group: GroupId, leader: Option<u64>) {
         self.leads_since.remove(&group);
         let tried = self.tried.get_mut(&group);
         if let Some(tried) = tried.filter(|tried| Some(tried.wanted.0) == leader) {
-            tried.pause = tried.pause.min(TRIES_AGAIN_AFTER_SUCCESS);
+            tried.pause = tried.pause.min(TRANSFER_BACKOFF_AFTER_SUCCESS);
         }
     }
 }
@@ -101,7 +102,7 @@ impl Memory {
 /// Works at the difference until the node stops.
 pub async fn run_reconciler(node: Node) {
     let mut state = node.groups().meta_state.subscribe();
-    let mut memory = Memory::default();
+    let mut reconciler = ReconcilerState::default();
     loop {
         // Whether the document has changed or the interval is over, there may be something to do.
         let _ = timeout(ROUND_INTERVAL, state.changed()).await;
@@ -114,31 +115,35 @@ pub async fn run_reconciler(node: Node) {
         }
         let known = state.borrow_and_update().clone();
         let credentials = node.groups().peers.credentials();
-        if credentials.speak(known.protocol).await.is_err() {
+        if credentials.upgrade_protocol(known.protocol).await.is_err() {
             // The store has said why, and the next round stops every group.
             continue;
         }
-        node.learn(&known);
+        node.apply_meta_state(&known);
         let cluster = known.cluster;
         if cluster.revision == 0 {
-            node.found_if_alone().await;
+            node.bootstrap_if_alone().await;
             continue;
         }
-        node.reconcile(&cluster, &mut memory).await;
+        node.reconcile(&cluster, &mut reconciler).await;
     }
 }
 
 impl Node {
-    async fn reconcile(&self, cluster: &Cluster, memory: &mut Memory) {
+    async fn reconcile(&self, cluster: &Cluster, reconciler: &mut ReconcilerState) {
         for group in GROUPS {
             let Some(raft) = self.groups().raft(group) else {
                 continue;
             };
             if !raft.is_leader() {
-                memory.on_follows(group, raft.look(|metrics| metrics.current_leader));
+                reconciler
+                    .on_not_leader(group, raft.with_metrics(|metrics| metrics.current_leader));
                 continue;
             }
-            let since = *memory.leads_since.entry(group).or_insert_with(Instant::now);
+            let since = *reconciler
+                .leads_since
+                .entry(group)
+                .or_insert_with(Instant::now);
             let planned = self.planned_leaders(cluster, group, &raft);
             // Who is to lead nothing, or to leave the group, hands over first. A leader that left
             // while it leads would be followed by one whose election no lease holds back.
@@ -146,7 +151,7 @@ impl Node {
             let leads = own.is_some_and(Member::leads);
             let goes = !leads || !cluster.voters().contains(&self.node_id());
             if goes && !planned.is_empty() {
-                self.hand_over_as_planned(group, planned);
+                self.transfer_as_planned(group, planned);
             } else if let Some(step) = self.due_step(cluster, group, &raft).await {
                 if !self.begin_change(group) {
                     continue;
@@ -164,28 +169,28 @@ impl Node {
                     node.end_change(group);
                 });
             } else if let Some(node) = planned.first()
-                && since.elapsed() >= LEADS_AT_LEAST
+                && since.elapsed() >= LEADERSHIP_MIN
                 && !self.is_changing(group)
-                && memory.may_try(group, (*node, cluster.revision), Instant::now())
+                && reconciler.may_try(group, (*node, cluster.revision), Instant::now())
             {
-                self.hand_over_as_planned(group, planned);
+                self.transfer_as_planned(group, planned);
             }
         }
-        if memory
+        if reconciler
             .swept_at
             .is_none_or(|at| at.elapsed() >= 4 * ROUND_INTERVAL)
         {
-            memory.swept_at = Some(Instant::now());
+            reconciler.swept_at = Some(Instant::now());
             if self
                 .groups()
                 .raft(META_GROUP)
                 .is_some_and(|raft| raft.is_leader())
             {
                 self.retire_nodes(cluster).await;
-                self.replace_the_lost(cluster).await;
-                let asked_at = memory.asked_at.get_or_insert_with(Instant::now);
-                if asked_at.elapsed() >= ASKS_EVERY {
-                    memory.asked_at = None;
+                self.replace_lost_voters(cluster).await;
+                let polled_at = reconciler.polled_at.get_or_insert_with(Instant::now);
+                if polled_at.elapsed() >= PROTOCOL_POLL_INTERVAL {
+                    reconciler.polled_at = None;
                     self.agree_on_protocol(cluster).await;
                 }
             }
@@ -193,10 +198,10 @@ impl Node {
         }
     }
 
-    async fn ask_members(&self, node: u64, group: GroupId) -> Option<Members> {
+    async fn fetch_members(&self, node: u64, group: GroupId) -> Option<Members> {
         let request = ShardRequest::Members { group: group.0 };
-        let asked = self.ask_node(node, Kind::Shard, &request, MEMBERS_TIMEOUT);
-        asked.await.ok()
+        let response = self.call_node(node, MessageKind::Shard, &request, MEMBERS_TIMEOUT);
+        response.await.ok()
     }
 
     /// The leader of the meta group notes which leaving nodes hold nothing any more.
@@ -208,22 +213,22 @@ impl Node {
         for (leaving, _) in leaving {
             let mut gone = true;
             for group in GROUPS {
-                let mut heard = false;
+                let mut leader_responded = false;
                 for other in cluster.voters() {
                     let members = if *other == self.node_id() {
                         self.members(group).ok()
                     } else {
-                        self.ask_members(*other, group).await
+                        self.fetch_members(*other, group).await
                     };
                     if let Some(members) = members.filter(|members| members.leads) {
-                        heard = true;
+                        leader_responded = true;
                         gone &= !members.voters.contains(leaving);
                         // Being told of its leaving is the last the meta group does for it.
                         gone &= group == META_GROUP || !members.learners.contains(leaving);
                         break;
                     }
                 }
-                if !heard || !gone {
+                if !leader_responded || !gone {
                     gone = false;
                     break;
                 }
@@ -249,8 +254,8 @@ impl Node {
 
     /// The leader of the meta group has others vote in the place of nodes that are silent for long:
     /// otherwise majorities would no longer span both data centres.
-    async fn replace_the_lost(&self, cluster: &Cluster) {
-        if !self.leads_meta_surely() {
+    async fn replace_lost_voters(&self, cluster: &Cluster) {
+        if !self.is_confirmed_meta_leader() {
             return;
         }
         let liveness = &self.groups().liveness;
@@ -279,16 +284,19 @@ impl Node {
         if protocol <= recorded.max(qiang_engine::protocol::OLDEST) {
             return;
         }
-        let ahead = peers.ahead();
+        let ahead = peers.with_newest_protocol();
         for (id, member) in &cluster.nodes {
             let address = &member.info.peer_address;
-            let asked = ahead.ask_stranger(address, Kind::Introduce as u8, &[], MEMBERS_TIMEOUT);
-            if *id != self.node_id() && !asked.await.is_ok_and(|(who, _)| who.node_id == *id) {
+            let response =
+                ahead.call_address(address, MessageKind::Introduce as u8, &[], MEMBERS_TIMEOUT);
+            if *id != self.node_id() && !response.await.is_ok_and(|(who, _)| who.node_id == *id) {
                 return;
             }
         }
-        let told = self.propose_meta(&MetaCommand::Speak { protocol }).await;
-        tracing::info!(protocol, ?told, "all nodes know a newer protocol");
+        let response = self
+            .propose_meta(&MetaCommand::SetProtocol { protocol })
+            .await;
+        tracing::info!(protocol, ?response, "all nodes know a newer protocol");
     }
 
     /// Who should lead a group instead of this node, of those who are well: the best first.
@@ -306,7 +314,7 @@ impl Node {
             return Vec::new();
         }
         let votes = |id: u64| {
-            raft.look(|metrics| {
+            raft.with_metrics(|metrics| {
                 metrics
                     .membership_config
                     .voter_ids()
@@ -315,7 +323,7 @@ impl Node {
         };
         let can = |id: &u64| {
             let is_witness = cluster.nodes.get(id).is_some_and(Member::is_witness);
-            *id != own && !is_witness && votes(*id) && self.is_well(raft, *id)
+            *id != own && !is_witness && votes(*id) && self.is_healthy(raft, *id)
         };
         // Who is to lead nothing does not wait for the one that should lead,
         // nor who leaves for one that may.
@@ -332,7 +340,7 @@ impl Node {
         let info = &self.groups().info;
         let known = cluster.nodes.get(&own).map(|member| &member.info);
         if known.is_some_and(|known| known != info)
-            && let MetaAnswer::Refused(why) = self.tell_address(info.clone()).await
+            && let MetaResponse::Refused(why) = self.announce_address(info.clone()).await
         {
             tracing::warn!(why, "the cluster does not take this node's new addresses");
         }
@@ -345,11 +353,11 @@ mod tests {
 
     #[test]
     fn who_does_not_take_over_is_tried_ever_more_rarely_and_another_at_once() {
-        let mut memory = Memory::default();
+        let mut reconciler = ReconcilerState::default();
         let begun = Instant::now();
         let mut tries = |wanted, seconds: std::ops::Range<u64>| {
             let at = seconds.map(|second| begun + Duration::from_secs(second));
-            at.filter(|at| memory.may_try(META_GROUP, wanted, *at))
+            at.filter(|at| reconciler.may_try(META_GROUP, wanted, *at))
                 .count()
         };
         assert_eq!(
@@ -363,12 +371,12 @@ mod tests {
 
     #[test]
     fn who_took_over_each_time_gets_the_leadership_back_within_seconds() {
-        let mut memory = Memory::default();
+        let mut reconciler = ReconcilerState::default();
         let begun = Instant::now();
         for second in (0..900).step_by(9) {
             let at = begun + Duration::from_secs(second);
-            assert!(memory.may_try(META_GROUP, (1, 7), at), "at {second} s");
-            memory.on_follows(META_GROUP, Some(1));
+            assert!(reconciler.may_try(META_GROUP, (1, 7), at), "at {second} s");
+            reconciler.on_not_leader(META_GROUP, Some(1));
         }
     }
 }

@@ -13,11 +13,11 @@ use tokio::time::Instant;
 use crate::cluster::member::WITNESS_DC;
 use crate::log::group_id::GROUPS;
 use crate::node::Node;
-use crate::world::spawn;
+use crate::runtime::spawn;
 
 /// How long the others may take to elect one of them, in times that followers trust a leader for:
 /// long enough for several elections.
-const OTHERS_TAKE: u32 = 4;
+const ELECTION_GRACE_FACTOR: u32 = 4;
 
 /// Since when groups have had no leader, as far as is heard here, or when this node last stood.
 pub type Leaderless = BTreeMap<GroupId, Instant>;
@@ -25,21 +25,21 @@ pub type Leaderless = BTreeMap<GroupId, Instant>;
 impl Node {
     /// Looks at every group once: has it been without a leader for so long that this node,
     /// if it is a witness, is to stand?
-    pub(crate) fn stand_in(&self, leaderless: &mut Leaderless) {
+    pub(crate) fn campaign_if_leaderless(&self, leaderless: &mut Leaderless) {
         if self.groups().info.dc != WITNESS_DC {
             return;
         }
-        let trust = self.timing().trust();
+        let liveness_timeout = self.timing().liveness_timeout();
         for group in GROUPS {
             let raft = self.groups().raft(group);
-            let heard = self.groups().heard(group);
-            let is_led = heard.is_some_and(|ago| ago < trust);
+            let since_contact = self.groups().since_leader_contact(group);
+            let is_led = since_contact.is_some_and(|ago| ago < liveness_timeout);
             let Some(raft) = raft.filter(|raft| !is_led && !raft.is_leader()) else {
                 leaderless.remove(&group);
                 continue;
             };
             let since = leaderless.entry(group).or_insert_with(Instant::now);
-            if since.elapsed() < OTHERS_TAKE * trust {
+            if since.elapsed() < ELECTION_GRACE_FACTOR * liveness_timeout {
                 continue;
             }
             *since = Instant::now();

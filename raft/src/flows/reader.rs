@@ -22,20 +22,20 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::clock::steady_time::EARLIEST;
 use crate::group::shard_group::ShardGroup;
-use crate::legacy::old_logs::OldPart;
+use crate::legacy::old_logs::LegacyShardLog;
 use crate::log::types::batch_in;
 use crate::peer::FRAME_BYTES_MAX;
-use crate::world::{blocking, room};
+use crate::runtime::{blocking, capacity};
 
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 1 << 20;
 
 /// How often a reader that waits looks at most, however often its shard has new flows.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Bytes that are read first to find what is old, and last: in all a third more.
-const LOOK_BYTES_MIN: usize = 1 << 16;
-const LOOK_BYTES_MAX: usize = 16 << 20;
+const SCAN_BYTES_MIN: usize = 1 << 16;
+const SCAN_BYTES_MAX: usize = 16 << 20;
 
 /// Bytes of entries after which their flows are given out, though they are fewer than asked for:
 /// they are in memory at once, and go from node to node in one message, on the lane of the
@@ -71,7 +71,7 @@ pub struct FlowQuery {
 }
 
 impl FlowQuery {
-    fn wants(&self, record: &Record) -> bool {
+    fn matches(&self, record: &Record) -> bool {
         let promotion = self.promotion_id.as_ref();
         let order = self.order_id.as_ref();
         promotion.is_none_or(|id| record.concerns_promotion(id))
@@ -111,7 +111,7 @@ pub(crate) fn next_entry(cursor: u64) -> u64 {
 }
 
 /// How many records of entry `index` a reader at `cursor`, who is to go on with it, has read.
-fn read_of(index: u64, cursor: u64) -> usize {
+fn records_read(index: u64, cursor: u64) -> usize {
     if index == cursor >> POSITION_BITS {
         usize::try_from((cursor & LAST) + 1).expect("few bits")
     } else {
@@ -149,7 +149,7 @@ pub enum FlowError {
     Storage(String),
     /// What follows the cursor may be left on a node that cannot be asked.
     #[error("what follows this cursor may be left on node {}, which cannot be asked now", node_number(*.node))]
-    Unasked {
+    NodeUnreachable {
         /// The node.
         node: u64,
         /// The cursor that all that is left elsewhere follows, if that is known.
@@ -177,13 +177,13 @@ impl FlowError {
             }
             (
                 Self::Forgotten { oldest },
-                Self::Unasked {
+                Self::NodeUnreachable {
                     node,
                     oldest: known,
                 },
             )
             | (
-                Self::Unasked {
+                Self::NodeUnreachable {
                     node,
                     oldest: known,
                 },
@@ -191,7 +191,7 @@ impl FlowError {
             ) => {
                 let oldest = known.map_or(oldest, |known| known.min(oldest));
                 let oldest = Some(oldest);
-                Self::Unasked { node, oldest }
+                Self::NodeUnreachable { node, oldest }
             }
             (Self::Forgotten { .. }, unknown) => unknown,
             (one, _) => one,
@@ -206,7 +206,7 @@ pub struct FlowReader {
     pub(crate) shard: ShardId,
     pub(crate) log: GroupLog,
     /// What the shard has in the log that it wrote to before.
-    pub(crate) old: Option<OldPart>,
+    pub(crate) old: Option<LegacyShardLog>,
 }
 
 impl FlowReader {
@@ -221,7 +221,7 @@ impl FlowReader {
         let mut next = self.start(after)?;
         let mut flows = Vec::new();
         let mut gap = None;
-        let (read_bytes, page_bytes) = (room(READ_BYTES), room(PAGE_BYTES));
+        let (read_bytes, page_bytes) = (capacity(READ_BYTES), capacity(PAGE_BYTES));
         let mut bytes = 0;
         while next <= applied && flows.len() < limit && bytes < page_bytes {
             let old = self.old.as_ref().filter(|old| next < old.next_index);
@@ -251,7 +251,7 @@ impl FlowReader {
                     let records = Batch::records_of(place, &batch)
                         .map_err(|error| storage(error.to_string()))?;
                     let known = flows.len();
-                    let later = flows_of(self.shard, next, records).skip(read_of(next, after));
+                    let later = flows_of(self.shard, next, records).skip(records_read(next, after));
                     flows.extend(later.filter(|flow| wanted(&flow.record)));
                     bytes += if flows.len() > known { batch.len() } else { 0 };
                 }
@@ -274,12 +274,12 @@ impl FlowReader {
         let applied = *self.group.applied.borrow();
         let next = self.next_of(next_entry(after));
         // Each of two logs is forgotten from its own beginning on.
-        let seam = self.old.as_ref().map(|old| old.next_index);
-        let begins_at = seam.filter(|seam| next >= *seam).unwrap_or(0);
+        let boundary = self.old.as_ref().map(|old| old.next_index);
+        let begins_at = boundary.filter(|boundary| next >= *boundary).unwrap_or(0);
         let mut runs = self.runs().into_iter();
         let first = runs.find(|run| run.start >= begins_at);
         let first = first.map_or(applied + 1, |run| run.start);
-        if next < first && !self.group.deleted().had_none(self.shard, next, first) {
+        if next < first && !self.group.deleted().had_no_flows(self.shard, next, first) {
             return Err(FlowError::Forgotten {
                 oldest: before(first),
             });
@@ -312,7 +312,7 @@ impl FlowReader {
     /// Whether this log has the entry with which reading after the cursor `after` begins. A
     /// log that does not go so far yet has not; one of which all is forgotten has nothing,
     /// and knows that there is nothing.
-    pub fn goes_on_after(&self, after: u64) -> Result<bool, FlowError> {
+    pub fn has_entry_after(&self, after: u64) -> Result<bool, FlowError> {
         let next = self.start(after)?;
         let applied = *self.group.applied.borrow();
         let runs = self.runs();
@@ -337,31 +337,31 @@ impl FlowReader {
         let query = Arc::new(query.clone());
         let mut after = query.after;
         loop {
-            let looked_at = Instant::now();
+            let read_at = Instant::now();
             // Subscribed before the look, so that no flow is missed.
-            let mut news = self.group.news.next(self.shard);
+            let mut notifier = self.group.notifier.next(self.shard);
             let applied = *self.group.applied.borrow();
-            let page = self.look(after, &query).await?;
+            let page = self.read_available(after, &query).await?;
             let waiting = page.flows.is_empty() && page.gap.is_none() && !stop();
-            if !waiting || !matches!(timeout_at(until, news.next()).await, Ok(true)) {
+            if !waiting || !matches!(timeout_at(until, notifier.next()).await, Ok(true)) {
                 return Ok(page);
             }
             // What was looked at in vain is not looked at again, nor what other shards had since;
             // nor does a reader look with every commit where only flows come that it does not want.
-            let first = *news.borrow();
+            let first = *notifier.borrow();
             after = after.max(before(first.max(applied + 1)));
-            sleep_until(until.min(looked_at + LOOK_EVERY)).await;
+            sleep_until(until.min(read_at + POLL_INTERVAL)).await;
         }
     }
 
     /// What is there now. It takes a thread only if the shard has anything after the cursor.
-    async fn look(&self, after: u64, query: &Arc<FlowQuery>) -> Result<Page, FlowError> {
-        if self.start(after)? > self.group.news.last(self.shard) {
+    async fn read_available(&self, after: u64, query: &Arc<FlowQuery>) -> Result<Page, FlowError> {
+        if self.start(after)? > self.group.notifier.last(self.shard) {
             let (flows, gap) = (Vec::new(), None);
             return Ok(Page { flows, gap });
         }
         let (reader, asked) = (self.clone(), query.clone());
-        let read = move || reader.read(after, asked.limit, |record| asked.wants(record));
+        let read = move || reader.read(after, asked.limit, |record| asked.matches(record));
         let page = blocking(read).await;
         page.map_err(|error| FlowError::Storage(error.to_string()))?
     }
@@ -369,30 +369,30 @@ impl FlowReader {
 
 /// How far a log was looked through for what is too old to be kept.
 #[derive(Debug, Default)]
-pub struct OldFlows {
+pub struct ExpiryScan {
     next: u64,
     /// Of the entries since the last old one that were passed over because their time had not come:
     /// the first index, and the earliest time.
     ahead: Option<(u64, UnixMs)>,
 }
 
-impl OldFlows {
+impl ExpiryScan {
     /// The end of what a log begins with that was decided before `time`, if more of it is found:
     /// below `to`, and as far as one look goes; the next goes on from there. Clocks may have been
     /// wrong for a while. So nothing is old that anything young comes before, and what is later
     /// than `now` says nothing until then, and what is earlier than any data, nothing. Nor does
     /// what cannot be read: it would be kept for ever, and all that follows it.
-    pub fn look(&mut self, log: &GroupLog, time: UnixMs, now: UnixMs, to: u64) -> Option<u64> {
+    pub fn scan(&mut self, log: &GroupLog, time: UnixMs, now: UnixMs, to: u64) -> Option<u64> {
         let mut end = None;
         if let Some((first, _)) = self.ahead.take_if(|(_, earliest)| *earliest <= now) {
             self.next = first;
         }
         // Most often the first entry is young.
-        let mut bytes_max = LOOK_BYTES_MIN;
+        let mut bytes_max = SCAN_BYTES_MIN;
         for run in log.runs().into_iter().take_while(|run| run.start < to) {
             self.next = self.next.max(run.start);
             while self.next < run.end.min(to) {
-                if bytes_max > LOOK_BYTES_MAX {
+                if bytes_max > SCAN_BYTES_MAX {
                     return end;
                 }
                 let many = log.read(self.next, run.end.min(to), bytes_max);

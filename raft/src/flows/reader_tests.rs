@@ -14,18 +14,18 @@ use crate::mailbox::Mailbox;
 use crate::testing::{empty_store, log_id};
 
 /// A log, and a reader of its only shard.
-struct Shelf {
+struct TestLog {
     reader: FlowReader,
     store: Store,
     _dir: TempDir,
 }
 
-impl Shelf {
+impl TestLog {
     fn new() -> Self {
         let (dir, store) = empty_store();
         let log = store.log(GroupId(0)).expect("a new log");
         let group = ShardGroup::new(Mailbox::new());
-        Shelf {
+        TestLog {
             reader: FlowReader {
                 group: Arc::new(group),
                 shard: ShardId(0),
@@ -92,37 +92,40 @@ fn cursor(index: u64, position: u64) -> u64 {
 
 #[test]
 fn a_reader_goes_on_within_an_entry_and_behind_it() {
-    let shelf = Shelf::new();
-    shelf.append(1, 2, 0);
-    shelf.append(2, 1, 0);
+    let test_log = TestLog::new();
+    test_log.append(1, 2, 0);
+    test_log.append(2, 1, 0);
     let all = vec![(1, 0), (1, LAST), (2, LAST)];
-    assert_eq!(shelf.read(before(1), 10), (all.clone(), None));
-    assert_eq!(shelf.read(before(1), 1), (all[..1].to_vec(), None));
-    assert_eq!(shelf.read(cursor(1, 0), 10), (all[1..].to_vec(), None));
-    assert_eq!(shelf.read(cursor(1, LAST), 10), (all[2..].to_vec(), None));
-    assert_eq!(shelf.read(cursor(2, LAST), 10), (vec![], None));
+    assert_eq!(test_log.read(before(1), 10), (all.clone(), None));
+    assert_eq!(test_log.read(before(1), 1), (all[..1].to_vec(), None));
+    assert_eq!(test_log.read(cursor(1, 0), 10), (all[1..].to_vec(), None));
+    assert_eq!(
+        test_log.read(cursor(1, LAST), 10),
+        (all[2..].to_vec(), None)
+    );
+    assert_eq!(test_log.read(cursor(2, LAST), 10), (vec![], None));
     // The last record's own number, as cursors once had it.
-    assert_eq!(shelf.read(cursor(1, 1), 10), (all[2..].to_vec(), None));
-    assert_eq!(shelf.read(cursor(2, 0), 10), (vec![], None));
-    assert_eq!(shelf.read(u64::MAX, 10), (vec![], None));
-    assert_eq!(shelf.read(cursor(0, 7), 10), (all, None));
+    assert_eq!(test_log.read(cursor(1, 1), 10), (all[2..].to_vec(), None));
+    assert_eq!(test_log.read(cursor(2, 0), 10), (vec![], None));
+    assert_eq!(test_log.read(u64::MAX, 10), (vec![], None));
+    assert_eq!(test_log.read(cursor(0, 7), 10), (all, None));
 }
 
 #[test]
 fn what_ends_at_a_gap_says_so_and_what_begins_in_one_is_not_here() {
-    let shelf = Shelf::new();
-    shelf.append(1, 1, 0);
-    shelf.append(2, 1, 0);
-    shelf.skip_to(4);
+    let test_log = TestLog::new();
+    test_log.append(1, 1, 0);
+    test_log.append(2, 1, 0);
+    test_log.skip_to(4);
     let both = vec![(1, LAST), (2, LAST)];
-    assert_eq!(shelf.read(before(1), 10), (both.clone(), Some(3)));
-    shelf.append(5, 1, 0);
-    assert_eq!(shelf.read(before(1), 10), (both.clone(), Some(3)));
-    assert_eq!(shelf.read(before(1), 2), (both.clone(), None));
-    assert_eq!(shelf.read(cursor(2, 0), 10), (vec![], Some(3)));
-    assert_eq!(shelf.read(cursor(3, 7), 10), (vec![], Some(3)));
-    assert_eq!(shelf.read(before(5), 10), (vec![(5, LAST)], None));
-    let goes_on = |after| shelf.reader.goes_on_after(after).expect("known");
+    assert_eq!(test_log.read(before(1), 10), (both.clone(), Some(3)));
+    test_log.append(5, 1, 0);
+    assert_eq!(test_log.read(before(1), 10), (both.clone(), Some(3)));
+    assert_eq!(test_log.read(before(1), 2), (both.clone(), None));
+    assert_eq!(test_log.read(cursor(2, 0), 10), (vec![], Some(3)));
+    assert_eq!(test_log.read(cursor(3, 7), 10), (vec![], Some(3)));
+    assert_eq!(test_log.read(before(5), 10), (vec![(5, LAST)], None));
+    let goes_on = |after| test_log.reader.has_entry_after(after).expect("known");
     assert!(goes_on(before(1)) && goes_on(cursor(2, 0)) && goes_on(before(5)));
     assert!(goes_on(cursor(5, 0)), "what comes next will be here");
     assert!(!goes_on(before(3)) && !goes_on(cursor(4, 0)));
@@ -131,12 +134,12 @@ fn what_ends_at_a_gap_says_so_and_what_begins_in_one_is_not_here() {
 
 #[test]
 fn what_a_log_has_and_has_not_applied_yet_it_may_have() {
-    let shelf = Shelf::new();
-    shelf.append(1, 1, 0);
-    shelf.append(2, 1, 0);
-    shelf.skip_to(4);
-    shelf.append(5, 1, 0);
-    shelf.applied(0);
+    let test_log = TestLog::new();
+    test_log.append(1, 1, 0);
+    test_log.append(2, 1, 0);
+    test_log.skip_to(4);
+    test_log.append(5, 1, 0);
+    test_log.applied(0);
     for (after, is_here) in [
         (before(1), true),
         (cursor(1, 0), true),
@@ -145,43 +148,43 @@ fn what_a_log_has_and_has_not_applied_yet_it_may_have() {
         (before(5), true),
         (before(6), false),
     ] {
-        let goes_on = shelf.reader.goes_on_after(after);
+        let goes_on = test_log.reader.has_entry_after(after);
         assert_eq!(goes_on, Ok(false), "nothing is applied: {after}");
-        assert_eq!(shelf.reader.may_have_after(after), is_here, "{after}");
+        assert_eq!(test_log.reader.may_have_after(after), is_here, "{after}");
     }
 }
 
 #[test]
 fn where_a_log_begins_too_late_it_says_where_it_begins() {
-    let shelf = Shelf::new();
-    shelf.skip_to(7);
-    let forgotten = |after| shelf.reader.read(after, 10, |_| true);
+    let test_log = TestLog::new();
+    test_log.skip_to(7);
+    let forgotten = |after| test_log.reader.read(after, 10, |_| true);
     let oldest = before(8);
     assert_eq!(forgotten(before(1)), Err(FlowError::Forgotten { oldest }));
-    assert_eq!(shelf.read(oldest, 10), (vec![], None), "at its end");
+    assert_eq!(test_log.read(oldest, 10), (vec![], None), "at its end");
     let part_of_an_entry = forgotten(cursor(7, 3));
     assert_eq!(part_of_an_entry, Err(FlowError::Forgotten { oldest }));
-    assert_eq!(shelf.reader.goes_on_after(oldest), Ok(true));
-    assert_eq!(shelf.reader.goes_on_after(cursor(8, 0)), Ok(true));
-    assert_eq!(shelf.reader.goes_on_after(cursor(9, 0)), Ok(false));
-    shelf.append(8, 1, 0);
+    assert_eq!(test_log.reader.has_entry_after(oldest), Ok(true));
+    assert_eq!(test_log.reader.has_entry_after(cursor(8, 0)), Ok(true));
+    assert_eq!(test_log.reader.has_entry_after(cursor(9, 0)), Ok(false));
+    test_log.append(8, 1, 0);
     assert_eq!(forgotten(before(1)), Err(FlowError::Forgotten { oldest }));
     let whole_entry = forgotten(before(7));
     assert_eq!(whole_entry, Err(FlowError::Forgotten { oldest }));
     let part_of_an_entry = forgotten(cursor(7, 3));
     assert_eq!(part_of_an_entry, Err(FlowError::Forgotten { oldest }));
-    assert_eq!(shelf.read(oldest, 10), (vec![(8, LAST)], None));
+    assert_eq!(test_log.read(oldest, 10), (vec![(8, LAST)], None));
 }
 
 #[test]
 fn where_retention_has_passed_the_end_of_old_logs_it_says_where_the_flows_begin() {
-    let mut shelf = Shelf::new();
-    let log = shelf.store.log(GroupId(1)).expect("a new log");
+    let mut test_log = TestLog::new();
+    let log = test_log.store.log(GroupId(1)).expect("a new log");
     // Without a time retention never takes them.
     let blanks = [1, 2].map(|index| encode_entry(&Entry::new_blank(log_id(index))));
     let written = Box::new(|written: Result<(), _>| written.expect("it is taken"));
     log.append(1, blanks.to_vec(), written);
-    shelf.reader.old = Some(OldPart {
+    test_log.reader.old = Some(LegacyShardLog {
         log,
         shards: 1,
         place: Place(0),
@@ -189,26 +192,26 @@ fn where_retention_has_passed_the_end_of_old_logs_it_says_where_the_flows_begin(
         next_index: 6,
         voids: Vec::new(),
     });
-    shelf.skip_to(7);
-    shelf.append(8, 1, 0);
-    assert_eq!(shelf.read(before(1), 10), (vec![], Some(6)));
+    test_log.skip_to(7);
+    test_log.append(8, 1, 0);
+    assert_eq!(test_log.read(before(1), 10), (vec![], Some(6)));
     let oldest = before(8);
     let forgotten = Err(FlowError::Forgotten { oldest });
-    assert_eq!(shelf.reader.start(before(6)), forgotten);
-    assert_eq!(shelf.reader.start(cursor(2, LAST)), forgotten);
-    assert_eq!(shelf.read(oldest, 10), (vec![(8, LAST)], None));
+    assert_eq!(test_log.reader.start(before(6)), forgotten);
+    assert_eq!(test_log.reader.start(cursor(2, LAST)), forgotten);
+    assert_eq!(test_log.read(oldest, 10), (vec![(8, LAST)], None));
 }
 
 #[test]
 fn large_records_are_given_out_in_pages_that_fit_a_message() {
-    let shelf = Shelf::new();
+    let test_log = TestLog::new();
     // Somewhat more than an eighth of a mebibyte each.
     for index in 1..=12 {
-        shelf.append(index, 1, 7_500);
+        test_log.append(index, 1, 7_500);
     }
-    let (first, gap) = shelf.read(before(1), 10_000);
+    let (first, gap) = test_log.read(before(1), 10_000);
     assert_eq!((first.len(), gap), (8, None));
-    let (rest, gap) = shelf.read(cursor(8, 0), 10_000);
+    let (rest, gap) = test_log.read(cursor(8, 0), 10_000);
     assert_eq!((rest.len(), gap), (4, None));
 }
 
@@ -224,7 +227,7 @@ fn of_two_failures_the_one_that_tells_more_is_told() {
     assert_eq!(damaged().or(forgotten(1)), damaged());
     assert_eq!(forgotten(1).or(damaged()), damaged());
 
-    let unasked = |oldest| FlowError::Unasked { node: 3, oldest };
+    let unasked = |oldest| FlowError::NodeUnreachable { node: 3, oldest };
     assert_eq!(FlowError::Unavailable.or(unasked(None)), unasked(None));
     assert_eq!(unasked(None).or(FlowError::Unavailable), unasked(None));
     assert_eq!(forgotten(2).or(unasked(None)), unasked(Some(2)));
@@ -240,13 +243,13 @@ fn later(ms: u64) -> UnixMs {
 #[test]
 fn nothing_is_old_that_anything_young_comes_before_whatever_clocks_said() {
     let end_of = |times: &[u64]| {
-        let shelf = Shelf::new();
+        let test_log = TestLog::new();
         for (index, at) in (1..).zip(times) {
             let at = if *at == 0 { UnixMs(0) } else { later(*at) };
-            shelf.append_at(index, at, 1, 0);
+            test_log.append_at(index, at, 1, 0);
         }
         let (time, now) = (later(100), later(200));
-        OldFlows::default().look(&shelf.reader.log, time, now, times.len() as u64 + 1)
+        ExpiryScan::default().scan(&test_log.reader.log, time, now, times.len() as u64 + 1)
     };
     assert_eq!(end_of(&[50, 60, 150, 160]), Some(3));
     assert_eq!(end_of(&[150, 160, 50, 170]), None, "a clock was behind");
@@ -259,40 +262,40 @@ fn nothing_is_old_that_anything_young_comes_before_whatever_clocks_said() {
 
 #[test]
 fn what_says_nothing_is_passed_over_for_good() {
-    let shelf = Shelf::new();
+    let test_log = TestLog::new();
     let (ahead, entries) = (later(900), 12);
     for index in 1..=entries {
         // Each has four megabytes.
-        shelf.append_at(index, ahead, 1, 220_000);
+        test_log.append_at(index, ahead, 1, 220_000);
     }
-    shelf.append_at(entries + 1, later(50), 1, 0);
-    let (mut old, mut looks) = (OldFlows::default(), 0);
-    let mut look = || old.look(&shelf.reader.log, later(100), later(200), entries + 2);
-    while look().is_none() {
-        looks += 1;
-        assert!(looks < 10, "it goes on");
+    test_log.append_at(entries + 1, later(50), 1, 0);
+    let (mut old, mut scans) = (ExpiryScan::default(), 0);
+    let mut scan = || old.scan(&test_log.reader.log, later(100), later(200), entries + 2);
+    while scan().is_none() {
+        scans += 1;
+        assert!(scans < 10, "it goes on");
     }
-    assert!(looks > 0, "it takes more than one look");
+    assert!(scans > 0, "it takes more than one look");
 }
 
 #[test]
 fn what_a_clock_that_is_a_little_ahead_has_dated_grows_old_too() {
-    let shelf = Shelf::new();
-    shelf.append_at(1, later(201), 1, 0);
-    let (mut old, log) = (OldFlows::default(), &shelf.reader.log);
-    assert_eq!(old.look(log, later(100), later(200), 2), None);
-    assert_eq!(old.look(log, later(150), later(250), 2), None);
-    assert_eq!(old.look(log, later(202), later(302), 2), Some(2));
+    let test_log = TestLog::new();
+    test_log.append_at(1, later(201), 1, 0);
+    let (mut old, log) = (ExpiryScan::default(), &test_log.reader.log);
+    assert_eq!(old.scan(log, later(100), later(200), 2), None);
+    assert_eq!(old.scan(log, later(150), later(250), 2), None);
+    assert_eq!(old.scan(log, later(202), later(302), 2), Some(2));
 }
 
 #[test]
 fn a_look_that_ends_before_a_gap_goes_on_where_it_ended() {
-    let shelf = Shelf::new();
-    shelf.append_at(1, later(50), 1, 0);
-    shelf.append_at(2, later(50), 1, 0);
-    shelf.skip_to(4);
-    shelf.append_at(5, later(150), 1, 0);
-    let mut old = OldFlows::default();
-    let mut look = |to| old.look(&shelf.reader.log, later(100), later(200), to);
-    assert_eq!((look(2), look(6)), (Some(2), Some(3)));
+    let test_log = TestLog::new();
+    test_log.append_at(1, later(50), 1, 0);
+    test_log.append_at(2, later(50), 1, 0);
+    test_log.skip_to(4);
+    test_log.append_at(5, later(150), 1, 0);
+    let mut old = ExpiryScan::default();
+    let mut scan = |to| old.scan(&test_log.reader.log, later(100), later(200), to);
+    assert_eq!((scan(2), scan(6)), (Some(2), Some(3)));
 }

@@ -10,25 +10,25 @@ use std::ops::Range;
 use qiang_engine::UnixMs;
 use qiang_storage::{GroupId, GroupLog};
 
-use crate::flows::reader::OldFlows;
+use crate::flows::reader::ExpiryScan;
 use crate::group::groups::Groups;
 use crate::log::group_id::SALES;
 
 /// Looks for old flows in one round, as long as each finds more: some hundred megabytes.
-const LOOKS_AT_ONCE: usize = 32;
+const SCANS_PER_ROUND: usize = 32;
 
 /// What is old in one log.
 #[derive(Default)]
 pub struct FlowRetention {
-    basis: Basis,
-    old: OldFlows,
+    inputs: ScanInputs,
+    old: ExpiryScan,
     /// The entries before this one were found to be old.
     end: u64,
 }
 
 /// What was found holds for as long as this stays. Flows that fill a gap were never looked at.
 #[derive(Default, PartialEq, Eq)]
-struct Basis {
+struct ScanInputs {
     retention_ms: u64,
     gaps: Vec<Range<u64>>,
     history: String,
@@ -36,7 +36,7 @@ struct Basis {
 
 /// What counts as old in one round.
 #[derive(Debug, Clone, Copy)]
-pub struct Age {
+pub struct Cutoff {
     pub retention_ms: u64,
     /// What was decided before this time.
     pub before: UnixMs,
@@ -51,22 +51,27 @@ impl FlowRetention {
     }
 
     /// Looks on in a group's log, and deletes what is old and may go. Blocks on the disk.
-    pub fn forget_old(&mut self, groups: &Groups, id: GroupId, age: Age) -> io::Result<()> {
+    pub fn delete_expired(&mut self, groups: &Groups, id: GroupId, age: Cutoff) -> io::Result<()> {
         let log = groups.store.log(id).map_err(io::Error::other)?;
-        let basis = Basis {
+        let inputs = ScanInputs {
             retention_ms: age.retention_ms,
             gaps: log.gaps(),
             history: groups.store.identity().history().to_owned(),
         };
-        if basis != self.basis {
-            groups.shards.deleted().keep_if_of(&basis.history);
-            (self.basis, self.old, self.end) = (basis, OldFlows::default(), 0);
+        if inputs != self.inputs {
+            groups
+                .shards
+                .deleted()
+                .reset_unless_history(&inputs.history);
+            (self.inputs, self.old, self.end) = (inputs, ExpiryScan::default(), 0);
         }
-        let may_go = end_of_needless(groups, &log)?;
-        let applied = groups.shards_of(id).map(|shards| *shards.applied.borrow());
+        let may_go = deletable_end(groups, &log)?;
+        let applied = groups
+            .shard_group(id)
+            .map(|shards| *shards.applied.borrow());
         let to = applied.map_or(may_go, |applied| may_go.max(applied + 1));
-        for _ in 0..LOOKS_AT_ONCE {
-            let Some(end) = self.old.look(&log, age.before, age.now, to) else {
+        for _ in 0..SCANS_PER_ROUND {
+            let Some(end) = self.old.scan(&log, age.before, age.now, to) else {
                 break;
             };
             self.end = end;
@@ -76,14 +81,14 @@ impl FlowRetention {
             return Ok(());
         }
         if id == SALES {
-            note_deleted(groups, &log, end);
+            record_deleted(groups, &log, end);
         }
         log.forget_below(end).map_err(io::Error::other)
     }
 }
 
 /// The end of the entries that neither Raft nor a start needs.
-fn end_of_needless(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
+fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
     let Some((floor, _)) = log.floor() else {
         return Ok(0);
     };
@@ -92,7 +97,7 @@ fn end_of_needless(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
         return Ok(floor + 1);
     }
     let kept = groups.store.snapshots(SALES).list();
-    let follows_at = groups.shards.look(|metrics| {
+    let follows_at = groups.shards.with_metrics(|metrics| {
         let follows = metrics.current_leader.is_some_and(|id| id != metrics.id);
         metrics.last_applied.filter(|_| follows)
     });
@@ -105,10 +110,10 @@ fn end_of_needless(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
 }
 
 /// Lets readers know what the entries before `end` held, before they go.
-fn note_deleted(groups: &Groups, log: &GroupLog, end: u64) {
+fn record_deleted(groups: &Groups, log: &GroupLog, end: u64) {
     let (shards, store) = (&groups.shards, &groups.store);
     let mut deleted = shards.deleted().clone();
-    deleted.pass(log, end, |index| shards.is_void(index));
+    deleted.scan(log, end, |index| shards.is_void(index));
     // They go all the same: the disk may be full of them.
     if let Err(error) = deleted.save(store) {
         tracing::warn!(%error, "where each shard's deleted flows end was not written down");

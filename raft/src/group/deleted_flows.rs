@@ -40,7 +40,7 @@ impl DeletedFlows {
     pub fn load(store: &Store) -> Self {
         let text = fs::read_to_string(store.dir().join(FILE)).unwrap_or_default();
         let mut known = Self::parse(&text).unwrap_or_default();
-        known.keep_if_of(store.identity().history());
+        known.reset_unless_history(store.identity().history());
         known
     }
 
@@ -50,7 +50,7 @@ impl DeletedFlows {
     }
 
     /// Begins anew, unless it is of this history.
-    pub fn keep_if_of(&mut self, history: &str) {
+    pub fn reset_unless_history(&mut self, history: &str) {
         if self.history != history {
             *self = DeletedFlows {
                 history: history.to_owned(),
@@ -65,23 +65,23 @@ impl DeletedFlows {
     }
 
     /// Whether the shard is known to have had no flows from entry `from` to before `to`.
-    pub fn had_none(&self, shard: ShardId, from: u64, to: u64) -> bool {
+    pub fn had_no_flows(&self, shard: ShardId, from: u64, to: u64) -> bool {
         self.last[usize::from(shard.0)] < from && to <= self.end
     }
 
     /// Goes through the entries before `end`, which are about to be deleted. Blocks on the disk.
-    pub fn pass(&mut self, log: &GroupLog, end: u64, is_void: impl Fn(u64) -> bool) {
+    pub fn scan(&mut self, log: &GroupLog, end: u64, is_void: impl Fn(u64) -> bool) {
         // Before logs were joined, shards had other places.
         let joined = log.joined_up_to().map_or(0, |joined| joined + 1);
-        self.pass_unread(log.first_index().unwrap_or(end).max(joined).min(end));
+        self.skip_unread(log.first_index().unwrap_or(end).max(joined).min(end));
         while self.end < end {
             let values = log.read(self.end, end, READ_BYTES).unwrap_or_default();
             if values.is_empty() {
-                return self.pass_unread(end);
+                return self.skip_unread(end);
             }
             for value in values {
                 let Ok(batch) = batch_in(self.end, &value) else {
-                    return self.pass_unread(end);
+                    return self.skip_unread(end);
                 };
                 let batch = batch.filter(|_| !is_void(self.end)).unwrap_or_default();
                 for place in Batch::places_in(&batch) {
@@ -94,7 +94,7 @@ impl DeletedFlows {
         }
     }
 
-    fn pass_unread(&mut self, end: u64) {
+    fn skip_unread(&mut self, end: u64) {
         if end > self.end {
             self.last.fill(end - 1);
             self.end = end;
@@ -131,15 +131,15 @@ mod tests {
     #[test]
     fn the_file_is_read_as_it_was_written_or_not_at_all() {
         let mut known = DeletedFlows::default();
-        known.keep_if_of("93f7");
+        known.reset_unless_history("93f7");
         known.end = 900;
         known.last[3] = 417;
         assert_eq!(DeletedFlows::parse(GOLDEN), Some(known.clone()));
         assert_eq!(known.text(), GOLDEN);
         assert_eq!(DeletedFlows::parse(&GOLDEN.replace("417", "416")), None);
         assert_eq!(DeletedFlows::parse(&GOLDEN[..20]), None);
-        assert!(known.had_none(ShardId(3), 418, 900));
-        known.keep_if_of("another");
-        assert!(!known.had_none(ShardId(3), 418, 900));
+        assert!(known.had_no_flows(ShardId(3), 418, 900));
+        known.reset_unless_history("another");
+        assert!(!known.had_no_flows(ShardId(3), 418, 900));
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::cluster::member::{NodeInfo, WITNESS_DC};
 use crate::cluster::state::MetaState;
-use crate::group::history::Strangers;
+use crate::group::divergence::DivergedPeers;
 use crate::group::meta_machine::MetaMachine;
 use crate::group::network::Network;
 use crate::group::raft::GroupRaft;
@@ -29,8 +29,8 @@ use crate::log::types::{LogId, StoredMembership};
 use crate::mailbox::LogEvent;
 use crate::options::{StartError, Timing};
 use crate::peer::Peers;
+use crate::runtime::{NodeRuntime, blocking, watch};
 use crate::snapshot;
-use crate::world::{Home, blocking, watch};
 
 /// Every group of a node.
 pub struct Groups {
@@ -45,34 +45,34 @@ pub struct Groups {
     /// Held while a backup is taken.
     pub backups: Arc<Semaphore>,
     /// Leaders whose logs contradict this node's.
-    pub strangers: Strangers,
+    pub diverged_peers: DivergedPeers,
     config: Arc<Config>,
     timing: Timing,
-    times: BTreeMap<GroupId, Mutex<Times>>,
+    times: BTreeMap<GroupId, Mutex<ContactTimes>>,
     meta: RwLock<Option<GroupRaft>>,
     /// Where groups run, whoever starts them.
-    pub home: Home,
+    pub node_runtime: NodeRuntime,
     /// Held while a group is started or stopped.
-    open: tokio::sync::Mutex<Open>,
+    open: tokio::sync::Mutex<Lifecycle>,
     /// That all groups stand still for an attempt at recovery, if they do.
     /// Held while a step of one is done.
-    pub standstill: tokio::sync::Mutex<Option<Standstill>>,
+    pub recovery_fence: tokio::sync::Mutex<Option<RecoveryFence>>,
 }
 
 /// What is known of one group's time here.
-struct Times {
+struct ContactTimes {
     /// Until when an instance that is gone may have answered a leader: at
     /// first, one of the process before.
-    answered: Instant,
+    last_ack: Instant,
     /// When a leader's word last came.
-    heard: Option<Instant>,
+    leader_contact: Option<Instant>,
 }
 
 /// Who votes in groups, by number.
 pub type Voters = BTreeMap<u16, Vec<Vec<u64>>>;
 
 /// All groups stand still for an attempt at recovery.
-pub struct Standstill {
+pub struct RecoveryFence {
     /// The attempt.
     pub attempt: u64,
     /// Who voted in each group that ran.
@@ -80,7 +80,7 @@ pub struct Standstill {
 }
 
 /// Which groups may run.
-struct Open {
+struct Lifecycle {
     /// Whether any may start.
     is_open: bool,
     /// Word of the end of each state machine there is.
@@ -90,15 +90,15 @@ struct Open {
 /// Kept by a state machine as long as it is there. Raft does not wait for it when it stops, so it
 /// may still have something to say then.
 #[derive(Debug)]
-pub struct Presence {
+pub struct AliveGuard {
     _end: oneshot::Sender<Infallible>,
 }
 
-impl Presence {
+impl AliveGuard {
     /// With word of its end.
     pub fn new() -> (Self, oneshot::Receiver<Infallible>) {
         let (end, word) = oneshot::channel();
-        (Presence { _end: end }, word)
+        (AliveGuard { _end: end }, word)
     }
 }
 
@@ -113,9 +113,9 @@ impl Groups {
         lease: Lease,
     ) -> Self {
         let timing = lease.timing();
-        let times = || Times {
-            answered: Instant::now(),
-            heard: None,
+        let times = || ContactTimes {
+            last_ack: Instant::now(),
+            leader_contact: None,
         };
         let times = GROUPS.into_iter().map(|group| (group, Mutex::new(times())));
         Groups {
@@ -127,46 +127,46 @@ impl Groups {
             meta_state: watch::Sender::new(MetaState::default()),
             liveness: Liveness::new(lease),
             backups: Arc::new(Semaphore::new(1)),
-            strangers: Strangers::default(),
+            diverged_peers: DivergedPeers::default(),
             config,
             timing,
             times: times.collect(),
             meta: RwLock::default(),
-            home: Home::here(),
-            open: tokio::sync::Mutex::new(Open {
+            node_runtime: NodeRuntime::current(),
+            open: tokio::sync::Mutex::new(Lifecycle {
                 is_open: true,
                 ends: BTreeMap::new(),
             }),
-            standstill: tokio::sync::Mutex::default(),
+            recovery_fence: tokio::sync::Mutex::default(),
         }
     }
 
     /// The group of shards, if it is this one.
-    pub fn shards_of(&self, group: GroupId) -> Option<&Arc<ShardGroup>> {
+    pub fn shard_group(&self, group: GroupId) -> Option<&Arc<ShardGroup>> {
         (group == SALES).then_some(&self.shards)
     }
 
     /// Notes that a group's leader has spoken.
-    pub fn note_heard(&self, group: GroupId) {
+    pub fn record_leader_contact(&self, group: GroupId) {
         if let Some(mut times) = self.times(group) {
-            times.heard = Some(Instant::now());
+            times.leader_contact = Some(Instant::now());
         }
     }
 
     /// Whether this node may have promised a leader not to vote against it yet, and forgotten it: a
     /// group's instance does not know what the one before it had answered, and the leader's lease
     /// still rests on that.
-    pub fn may_be_promised(&self, group: GroupId) -> bool {
+    pub fn lease_may_be_active(&self, group: GroupId) -> bool {
         self.times(group)
-            .is_some_and(|times| times.answered.elapsed() < self.timing.trust())
+            .is_some_and(|times| times.last_ack.elapsed() < self.timing.liveness_timeout())
     }
 
     /// How long ago a group's leader last spoke to this node.
-    pub fn heard(&self, group: GroupId) -> Option<Duration> {
-        self.times(group)?.heard.map(|at| at.elapsed())
+    pub fn since_leader_contact(&self, group: GroupId) -> Option<Duration> {
+        self.times(group)?.leader_contact.map(|at| at.elapsed())
     }
 
-    fn times(&self, group: GroupId) -> Option<MutexGuard<'_, Times>> {
+    fn times(&self, group: GroupId) -> Option<MutexGuard<'_, ContactTimes>> {
         let times = self.times.get(&group)?;
         Some(times.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -185,14 +185,14 @@ impl Groups {
     }
 
     fn set_raft(&self, group: GroupId, raft: Option<GroupRaft>) {
-        match self.shards_of(group) {
+        match self.shard_group(group) {
             Some(shards) => shards.set_raft(raft),
             None => *self.meta.write().unwrap_or_else(PoisonError::into_inner) = raft,
         }
     }
 
     /// The groups that have data on this node.
-    pub fn held(&self) -> Result<BTreeSet<GroupId>, StartError> {
+    pub fn stored_groups(&self) -> Result<BTreeSet<GroupId>, StartError> {
         let groups = self
             .store
             .groups()
@@ -206,7 +206,7 @@ impl Groups {
 
     /// Refuses to go on without what was here: whoever founded the cluster has its own group, and
     /// whoever ever held a group at least its vote in it, also when all have left.
-    pub fn check_present(&self) -> Result<(), StartError> {
+    pub fn check_data_present(&self) -> Result<(), StartError> {
         let identity = self.store.identity();
         if !identity.has_history {
             return Ok(());
@@ -218,7 +218,7 @@ impl Groups {
         for group in expected {
             let log = self.store.log(group);
             let log = log.map_err(|error| group_error(&name(group), &error))?;
-            if LogStore::new(log).has_trace() {
+            if LogStore::new(log).has_any_state() {
                 return Ok(());
             }
         }
@@ -234,7 +234,7 @@ impl Groups {
 
     /// Writes down that groups are here for good: from then on a directory without any has lost
     /// them.
-    pub async fn remember_history(&self) -> Result<(), StartError> {
+    pub async fn mark_initialized(&self) -> Result<(), StartError> {
         if self.store.identity().has_history {
             return Ok(());
         }
@@ -243,7 +243,7 @@ impl Groups {
         let store = self.store.clone();
         let remember = async {
             // What has just begun must not be lost after it was said to be there.
-            LogStore::new(log).settled().await?;
+            LogStore::new(log).wait_until_durable().await?;
             blocking(move || store.set_has_history().map_err(io::Error::other)).await?
         };
         let doing = "write down that the node has groups";
@@ -253,7 +253,7 @@ impl Groups {
     }
 
     /// A group's Raft instance, started if it does not run: its leader calls.
-    pub async fn called(&self, group: GroupId) -> Result<GroupRaft, StartError> {
+    pub async fn get_or_start(&self, group: GroupId) -> Result<GroupRaft, StartError> {
         if let Some(raft) = self.raft(group) {
             return Ok(raft);
         }
@@ -272,8 +272,11 @@ impl Groups {
         self.clear_orphans(group)
             .await
             .map_err(|error| group_error(&name(group), &error))?;
-        let (presence, end) = Presence::new();
-        let raft = self.home.host_all(self.begin(group, presence)).await?;
+        let (alive_guard, end) = AliveGuard::new();
+        let raft = self
+            .node_runtime
+            .enter_async(self.start_instance(group, alive_guard))
+            .await?;
         open.ends.insert(group, end);
         if self.info.dc == WITNESS_DC {
             raft.runtime_config().elect(false);
@@ -283,26 +286,34 @@ impl Groups {
 
     /// Begins a new group of this node alone, or has one that this node alone votes in elect its
     /// leader without waiting for the election timeout.
-    pub async fn lead_alone(&self, group: GroupId, bootstrap: bool) -> Result<(), StartError> {
+    pub async fn lead_as_sole_voter(
+        &self,
+        group: GroupId,
+        bootstrap: bool,
+    ) -> Result<(), StartError> {
         let Some(raft) = self.raft(group) else {
             return Ok(());
         };
         // It could not read its log: the node starts all the same, and says why.
-        if raft.look(|metrics| metrics.running_state.is_err()) {
+        if raft.with_metrics(|metrics| metrics.running_state.is_err()) {
             return Ok(());
         }
-        let wrong = |error: &dyn std::fmt::Display| group_error(&name(group), &error);
-        if raft.is_initialized().await.map_err(|error| wrong(&error))? {
-            if self.votes_alone(group) {
+        let to_error = |error: &dyn std::fmt::Display| group_error(&name(group), &error);
+        if raft
+            .is_initialized()
+            .await
+            .map_err(|error| to_error(&error))?
+        {
+            if self.is_sole_voter(group) {
                 raft.trigger()
                     .elect(false)
                     .await
-                    .map_err(|error| wrong(&error))?;
+                    .map_err(|error| to_error(&error))?;
             }
         } else if bootstrap {
             let members = BTreeMap::from([(self.node_id, self.info.clone())]);
             let begun = raft.initialize(members).await;
-            begun.map_err(|error| wrong(&error))?;
+            begun.map_err(|error| to_error(&error))?;
         }
         Ok(())
     }
@@ -318,21 +329,25 @@ impl Groups {
         blocking(move || snapshots.clear().map_err(io::Error::other)).await?
     }
 
-    async fn begin(&self, group: GroupId, presence: Presence) -> Result<GroupRaft, StartError> {
-        let wrong = |error: &dyn std::fmt::Display| group_error(&name(group), &error);
-        let log = self.store.log(group).map_err(|error| wrong(&error))?;
+    async fn start_instance(
+        &self,
+        group: GroupId,
+        alive_guard: AliveGuard,
+    ) -> Result<GroupRaft, StartError> {
+        let to_error = |error: &dyn std::fmt::Display| group_error(&name(group), &error);
+        let log = self.store.log(group).map_err(|error| to_error(&error))?;
         let log_store = LogStore::new(log.clone());
-        let mended = self.mend_snapshot(group, &log_store, &log).await;
-        mended.map_err(|error| wrong(&error))?;
-        let vote = log_store.vote().map_err(|error| wrong(&error))?;
-        let (state, contacts) = if let Some(shards) = self.shards_of(group) {
+        let mended = self.repair_snapshot(group, &log_store, &log).await;
+        mended.map_err(|error| to_error(&error))?;
+        let vote = log_store.vote().map_err(|error| to_error(&error))?;
+        let (state, follower_acks) = if let Some(shards) = self.shard_group(group) {
             let to_actor = ToActor {
                 node_id: self.node_id,
                 mailbox: shards.mailbox.clone(),
                 inherited_term: vote.map_or(0, |vote| vote.leader_id.term),
                 log_bytes: shards.log_bytes.clone(),
             };
-            (Machine::Sales(to_actor), shards.contacts.clone())
+            (Machine::Sales(to_actor), shards.follower_acks.clone())
         } else {
             // Its leader answers nothing by a lease alone, so nobody counts who answers it.
             let meta = MetaMachine::new(self.meta_state.clone());
@@ -344,16 +359,16 @@ impl Groups {
             snapshots: self.store.snapshots(group),
             applied: None,
             membership: StoredMembership::default(),
-            presence,
+            alive_guard,
         };
         let network = Network {
             group,
             peers: self.peers.clone(),
-            contacts,
+            follower_acks,
         };
         let config = self.config.clone();
         let raft = Raft::new(self.node_id, config, network, log_store, machine).await;
-        let raft = GroupRaft::from(raft.map_err(|error| wrong(&error))?);
+        let raft = GroupRaft::from(raft.map_err(|error| to_error(&error))?);
         // It answers once it shows who votes. One that could not read its log says so itself.
         let _ = raft.is_initialized().await;
         self.set_raft(group, Some(raft.clone()));
@@ -361,7 +376,7 @@ impl Groups {
     }
 
     /// Sees to it that a good snapshot reaches up to where Raft's view of the log begins.
-    async fn mend_snapshot(
+    async fn repair_snapshot(
         &self,
         group: GroupId,
         log_store: &LogStore,
@@ -371,11 +386,11 @@ impl Groups {
             return Ok(());
         };
         let (log, snapshots) = (log.clone(), self.store.snapshots(group));
-        blocking(move || snapshot::mend(&log, &snapshots, floor)).await?
+        blocking(move || snapshot::repair(&log, &snapshots, floor)).await?
     }
 
     /// Stops a group; its data stays.
-    async fn stop_one(&self, group: GroupId, open: &mut Open) {
+    async fn stop_one(&self, group: GroupId, open: &mut Lifecycle) {
         let Some(raft) = self.raft(group) else {
             return;
         };
@@ -384,12 +399,12 @@ impl Groups {
         // One that has already stopped, for a fault, has nothing more to say.
         let _ = raft.shutdown().await;
         if let Some(mut times) = self.times(group) {
-            times.answered = Instant::now();
+            times.last_ack = Instant::now();
         }
         if let Some(end) = open.ends.remove(&group) {
             let _ = end.await;
         }
-        if let Some(shards) = self.shards_of(group) {
+        if let Some(shards) = self.shard_group(group) {
             shards.mailbox.push_log(LogEvent::Reset);
         }
     }
@@ -397,7 +412,7 @@ impl Groups {
     /// Whether this node had more of a group than a candidate with this last entry has, and has
     /// deleted it: former programs did when the group left the node, and wrote down how far it had
     /// come. It must not vote as if it never had acknowledged that.
-    pub fn outlives(&self, group: GroupId, candidate: Option<LogId>) -> io::Result<bool> {
+    pub fn had_longer_log(&self, group: GroupId, candidate: Option<LogId>) -> io::Result<bool> {
         let log = self.store.log(group).map_err(io::Error::other)?;
         Ok(LogStore::new(log).tombstone()? > candidate)
     }

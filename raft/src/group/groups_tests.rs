@@ -26,7 +26,7 @@ const A_WHILE: Duration = Duration::from_millis(200);
 async fn lead(groups: &Groups) -> GroupLog {
     let started = groups.start(GROUP).await;
     started.expect("a group of nothing starts");
-    let led = groups.lead_alone(GROUP, true).await;
+    let led = groups.lead_as_sole_voter(GROUP, true).await;
     led.expect("it leads itself");
     let raft = groups.raft(GROUP).expect("it runs");
     let log = groups.store.log(GROUP).expect("its log");
@@ -48,7 +48,7 @@ async fn a_group_has_said_everything_when_it_is_to_begin_anew() {
         tokio::spawn(async move { raft.client_write(entry).await });
     }
     let committed = || {
-        let committed = group.look(|metrics| metrics.local_committed);
+        let committed = group.with_metrics(|metrics| metrics.local_committed);
         let committed = committed.flatten().map(|log_id| log_id.index);
         committed >= Some(ENTRIES)
     };
@@ -60,15 +60,18 @@ async fn a_group_has_said_everything_when_it_is_to_begin_anew() {
     let stopping = groups.clone();
     let stopping = tokio::spawn(async move { stopping.stop_all().await });
     sleep(A_WHILE).await;
-    let mut heard = 0;
+    let mut events = 0;
     loop {
         match group.mailbox.take_log() {
             Some(LogEvent::Reset) => break,
-            Some(_) => heard += 1,
+            Some(_) => events += 1,
             None => sleep(Duration::from_millis(1)).await,
         }
     }
-    assert!(heard >= ENTRIES, "{heard} of {ENTRIES}, and the first ones");
+    assert!(
+        events >= ENTRIES,
+        "{events} of {ENTRIES}, and the first ones"
+    );
     stopping.await.expect("it does not panic");
     sleep(A_WHILE).await;
     assert!(
@@ -82,9 +85,10 @@ async fn what_a_former_program_deleted_when_the_group_left_still_counts() {
     let (_dir, groups) = groups();
     let (log, last) = (groups.store.log(GROUP).expect("its log"), log_id(7));
     log.save_tombstone(encode_log_id(&last));
-    for (candidate, outlives) in [(None, true), (Some(log_id(6)), true), (Some(last), false)] {
-        let told = groups.outlives(GROUP, candidate);
-        assert_eq!(told.expect("it is read"), outlives, "{candidate:?}");
+    for (candidate, had_longer_log) in [(None, true), (Some(log_id(6)), true), (Some(last), false)]
+    {
+        let told = groups.had_longer_log(GROUP, candidate);
+        assert_eq!(told.expect("it is read"), had_longer_log, "{candidate:?}");
     }
 }
 
@@ -101,8 +105,8 @@ async fn a_group_that_comes_does_not_go_on_from_a_snapshot_that_a_crash_has_left
     let left = snapshots.create(7, &meta).expect("a snapshot");
     left.finish().expect("it is whole");
 
-    let raft = groups.called(GROUP).await.expect("it begins");
-    let voters = raft.look(|metrics| metrics.membership_config.voter_ids().count());
+    let raft = groups.get_or_start(GROUP).await.expect("it begins");
+    let voters = raft.with_metrics(|metrics| metrics.membership_config.voter_ids().count());
     assert_eq!(voters, 0, "its leader will say who votes");
     assert_eq!(snapshots.list().expect("it is read"), []);
 }
@@ -110,17 +114,17 @@ async fn a_group_that_comes_does_not_go_on_from_a_snapshot_that_a_crash_has_left
 #[tokio::test]
 async fn what_an_instance_has_promised_binds_the_next_one() {
     let (_dir, groups) = groups();
-    let trust = Timing::default().trust();
-    assert!(groups.may_be_promised(GROUP), "by the process before");
+    let trust = Timing::default().liveness_timeout();
+    assert!(groups.lease_may_be_active(GROUP), "by the process before");
     lead(&groups).await;
     sleep(trust).await;
-    assert!(!groups.may_be_promised(GROUP));
+    assert!(!groups.lease_may_be_active(GROUP));
     groups.stop_all().await;
     groups.reopen().await;
     groups.start(GROUP).await.expect("it starts again");
-    assert!(groups.may_be_promised(GROUP), "by the instance before");
+    assert!(groups.lease_may_be_active(GROUP), "by the instance before");
     sleep(trust).await;
-    assert!(!groups.may_be_promised(GROUP));
+    assert!(!groups.lease_may_be_active(GROUP));
 }
 
 #[tokio::test]
@@ -149,8 +153,8 @@ async fn a_node_that_votes_alone_stops_for_what_others_have_committed_and_for_no
     };
     let first = log.id_at(0).expect("it is read");
     for known in [None, first] {
-        let heard = groups.check_append(GROUP, &says(known));
-        heard.expect("Raft itself tells it that it is deposed");
+        let checked = groups.check_append(GROUP, &says(known));
+        checked.expect("Raft itself tells it that it is deposed");
         assert_eq!(groups.store.fault(), None);
     }
     let more = LogId::new(deposed, committed.index + 5);
@@ -234,8 +238,8 @@ async fn a_leader_is_heard_that_asks_for_an_entry_which_is_damaged_here() {
         entries: Vec::new(),
         leader_commit: None,
     };
-    let heard = groups.check_append(GROUP, &append);
-    heard.expect("what cannot be read proves nothing");
+    let checked = groups.check_append(GROUP, &append);
+    checked.expect("what cannot be read proves nothing");
 }
 
 #[tokio::test]
@@ -252,7 +256,7 @@ async fn groups_are_durable_before_it_is_written_down_that_they_are_here() {
         };
         log.append(index, vec![vec![7; BYTES].into()], Box::new(done));
     }
-    let remembered = groups.remember_history().await;
+    let remembered = groups.mark_initialized().await;
     remembered.expect("it is written down");
     assert_eq!(durable.load(Ordering::SeqCst), 64);
 }

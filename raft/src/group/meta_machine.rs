@@ -8,25 +8,25 @@ use openraft::async_runtime::watch::WatchSender;
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::{EntryOutcome, MetaCommand, MetaState};
 use crate::log::types::Payload;
-use crate::world::watch;
+use crate::runtime::watch;
 
 /// The cluster's own state as the meta group's entries change it.
 pub struct MetaMachine {
     state: MetaState,
     /// Where it is shown. A group that is started again shows it only once it is as far as before.
-    shown: watch::Sender<MetaState>,
+    published: watch::Sender<MetaState>,
 }
 
 impl MetaMachine {
-    pub fn new(shown: watch::Sender<MetaState>) -> Self {
+    pub fn new(published: watch::Sender<MetaState>) -> Self {
         MetaMachine {
             state: MetaState::default(),
-            shown,
+            published,
         }
     }
 
     /// Carries out a committed entry.
-    pub fn carry_out(
+    pub fn apply(
         &mut self,
         index: u64,
         payload: EntryPayload<Payload, u64, NodeInfo>,
@@ -35,25 +35,25 @@ impl MetaMachine {
             return Ok(EntryOutcome::Done(index));
         };
         let outcome = self.state.execute(MetaCommand::decode(index, &payload.0)?);
-        self.show();
+        self.publish();
         Ok(outcome)
     }
 
     /// Takes over the state in a snapshot.
     pub fn replace(&mut self, state: MetaState) {
         self.state = state;
-        self.show();
+        self.publish();
     }
 
-    fn show(&self) {
+    fn publish(&self) {
         let state = &self.state;
-        self.shown.send_if_modified(|shown| {
-            let is_newer = state.config_version() >= shown.config_version()
-                && state.cluster.revision >= shown.cluster.revision
-                && state.protocol >= shown.protocol;
-            let changes = is_newer && state != shown;
+        self.published.send_if_modified(|published| {
+            let is_newer = state.config_version() >= published.config_version()
+                && state.cluster.revision >= published.cluster.revision
+                && state.protocol >= published.protocol;
+            let changes = is_newer && state != published;
             if changes {
-                *shown = state.clone();
+                *published = state.clone();
             }
             changes
         });

@@ -2,9 +2,9 @@
 //! state that the sales group publishes for readers.
 
 pub mod deleted_flows;
-pub mod flow_news;
+pub mod divergence;
+pub mod flow_notifier;
 pub mod groups;
-pub mod history;
 pub mod messages;
 pub mod meta_machine;
 pub mod network;

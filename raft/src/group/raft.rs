@@ -6,7 +6,7 @@ use openraft::{Raft, RaftMetrics};
 
 use crate::group::state_machine::StateMachine;
 use crate::log::types::TypeConfig;
-use crate::world::watch;
+use crate::runtime::watch;
 
 /// The Raft instance of either group.
 #[derive(Clone)]
@@ -32,13 +32,13 @@ impl From<Raft<TypeConfig, StateMachine>> for GroupRaft {
 
 impl GroupRaft {
     /// Looks for a moment at what the instance shows of itself, which cannot change meanwhile.
-    pub fn look<T>(&self, look: impl FnOnce(&RaftMetrics<TypeConfig>) -> T) -> T {
-        look(&self.metrics.borrow())
+    pub fn with_metrics<T>(&self, inspect: impl FnOnce(&RaftMetrics<TypeConfig>) -> T) -> T {
+        inspect(&self.metrics.borrow())
     }
 
     /// Why the instance has ended, if it has.
     pub fn fault(&self) -> Option<String> {
-        self.look(|metrics| {
+        self.with_metrics(|metrics| {
             metrics
                 .running_state
                 .as_ref()

@@ -13,38 +13,38 @@ use qiang_engine::protocol;
 use qiang_engine::routing::SHARDS;
 
 use crate::group::deleted_flows::DeletedFlows;
-use crate::group::flow_news::FlowNews;
+use crate::group::flow_notifier::FlowNotifier;
 use crate::group::raft::GroupRaft;
 use crate::group::status::{GroupStatus, raft_status};
-use crate::lease::contacts::Contacts;
+use crate::lease::follower_acks::FollowerAcks;
 use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
-use crate::mailbox::question::Reply;
+use crate::mailbox::command_batch::ReplySender;
 use crate::mailbox::{LogEvent, Mailbox};
-use crate::world::{random_u64, watch};
+use crate::runtime::{random_u64, watch};
 
 /// The group of all shards on this node: they share a log, and thereby its Raft instance and its
 /// actor.
 pub struct ShardGroup {
     /// What is shown of each shard, by their numbers.
-    shards: Vec<Facade>,
+    shards: Vec<ShardStats>,
     /// What they may have met, for who refuses without asking them.
     pub met: Met,
     pub mailbox: Mailbox,
-    pub contacts: Arc<Contacts>,
+    pub follower_acks: Arc<FollowerAcks>,
     /// Present while the group runs on this node. Threads that read it do not
     /// write to the same memory for it.
     raft: ShardedLock<Option<GroupRaft>>,
     /// Set while the leadership is being handed over: commands wait, nothing new is decided.
     pub paused: AtomicBool,
     /// The last term whose leadership was given away, whether anybody took it or not.
-    given_away: AtomicU64,
+    revoked_term: AtomicU64,
     /// The protocol that the cluster is known to speak.
     protocol: AtomicU16,
     /// Log index up to which the actor has taken committed entries.
     pub applied: watch::Sender<u64>,
     /// Which shards the applied entries have flows of.
-    pub news: FlowNews,
+    pub notifier: FlowNotifier,
     /// The same of those that retention has deleted.
     deleted: Mutex<DeletedFlows>,
     /// Log indexes of void batches, ascending.
@@ -66,7 +66,7 @@ pub struct ShardGroup {
 
 /// What is shown of one shard.
 #[derive(Default)]
-struct Facade {
+struct ShardStats {
     orders: AtomicU64,
     /// A log index and the digest of the state there, the last with nothing pending.
     digest: Mutex<Option<(u64, u64)>>,
@@ -75,16 +75,16 @@ struct Facade {
 impl ShardGroup {
     pub fn new(mailbox: Mailbox) -> Self {
         ShardGroup {
-            shards: (0..SHARDS).map(|_| Facade::default()).collect(),
+            shards: (0..SHARDS).map(|_| ShardStats::default()).collect(),
             met: Met::new(usize::from(SHARDS), random_u64()),
             mailbox,
-            contacts: Arc::default(),
+            follower_acks: Arc::default(),
             raft: ShardedLock::default(),
             paused: AtomicBool::new(false),
-            given_away: AtomicU64::new(0),
+            revoked_term: AtomicU64::new(0),
             protocol: AtomicU16::new(protocol::OLDEST),
             applied: watch::Sender::new(0),
-            news: FlowNews::default(),
+            notifier: FlowNotifier::default(),
             deleted: Mutex::default(),
             voids: RwLock::default(),
             stopped: RwLock::default(),
@@ -109,8 +109,13 @@ impl ShardGroup {
 
     /// Looks for a moment at what the group's Raft instance shows of
     /// itself, while it runs on this node.
-    pub fn look<T>(&self, look: impl FnOnce(&RaftMetrics<TypeConfig>) -> T) -> Option<T> {
-        self.read_raft().as_ref().map(|raft| raft.look(look))
+    pub fn with_metrics<T>(
+        &self,
+        inspect: impl FnOnce(&RaftMetrics<TypeConfig>) -> T,
+    ) -> Option<T> {
+        self.read_raft()
+            .as_ref()
+            .map(|raft| raft.with_metrics(inspect))
     }
 
     fn read_raft(&self) -> ShardedLockReadGuard<'_, Option<GroupRaft>> {
@@ -130,30 +135,31 @@ impl ShardGroup {
     }
 
     /// Lets records of this protocol be written from now on.
-    pub fn speak(&self, protocol: u16) {
+    pub fn upgrade_protocol(&self, protocol: u16) {
         self.protocol.fetch_max(protocol, Ordering::Relaxed);
     }
 
     /// Nothing vouches for this node's leadership of `term` from now on: the next leader comes
     /// without waiting for the lease, and may come late.
-    pub fn give_away(&self, term: u64) {
-        self.given_away.fetch_max(term, Ordering::AcqRel);
+    pub fn revoke_lease(&self, term: u64) {
+        self.revoked_term.fetch_max(term, Ordering::AcqRel);
     }
 
     /// Whether a quorum vouches for this node's leadership of `term`, which was not given away.
-    pub fn is_vouched_for(&self, term: u64, lease: Duration) -> bool {
+    pub fn is_confirmed_leader(&self, term: u64, lease: Duration) -> bool {
         // A hand-over passes over the lease, and stands still before.
         let is_paused = self.paused.load(Ordering::Acquire);
-        if is_paused || self.given_away.load(Ordering::Acquire) == term {
+        if is_paused || self.revoked_term.load(Ordering::Acquire) == term {
             return false;
         }
-        self.look(|metrics| Leadership(metrics).is_vouched_for(term, &self.contacts, lease))
-            == Some(true)
+        self.with_metrics(|metrics| {
+            Leadership(metrics).is_confirmed_leader(term, &self.follower_acks, lease)
+        }) == Some(true)
     }
 
     /// Whether this node has a replica that goes on: not one that has stopped.
     pub fn is_alive(&self) -> bool {
-        self.look(|metrics| metrics.running_state.is_ok()) == Some(true)
+        self.with_metrics(|metrics| metrics.running_state.is_ok()) == Some(true)
     }
 
     /// Why the shard was stopped, if it was.
@@ -172,17 +178,17 @@ impl ShardGroup {
     }
 
     /// Notes for readers of flows what the actor is about to hear of the log.
-    pub fn note(&self, event: &LogEvent) {
+    pub fn record_event(&self, event: &LogEvent) {
         match event {
-            LogEvent::Batch { index, bytes } => self.news.note_batch(*index, bytes),
-            LogEvent::Snapshot { index, .. } => self.news.note_all(*index),
-            LogEvent::Reset => self.news.note_all(0),
+            LogEvent::Batch { index, bytes } => self.notifier.record_batch(*index, bytes),
+            LogEvent::Snapshot { index, .. } => self.notifier.record_all(*index),
+            LogEvent::Reset => self.notifier.record_all(0),
             _ => {}
         }
     }
 
     /// Shows others how far the actor is.
-    pub fn show(&self, actor: &Actor<Reply>) {
+    pub fn publish(&self, actor: &Actor<ReplySender>) {
         let index = actor.applied_index();
         let voids = &actor.replica().voids;
         let show_applied = || {
@@ -202,13 +208,13 @@ impl ShardGroup {
             voids.clone_into(&mut self.voids.write().unwrap_or_else(PoisonError::into_inner));
         }
         show_applied();
-        self.news.tell();
-        for (facade, shard) in self.shards.iter().zip(&actor.replica().shards) {
+        self.notifier.notify();
+        for (stats, shard) in self.shards.iter().zip(&actor.replica().shards) {
             if actor.pending() == 0 {
-                facade.show_digest(index, shard.digest());
+                stats.publish_digest(index, shard.digest());
             }
             let orders = shard.order_count() as u64;
-            facade.orders.store(orders, Ordering::Relaxed);
+            stats.orders.store(orders, Ordering::Relaxed);
         }
         let decides = actor.deciding() && !self.paused.load(Ordering::Acquire);
         self.deciding.store(decides, Ordering::Relaxed);
@@ -240,7 +246,7 @@ impl ShardGroup {
 
     /// Its shards, in order, by one look at Raft.
     pub fn statuses(&self, lease: Duration) -> impl Iterator<Item = GroupStatus> {
-        let status = self.look(|metrics| raft_status(metrics, lease));
+        let status = self.with_metrics(|metrics| raft_status(metrics, lease));
         let mut status = status.unwrap_or_else(GroupStatus::unknown);
         status.applied_index = *self.applied.borrow();
         status.deciding = self.deciding.load(Ordering::Relaxed);
@@ -248,22 +254,22 @@ impl ShardGroup {
         status.mailbox_depth = self.mailbox.depth();
         status.stopped = self.stopped().or(status.stopped);
         let shards = self.shards.iter().enumerate();
-        shards.map(move |(shard, facade)| GroupStatus {
+        shards.map(move |(shard, stats)| GroupStatus {
             group: shard.to_string(),
-            orders: facade.orders.load(Ordering::Relaxed),
-            digest: *facade.lock_digest(),
+            orders: stats.orders.load(Ordering::Relaxed),
+            digest: *stats.lock_digest(),
             ..status.clone()
         })
     }
 }
 
-impl Facade {
+impl ShardStats {
     fn lock_digest(&self) -> MutexGuard<'_, Option<(u64, u64)>> {
         self.digest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Shows the digest of the state at `index`.
-    fn show_digest(&self, index: u64, digest: u64) {
+    fn publish_digest(&self, index: u64, digest: u64) {
         *self.lock_digest() = Some((index, digest));
     }
 }

@@ -16,12 +16,12 @@ use qiang_storage::{GroupLog, SnapshotDir};
 
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::{EntryOutcome, MetaState};
-use crate::group::groups::Presence;
+use crate::group::groups::AliveGuard;
 use crate::group::meta_machine::MetaMachine;
 use crate::log::types::{LogId, Payload, StoredMembership, TypeConfig};
 use crate::mailbox::{LogEvent, Mailbox};
+use crate::runtime::blocking;
 use crate::snapshot::{self, SnapshotBuilder, SnapshotFile};
-use crate::world::blocking;
 
 /// The state machine of a group as openraft sees it.
 pub struct StateMachine {
@@ -31,7 +31,7 @@ pub struct StateMachine {
     pub applied: Option<LogId>,
     pub membership: StoredMembership,
     #[expect(dead_code, reason = "it is there to be dropped")]
-    pub presence: Presence,
+    pub alive_guard: AliveGuard,
 }
 
 /// Where the state is that a group's entries change.
@@ -53,8 +53,8 @@ pub struct ToActor {
 }
 
 impl ToActor {
-    async fn tell(&self, log_id: LogId, payload: EntryPayload<Payload, u64, NodeInfo>) {
-        self.mailbox.log_has_room().await;
+    async fn deliver(&self, log_id: LogId, payload: EntryPayload<Payload, u64, NodeInfo>) {
+        self.mailbox.wait_for_log_capacity().await;
         let index = log_id.index;
         self.mailbox.push_log(match payload {
             EntryPayload::Normal(Payload(bytes)) => {
@@ -95,10 +95,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             let outcome = match &mut self.state {
                 Machine::Sales(actor) => {
-                    actor.tell(log_id, entry.payload).await;
+                    actor.deliver(log_id, entry.payload).await;
                     EntryOutcome::Done(log_id.index)
                 }
-                Machine::Meta(meta) => meta.carry_out(log_id.index, entry.payload)?,
+                Machine::Meta(meta) => meta.apply(log_id.index, entry.payload)?,
             };
             self.applied = Some(log_id);
             if let Some(responder) = responder {
@@ -113,7 +113,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Some(if force {
             builder
         } else {
-            builder.taking_over()
+            builder.already_written()
         })
     }
 
@@ -135,15 +135,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         match &mut self.state {
             Machine::Sales(actor) => {
                 let load = |mut reader| snapshot::load(&mut reader);
-                let take_in = move || snapshot::take_in(&log, &snapshots, &file, load);
-                let replica = Box::new(blocking(take_in).await??);
+                let import = move || snapshot::import(&log, &snapshots, &file, load);
+                let replica = Box::new(blocking(import).await??);
                 actor
                     .mailbox
                     .push_log(LogEvent::Snapshot { index, replica });
             }
             Machine::Meta(meta) => {
-                let take_in = move || snapshot::take_in(&log, &snapshots, &file, MetaState::read);
-                meta.replace(blocking(take_in).await??);
+                let import = move || snapshot::import(&log, &snapshots, &file, MetaState::read);
+                meta.replace(blocking(import).await??);
             }
         }
         self.applied = meta.last_log_id;

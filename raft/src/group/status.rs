@@ -118,7 +118,7 @@ pub fn raft_status(metrics: &RaftMetrics<TypeConfig>, lease: Duration) -> GroupS
         applied_index: metrics.last_applied.map_or(0, |applied| applied.index),
         has_quorum: metrics.running_state.is_ok()
             && metrics.current_leader.is_some()
-            && (!leads || Leadership(metrics).hears_quorum(lease)),
+            && (!leads || Leadership(metrics).has_recent_quorum(lease)),
         stopped: metrics
             .running_state
             .as_ref()

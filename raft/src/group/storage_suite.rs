@@ -16,7 +16,7 @@ use openraft::{OptionalSend, StorageError};
 use qiang_storage::{GroupId, GroupLog};
 use tempfile::TempDir;
 
-use crate::group::groups::Presence;
+use crate::group::groups::AliveGuard;
 use crate::group::state_machine::{Machine, StateMachine, ToActor};
 use crate::log::log_store::LogStore;
 use crate::log::types::{Entry, LogId, StoredMembership, TypeConfig, encode_entry};
@@ -103,7 +103,7 @@ impl StoreBuilder<TypeConfig, LogStore, Logged, TempDir> for Builder {
             snapshots: store.snapshots(replayed),
             applied: None,
             membership: StoredMembership::default(),
-            presence: Presence::new().0,
+            alive_guard: AliveGuard::new().0,
         };
         let under_test = LogStore::new(store.log(under_test).expect("a new group's log"));
         Ok((dir, under_test, Logged { machine, log }))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::{Instant, RaftMetrics};
 
-use crate::lease::contacts::Contacts;
+use crate::lease::follower_acks::FollowerAcks;
 use crate::log::types::TypeConfig;
 
 /// This node's leadership of a group, as the group's Raft shows it at one moment.
@@ -17,32 +17,37 @@ impl Leadership<'_> {
     /// term, and so everything before.
     pub fn is_caught_up(self) -> bool {
         let applied_term = self.0.last_applied.map(|applied| applied.leader_id.term);
-        self.is_claimed() && applied_term == Some(self.0.current_term)
+        self.claims_leadership() && applied_term == Some(self.0.current_term)
     }
 
     /// For status, and for steps that may be taken twice: by openraft's own times a quorum has
     /// answered within `lease`.
-    pub fn hears_quorum(self, lease: Duration) -> bool {
+    pub fn has_recent_quorum(self, lease: Duration) -> bool {
         let is_recent = || {
             let acked = self.0.last_quorum_acked;
             acked.is_some_and(|acked| acked.into_inner().elapsed() < lease)
         };
-        self.is_claimed() && self.0.state.is_leader() && (self.is_alone() || is_recent())
+        self.claims_leadership() && self.0.state.is_leader() && (self.is_alone() || is_recent())
     }
 
     /// For answers to buyers that no entry confirms: nobody else can have been elected since
     /// `term` began, for a quorum has answered what was sent within `lease`.
-    pub fn is_vouched_for(self, term: u64, contacts: &Contacts, lease: Duration) -> bool {
+    pub fn is_confirmed_leader(
+        self,
+        term: u64,
+        follower_acks: &FollowerAcks,
+        lease: Duration,
+    ) -> bool {
         let others_vouch = || {
             let now = tokio::time::Instant::now();
-            contacts.vouch(self.0.id, self.voters(), now, lease)
+            follower_acks.has_quorum_since(self.0.id, self.voters(), now, lease)
         };
         self.0.current_term == term
-            && self.hears_quorum(lease)
+            && self.has_recent_quorum(lease)
             && (self.is_alone() || others_vouch())
     }
 
-    fn is_claimed(self) -> bool {
+    fn claims_leadership(self) -> bool {
         self.0.current_leader == Some(self.0.id)
     }
 

@@ -15,7 +15,7 @@ use crate::options::Timing;
 
 /// A node is there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Beat {
+pub struct NodeHeartbeat {
     /// How long its leaders would trust a quorum, in milliseconds; as a follower it trusts longer.
     pub lease_ms: u64,
 }
@@ -53,11 +53,11 @@ impl Lease {
 
 /// What a node knows of whether another is there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Watch {
+pub struct LivenessReport {
     /// For how long it has listened.
-    pub listened: Duration,
+    pub observed_for: Duration,
     /// How long ago it heard the other, if it has.
-    pub heard: Option<Duration>,
+    pub last_seen: Option<Duration>,
 }
 
 /// When nodes were last heard.
@@ -65,11 +65,11 @@ pub struct Liveness {
     began: Instant,
     timing: Timing,
     lease: Lease,
-    heard: Mutex<BTreeMap<u64, Heard>>,
+    last_seen: Mutex<BTreeMap<u64, LastHeartbeat>>,
 }
 
 #[derive(Clone, Copy)]
-struct Heard {
+struct LastHeartbeat {
     lease_ms: u64,
     at: Instant,
 }
@@ -80,47 +80,47 @@ impl Liveness {
             began: Instant::now(),
             timing: lease.timing(),
             lease,
-            heard: Mutex::default(),
+            last_seen: Mutex::default(),
         }
     }
 
     /// How long nodes trust each other, and their leader, without a word.
-    pub fn trust(&self) -> Duration {
-        self.timing.trust()
+    pub fn liveness_timeout(&self) -> Duration {
+        self.timing.liveness_timeout()
     }
 
     /// What this node says to the others.
-    pub fn own_beat(&self) -> Beat {
-        Beat {
+    pub fn own_heartbeat(&self) -> NodeHeartbeat {
+        NodeHeartbeat {
             lease_ms: self.timing.election_ms_min,
         }
     }
 
     /// Forgets who is no longer a member.
-    pub fn keep(&self, is_member: impl Fn(u64) -> bool) {
+    pub fn retain(&self, is_member: impl Fn(u64) -> bool) {
         self.lock().retain(|node, _| is_member(*node));
     }
 
     /// Notes that a node spoke at `at` or later.
-    pub fn note(&self, node: u64, beat: &Beat, at: Instant) {
-        let Beat { lease_ms } = *beat;
-        let mut heard = self.lock();
-        heard.insert(node, Heard { lease_ms, at });
-        let others = heard.values().map(|heard| heard.lease_ms);
+    pub fn record(&self, node: u64, heartbeat: &NodeHeartbeat, at: Instant) {
+        let NodeHeartbeat { lease_ms } = *heartbeat;
+        let mut last_seen = self.lock();
+        last_seen.insert(node, LastHeartbeat { lease_ms, at });
+        let others = last_seen.values().map(|last_seen| last_seen.lease_ms);
         let least = others.fold(self.timing.election_ms_min, u64::min);
         self.lease.set(least);
     }
 
     /// Whether a node was heard more recently than followers trust a leader for.
     pub fn is_alive(&self, node: u64) -> bool {
-        let heard = self.lock().get(&node).copied();
-        heard.is_some_and(|heard| heard.at.elapsed() < self.timing.trust())
+        let last_seen = self.lock().get(&node).copied();
+        last_seen.is_some_and(|last_seen| last_seen.at.elapsed() < self.timing.liveness_timeout())
     }
 
     /// The nodes that are alive, ascending.
     pub fn alive(&self) -> Vec<u64> {
-        let heard: Vec<u64> = self.lock().keys().copied().collect();
-        heard
+        let last_seen: Vec<u64> = self.lock().keys().copied().collect();
+        last_seen
             .into_iter()
             .filter(|node| self.is_alive(*node))
             .collect()
@@ -129,21 +129,28 @@ impl Liveness {
     /// For how long nothing has been heard of a node, as far as this process knows: at most
     /// since it began.
     pub fn silent_for(&self, node: u64) -> Duration {
-        let heard = self.lock().get(&node).copied();
-        heard.map_or(self.began, |heard| heard.at).elapsed()
+        let last_seen = self.lock().get(&node).copied();
+        last_seen
+            .map_or(self.began, |last_seen| last_seen.at)
+            .elapsed()
     }
 
     /// What this process knows of whether a node is there.
-    pub fn watch(&self, node: u64) -> Watch {
-        let heard = self.lock().get(&node).map(|heard| heard.at.elapsed());
-        Watch {
-            listened: self.began.elapsed(),
-            heard,
+    pub fn report(&self, node: u64) -> LivenessReport {
+        let last_seen = self
+            .lock()
+            .get(&node)
+            .map(|last_seen| last_seen.at.elapsed());
+        LivenessReport {
+            observed_for: self.began.elapsed(),
+            last_seen,
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Heard>> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, LastHeartbeat>> {
+        self.last_seen
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -159,7 +166,7 @@ mod tests {
         let lease = Lease::of(timing);
         let liveness = Liveness::new(lease.clone());
         let hear = |lease_ms| {
-            liveness.note(2, &Beat { lease_ms }, Instant::now());
+            liveness.record(2, &NodeHeartbeat { lease_ms }, Instant::now());
             lease.get().as_millis()
         };
         assert_eq!([hear(100), hear(300), hear(1_000)], [100, 300, 400]);

@@ -23,7 +23,7 @@ use crate::log::group_id::{META_GROUP, SALES};
 use crate::log::log_store::{LogStore, encode_log_id};
 use crate::log::types::{LogId, StoredMembership};
 use crate::options::StartError;
-use crate::snapshot::{self, Folding, fold_from};
+use crate::snapshot::{self, ReplayState, replay_start};
 
 const NOT_ALONE: &str = "the shards of this cluster share several logs, and other nodes belong to it: \
     with the program that has served it so far, remove all nodes but one; then start that one with \
@@ -41,8 +41,8 @@ pub fn check(dir: &Path) -> Result<(), StartError> {
     if identity.logs == 1 || identity.old_logs.is_some() {
         return Ok(());
     }
-    let folded = fold_if_alone(&store, &identity);
-    folded.map_or_else(|error| Err(StartError::Logs(error.to_string())), |_| Ok(()))
+    let replayed = replay_if_alone(&store, &identity);
+    replayed.map_or_else(|error| Err(StartError::Logs(error.to_string())), |_| Ok(()))
 }
 
 /// Joins the logs of a node that is alone in its cluster, if there are several. Blocks.
@@ -52,12 +52,12 @@ pub fn join(store: &Store) -> io::Result<()> {
         Some(old) if old.is_joined => Ok(()),
         Some(old) => {
             let logs = u16::try_from(old.logs.len()).map_err(io::Error::other)?;
-            let folded = if has_all_shards(store)? {
+            let replayed = if has_all_shards(store)? {
                 None
             } else {
-                Some(fold_all(store, logs, identity.node_id)?)
+                Some(replay_all(store, logs, identity.node_id)?)
             };
-            go_on(store, folded, old)
+            continue_first_log(store, replayed, old)
         }
         None if identity.logs == 1 => Ok(()),
         None => {
@@ -65,29 +65,33 @@ pub fn join(store: &Store) -> io::Result<()> {
                 logs = identity.logs,
                 "joining the logs of the shards to one"
             );
-            let folded = fold_if_alone(store, &identity)?;
-            let old = ends_of(&folded);
+            let replayed = replay_if_alone(store, &identity)?;
+            let old = ends_of(&replayed);
             let named = store.set_old_logs(old.clone());
             named.map_err(io::Error::other)?;
-            go_on(store, Some(folded), old)
+            continue_first_log(store, Some(replayed), old)
         }
     }
 }
 
 /// How logs ended that are to be joined.
-fn ends_of(folded: &[Folded]) -> OldLogs {
-    let end = |log: &Folded| OldLog {
+fn ends_of(replayed: &[ReplayedLog]) -> OldLogs {
+    let end = |log: &ReplayedLog| OldLog {
         last_index: log.last.map_or(0, |last| last.index),
         voids: log.replica.voids.clone(),
     };
     OldLogs {
-        logs: folded.iter().map(end).collect(),
+        logs: replayed.iter().map(end).collect(),
         is_joined: false,
     }
 }
 
 /// Has the first log go on with all shards, as they were folded unless their snapshot is there.
-fn go_on(store: &Store, folded: Option<Vec<Folded>>, old: OldLogs) -> io::Result<()> {
+fn continue_first_log(
+    store: &Store,
+    replayed: Option<Vec<ReplayedLog>>,
+    old: OldLogs,
+) -> io::Result<()> {
     let log = store.log(SALES).map_err(io::Error::other)?;
     let end = LogStore::new(log.clone()).last()?;
     let end = end.ok_or_else(|| io::Error::other(NOT_BEGUN))?;
@@ -95,8 +99,8 @@ fn go_on(store: &Store, folded: Option<Vec<Folded>>, old: OldLogs) -> io::Result
         index: old.last_index(),
         ..end
     };
-    if let Some(folded) = folded {
-        write_snapshot(store, folded, last)?;
+    if let Some(replayed) = replayed {
+        write_snapshot(store, replayed, last)?;
         // What it was made from is deleted next.
         if !has_all_shards(store)? {
             let unread = "the snapshot of all shards cannot be read back from the disk";
@@ -141,9 +145,14 @@ fn has_all_shards(store: &Store) -> io::Result<bool> {
     Ok(head.shards == usize::from(SHARDS))
 }
 
-fn write_snapshot(store: &Store, folded: Vec<Folded>, last: LogId) -> io::Result<()> {
-    let meta = codec::encode(&(Some(last), &folded[0].membership));
-    let all = joined(folded.into_iter().map(|folded| folded.replica).collect())?;
+fn write_snapshot(store: &Store, replayed: Vec<ReplayedLog>, last: LogId) -> io::Result<()> {
+    let meta = codec::encode(&(Some(last), &replayed[0].membership));
+    let all = joined(
+        replayed
+            .into_iter()
+            .map(|replayed| replayed.replica)
+            .collect(),
+    )?;
     let writer = store.snapshots(SALES).create(last.index, &meta);
     let mut writer = writer.map_err(io::Error::other)?;
     all.save(&mut writer)?;
@@ -165,57 +174,57 @@ pub fn joined(logs: Vec<Replica>) -> io::Result<Replica> {
 }
 
 /// A log folded to its end.
-struct Folded {
+struct ReplayedLog {
     replica: Replica,
     membership: StoredMembership,
     last: Option<LogId>,
 }
 
-fn fold_if_alone(store: &Store, identity: &Identity) -> io::Result<Vec<Folded>> {
+fn replay_if_alone(store: &Store, identity: &Identity) -> io::Result<Vec<ReplayedLog>> {
     let log = store.log(META_GROUP).map_err(io::Error::other)?;
     let state = MetaState::on_disk(&log, &store.snapshots(META_GROUP))?;
     let mut nodes = state.cluster.nodes.keys();
     if !nodes.all(|id| *id == identity.node_id) {
         return Err(io::Error::other(NOT_ALONE));
     }
-    let folded = fold_all(store, identity.logs, identity.node_id)?;
+    let replayed = replay_all(store, identity.logs, identity.node_id)?;
     // A node that was to join a cluster and never did is alone as well, and knows nothing of it.
-    if folded.iter().any(|log| log.last.is_none()) {
+    if replayed.iter().any(|log| log.last.is_none()) {
         return Err(io::Error::other(NOT_BEGUN));
     }
-    Ok(folded)
+    Ok(replayed)
 }
 
-fn fold_all(store: &Store, logs: u16, node_id: u64) -> io::Result<Vec<Folded>> {
-    let folded = (0..logs).map(|log| {
-        let folded = fold(store, logs, GroupId(log))?;
-        if folded.membership.voter_ids().all(|id| id == node_id) {
-            Ok(folded)
+fn replay_all(store: &Store, logs: u16, node_id: u64) -> io::Result<Vec<ReplayedLog>> {
+    let replayed = (0..logs).map(|log| {
+        let replayed = replay(store, logs, GroupId(log))?;
+        if replayed.membership.voter_ids().all(|id| id == node_id) {
+            Ok(replayed)
         } else {
             Err(io::Error::other(NOT_ALONE))
         }
     });
-    folded.collect()
+    replayed.collect()
 }
 
 /// Folds one of so many logs to its end: where nobody else votes, all of it is committed.
-fn fold(store: &Store, logs: u16, group: GroupId) -> io::Result<Folded> {
+fn replay(store: &Store, logs: u16, group: GroupId) -> io::Result<ReplayedLog> {
     let log = store.log(group).map_err(io::Error::other)?;
     let last = LogStore::new(log.clone()).last()?;
     let newest = store.snapshots(group).newest_good();
     let newest = newest.map_err(io::Error::other)?;
-    let from = fold_from(&log, newest.as_ref().map(SnapshotReader::index))?;
-    let mut folding = Folding::new(usize::from(SHARDS / logs));
+    let from = replay_start(&log, newest.as_ref().map(SnapshotReader::index))?;
+    let mut state = ReplayState::new(usize::from(SHARDS / logs));
     if let Some(mut reader) = newest {
-        folding.membership = snapshot::read_meta(&reader)?.last_membership;
-        folding.replica = snapshot::load(&mut reader)?;
+        state.membership = snapshot::read_meta(&reader)?.last_membership;
+        state.replica = snapshot::load(&mut reader)?;
     }
     if let Some(last) = last {
-        snapshot::fold(&mut folding, &log, from, last.index)?;
+        snapshot::replay(&mut state, &log, from, last.index)?;
     }
-    Ok(Folded {
-        replica: folding.replica,
-        membership: folding.membership,
+    Ok(ReplayedLog {
+        replica: state.replica,
+        membership: state.membership,
         last,
     })
 }
@@ -229,7 +238,7 @@ pub fn sharing_of(logs: usize) -> io::Result<Sharing> {
 
 /// What a shard has in the log that it wrote to before.
 #[derive(Clone)]
-pub struct OldPart {
+pub struct LegacyShardLog {
     pub log: GroupLog,
     /// How many shards shared it.
     pub shards: usize,
@@ -242,7 +251,7 @@ pub struct OldPart {
     pub voids: Vec<u64>,
 }
 
-impl OldPart {
+impl LegacyShardLog {
     /// That of a shard, if its cluster has had several logs.
     pub fn of(store: &Store, shard: ShardId) -> io::Result<Option<Self>> {
         let Some(old) = store.identity().old_logs else {
@@ -252,7 +261,7 @@ impl OldPart {
         let number = sharing.log_of(shard);
         let log = store.log(GroupId(number)).map_err(io::Error::other)?;
         let end = &old.logs[usize::from(number)];
-        Ok(Some(OldPart {
+        Ok(Some(LegacyShardLog {
             log,
             shards: sharing.shards_per_log(),
             place: sharing.place_of(shard),
@@ -340,7 +349,7 @@ mod tests {
         AtOnce,
         EndsNamed,
         SnapshotWritten,
-        AllButTheLastWord,
+        BeforeMarkedJoined,
     }
 
     /// The state of each shard when joining was cut off and begun again.
@@ -350,19 +359,19 @@ mod tests {
         let identity = Identity::read(dir.path()).unwrap().unwrap();
         let open = || Store::open(dir.path(), &identity, &options()).unwrap();
         let store = open();
-        let folded = fold_if_alone(&store, &identity).unwrap();
-        let old = ends_of(&folded);
+        let replayed = replay_if_alone(&store, &identity).unwrap();
+        let old = ends_of(&replayed);
         if cut >= Cut::EndsNamed {
             store.set_old_logs(old.clone()).unwrap();
         }
         if cut == Cut::SnapshotWritten {
             let last = LogId {
                 index: old.last_index(),
-                ..folded[0].last.unwrap()
+                ..replayed[0].last.unwrap()
             };
-            write_snapshot(&store, folded, last).unwrap();
-        } else if cut == Cut::AllButTheLastWord {
-            go_on(&store, Some(folded), old.clone()).unwrap();
+            write_snapshot(&store, replayed, last).unwrap();
+        } else if cut == Cut::BeforeMarkedJoined {
+            continue_first_log(&store, Some(replayed), old.clone()).unwrap();
             store.set_old_logs(old).unwrap();
         }
         drop(store);
@@ -381,7 +390,11 @@ mod tests {
     fn wherever_the_joining_of_logs_is_cut_off_it_comes_to_the_same() {
         let all = joined_after(Cut::AtOnce);
         assert_eq!(all.len(), usize::from(SHARDS));
-        for cut in [Cut::EndsNamed, Cut::SnapshotWritten, Cut::AllButTheLastWord] {
+        for cut in [
+            Cut::EndsNamed,
+            Cut::SnapshotWritten,
+            Cut::BeforeMarkedJoined,
+        ] {
             assert!(joined_after(cut) == all, "{cut:?}");
         }
     }

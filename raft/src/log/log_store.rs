@@ -24,7 +24,7 @@ use crate::log::types::{Entry, LogId, TypeConfig, decode_entry, decode_log_id, e
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// How often a writer's queue that is full is looked at.
-const ROOM_INTERVAL: Duration = Duration::from_millis(5);
+const CAPACITY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The log of one group as openraft sees it.
 #[derive(Clone)]
@@ -80,7 +80,7 @@ impl LogStore {
     }
 
     /// Whether there was ever anything of the group here.
-    pub fn has_trace(&self) -> bool {
+    pub fn has_any_state(&self) -> bool {
         let log = &self.log;
         !log.is_empty() || log.vote().is_some() || log.tombstone().is_some()
     }
@@ -105,20 +105,20 @@ impl LogStore {
     }
 
     /// Waits until everything that was handed to the store, of any group, is durable.
-    pub async fn settled(&self) -> io::Result<()> {
-        self.durably(|done| self.log.append(0, Vec::new(), done))
+    pub async fn wait_until_durable(&self) -> io::Result<()> {
+        self.write_durably(|done| self.log.append(0, Vec::new(), done))
             .await
     }
 
     /// Waits until the store takes what is handed to it without blocking.
-    async fn room(&self) {
+    async fn wait_for_capacity(&self) {
         while !self.log.has_room() {
-            sleep(ROOM_INTERVAL).await;
+            sleep(CAPACITY_POLL_INTERVAL).await;
         }
     }
 
-    async fn durably(&self, write: impl FnOnce(qiang_storage::Done)) -> io::Result<()> {
-        self.room().await;
+    async fn write_durably(&self, write: impl FnOnce(qiang_storage::Done)) -> io::Result<()> {
+        self.wait_for_capacity().await;
         let (sender, receiver) = oneshot::channel();
         write(Box::new(move |result: Result<(), WriteError>| {
             // The receiver is gone only if the group is being shut down.
@@ -190,7 +190,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// Raft asks for this when it starts, and takes all that is there for durable. The instance
     /// before may have been stopped sooner.
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        self.settled().await?;
+        self.wait_until_durable().await?;
         let (purged, last) = (self.floor()?, self.last()?);
         Ok(LogState {
             last_purged_log_id: purged,
@@ -204,7 +204,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &VoteOf<TypeConfig>) -> Result<(), io::Error> {
         let vote = Bytes::from(codec::encode(vote));
-        self.durably(|done| self.log.save_vote(vote, done)).await
+        self.write_durably(|done| self.log.save_vote(vote, done))
+            .await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
@@ -235,7 +236,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         let values: Vec<Bytes> = entries.into_iter().map(encode).collect();
         let first = first.unwrap_or_default();
-        self.room().await;
+        self.wait_for_capacity().await;
         self.log.append(
             first,
             values,
@@ -245,14 +246,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        self.room().await;
+        self.wait_for_capacity().await;
         self.log
             .truncate_after(last.map(|last| last.index))
             .map_err(io::Error::other)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        self.room().await;
+        self.wait_for_capacity().await;
         self.log
             .purge(log_id.index, encode_log_id(&log_id))
             .map_err(io::Error::other)
@@ -295,7 +296,7 @@ mod tests {
                 let log = LogStore::new(log);
                 let writes = (0..8).map(|_| {
                     let log = log.clone();
-                    tokio::spawn(async move { log.settled().await })
+                    tokio::spawn(async move { log.wait_until_durable().await })
                 });
                 let writes: Vec<_> = writes.collect();
                 yield_now().await;

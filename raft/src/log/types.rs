@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::EntryOutcome;
-use crate::world::Runtime;
+use crate::runtime::Runtime;
 
 /// The bytes of one normal entry: an encoded batch of a shard, or a command of the meta group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ impl RaftTypeConfig for TypeConfig {
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>
-        = OnEnd<T>
+        = ProposalCallback<T>
     where
         T: OptionalSend + 'static;
     type Batch<T>
@@ -58,30 +58,30 @@ impl RaftTypeConfig for TypeConfig {
 }
 
 /// A proposal's end, told exactly once: with its result, or with `None` when nobody is left to say.
-pub struct OnEnd<T>(Option<Box<dyn FnOnce(Option<T>) + Send>>);
+pub struct ProposalCallback<T>(Option<Box<dyn FnOnce(Option<T>) + Send>>);
 
-impl<T> OnEnd<T> {
-    /// Calls `tell` when the proposal has ended.
-    pub fn new(tell: impl FnOnce(Option<T>) + Send + 'static) -> Self {
-        OnEnd(Some(Box::new(tell)))
+impl<T> ProposalCallback<T> {
+    /// Calls `callback` when the proposal has ended.
+    pub fn new(callback: impl FnOnce(Option<T>) + Send + 'static) -> Self {
+        ProposalCallback(Some(Box::new(callback)))
     }
 
-    fn tell(&mut self, result: Option<T>) {
-        if let Some(tell) = self.0.take() {
-            tell(result);
+    fn complete(&mut self, result: Option<T>) {
+        if let Some(callback) = self.0.take() {
+            callback(result);
         }
     }
 }
 
-impl<T: OptionalSend + 'static> Responder<TypeConfig, T> for OnEnd<T> {
+impl<T: OptionalSend + 'static> Responder<TypeConfig, T> for ProposalCallback<T> {
     fn on_complete(mut self, result: T) {
-        self.tell(Some(result));
+        self.complete(Some(result));
     }
 }
 
-impl<T> Drop for OnEnd<T> {
+impl<T> Drop for ProposalCallback<T> {
     fn drop(&mut self) {
-        self.tell(None);
+        self.complete(None);
     }
 }
 

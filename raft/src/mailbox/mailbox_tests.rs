@@ -8,7 +8,7 @@ use std::time::Duration;
 use qiang_engine::{Command, OrderId, PromotionId};
 
 use super::*;
-use crate::world::spawn;
+use crate::runtime::spawn;
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -18,18 +18,18 @@ fn get(id: &str) -> Command {
     }
 }
 
-async fn ask(mailbox: Mailbox, id: &'static str) -> Each<Outcome> {
+async fn execute(mailbox: Mailbox, id: &'static str) -> PerCommand<CommandResult> {
     let deadline = Instant::now() + SOON;
-    let question = Question::new([get(id)]);
-    mailbox.ask(Place(0), &question, deadline).await
+    let batch = CommandBatch::new([get(id)]);
+    mailbox.execute(Place(0), &batch, deadline).await
 }
 
 /// Refuses all that waits; how many that were.
 fn refuse_all(mailbox: &Mailbox) -> usize {
     let next = std::iter::from_fn(|| mailbox.take_commands());
-    let refuse = |asked: Asked| {
-        let count = asked.len();
-        asked.refuse(&Refusal::Unavailable);
+    let refuse = |slice: CommandSlice| {
+        let count = slice.len();
+        slice.refuse(&Refusal::Unavailable);
         count
     };
     next.map(refuse).sum()
@@ -38,18 +38,18 @@ fn refuse_all(mailbox: &Mailbox) -> usize {
 #[tokio::test]
 async fn what_comes_together_on_a_thread_calls_the_actor_once() {
     let mailbox = Mailbox::new();
-    let asked = ["A", "B", "C"].map(|id| spawn(ask(mailbox.clone(), id)));
-    mailbox.stirred().await;
+    let callers = ["A", "B", "C"].map(|id| spawn(execute(mailbox.clone(), id)));
+    mailbox.wakeup().await;
     assert_eq!(refuse_all(&mailbox), 3);
-    for answer in asked {
+    for answer in callers {
         let outcomes = answer.await.expect("a task");
         assert_eq!(outcomes[0], Err(Refusal::Unavailable));
     }
-    let again = tokio::time::timeout(Duration::from_millis(20), mailbox.stirred());
+    let again = tokio::time::timeout(Duration::from_millis(20), mailbox.wakeup());
     assert!(again.await.is_err(), "nothing more came");
     // And whoever comes later calls anew.
-    let later = spawn(ask(mailbox.clone(), "D"));
-    mailbox.stirred().await;
+    let later = spawn(execute(mailbox.clone(), "D"));
+    mailbox.wakeup().await;
     assert_eq!(refuse_all(&mailbox), 1);
     later.await.expect("a task");
 }
@@ -57,17 +57,17 @@ async fn what_comes_together_on_a_thread_calls_the_actor_once() {
 #[tokio::test]
 async fn a_caller_that_gives_up_has_called_nevertheless() {
     let mailbox = Mailbox::new();
-    let mut asking = Box::pin(ask(mailbox.clone(), "A"));
+    let mut asking = Box::pin(execute(mailbox.clone(), "A"));
     poll_fn(|context| {
         assert!(asking.as_mut().poll(context).is_pending());
         Poll::Ready(())
     })
     .await;
     // Another came in the meantime and relied on that call.
-    let other = spawn(ask(mailbox.clone(), "B"));
+    let other = spawn(execute(mailbox.clone(), "B"));
     tokio::task::yield_now().await;
     drop(asking);
-    mailbox.stirred().await;
+    mailbox.wakeup().await;
     assert_eq!(refuse_all(&mailbox), 2);
     other.await.expect("a task");
 }
@@ -90,7 +90,7 @@ fn threads_do_not_wait_for_the_calls_of_others() {
     // A thread that is held up right after it has put its command.
     let (slow, at_it, end) = (mailbox.clone(), held.clone(), is_over.clone());
     let slow = runtime(Box::pin(async move {
-        let asking = spawn(ask(slow.clone(), "A"));
+        let asking = spawn(execute(slow.clone(), "A"));
         while slow.depth() == 0 {
             tokio::task::yield_now().await;
         }
@@ -105,10 +105,10 @@ fn threads_do_not_wait_for_the_calls_of_others() {
     }
     let quick = mailbox.clone();
     let quick = runtime(Box::pin(async move {
-        let asking = spawn(ask(quick.clone(), "B"));
-        let stirred = tokio::time::timeout(SOON, quick.stirred()).await;
+        let asking = spawn(execute(quick.clone(), "B"));
+        let wakeup = tokio::time::timeout(SOON, quick.wakeup()).await;
         assert!(
-            stirred.is_ok(),
+            wakeup.is_ok(),
             "the call of the thread that is held up was awaited"
         );
         assert_eq!(refuse_all(&quick), 2);
@@ -124,11 +124,14 @@ fn threads_do_not_wait_for_the_calls_of_others() {
 async fn who_takes_answers_without_waiting_has_called_too() {
     let mailbox = Mailbox::new();
     let (tell, told) = tokio::sync::oneshot::channel();
-    let question = Question::for_taker(Each::from_vec(vec![get("A"), get("B")]), |_, outcomes| {
-        tell.send(outcomes).expect("the test listens");
-    });
-    mailbox.tell(Place(0), &question);
-    mailbox.stirred().await;
+    let batch = CommandBatch::with_callback(
+        PerCommand::from_vec(vec![get("A"), get("B")]),
+        |_, outcomes| {
+            tell.send(outcomes).expect("the test listens");
+        },
+    );
+    mailbox.submit(Place(0), &batch);
+    mailbox.wakeup().await;
     assert_eq!(refuse_all(&mailbox), 2);
     let refused = Err(Refusal::Unavailable);
     assert_eq!(
@@ -140,14 +143,17 @@ async fn who_takes_answers_without_waiting_has_called_too() {
 #[tokio::test]
 async fn what_finds_no_room_is_refused_at_once_and_the_rest_waits() {
     let mailbox = Mailbox::new();
-    let crowd = Question::new(vec![get("A"); MAILBOX_COMMANDS_MAX + PREFETCH_MAX]);
+    let crowd = CommandBatch::new(vec![get("A"); MAILBOX_COMMANDS_MAX + PREFETCH_MAX]);
     mailbox.put(Place(0), &crowd);
     assert_eq!(mailbox.depth(), MAILBOX_COMMANDS_MAX);
-    assert_eq!(ask(mailbox.clone(), "B").await[0], Err(Refusal::Overloaded));
+    assert_eq!(
+        execute(mailbox.clone(), "B").await[0],
+        Err(Refusal::Overloaded)
+    );
     assert_eq!(refuse_all(&mailbox), MAILBOX_COMMANDS_MAX);
     assert_eq!(mailbox.depth(), 0);
-    let outcomes = crowd.answers(Instant::now() + SOON).await;
-    let overloaded = |outcome: &&Outcome| **outcome == Err(Refusal::Overloaded);
+    let outcomes = crowd.results(Instant::now() + SOON).await;
+    let overloaded = |outcome: &&CommandResult| **outcome == Err(Refusal::Overloaded);
     assert_eq!(outcomes.iter().filter(overloaded).count(), PREFETCH_MAX);
     assert!(
         outcomes[..MAILBOX_COMMANDS_MAX]
@@ -159,12 +165,12 @@ async fn what_finds_no_room_is_refused_at_once_and_the_rest_waits() {
 #[tokio::test]
 async fn a_crowd_keeps_nobody_out_who_gives_something_back() {
     let mailbox = Mailbox::new();
-    let ask = |command: Command, count| {
-        let question = Question::new(vec![command; count]);
-        mailbox.tell(Place(0), &question);
-        question
+    let submit = |command: Command, count| {
+        let batch = CommandBatch::new(vec![command; count]);
+        mailbox.submit(Place(0), &batch);
+        batch
     };
-    ask(get("A"), MAILBOX_COMMANDS_MAX);
+    submit(get("A"), MAILBOX_COMMANDS_MAX);
     let stop = Command::StopPromotion {
         promotion_id: PromotionId::new("A").expect("an id"),
         stopped: true,
@@ -173,10 +179,10 @@ async fn a_crowd_keeps_nobody_out_who_gives_something_back() {
         order_id: OrderId::new("o-1").expect("an id"),
         lead: None,
     };
-    let (read, order, stop) = (ask(get("A"), 1), ask(order, 1), ask(stop, 1));
+    let (read, order, stop) = (submit(get("A"), 1), submit(order, 1), submit(stop, 1));
     assert_eq!(refuse_all(&mailbox), MAILBOX_COMMANDS_MAX + 2);
     let deadline = Instant::now() + SOON;
-    assert_eq!(order.answers(deadline).await[0], Err(Refusal::Unavailable));
-    assert_eq!(read.answers(deadline).await[0], Err(Refusal::Overloaded));
-    assert_eq!(stop.answers(deadline).await[0], Err(Refusal::Unavailable));
+    assert_eq!(order.results(deadline).await[0], Err(Refusal::Unavailable));
+    assert_eq!(read.results(deadline).await[0], Err(Refusal::Overloaded));
+    assert_eq!(stop.results(deadline).await[0], Err(Refusal::Unavailable));
 }

@@ -1,7 +1,7 @@
 //! The way into an actor: one bounded mailbox for clients, one queue for what the log says, and the
 //! task to wake. Handles are cheap to clone.
 
-pub mod question;
+pub mod command_batch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -14,8 +14,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::log::types::LogId;
-use crate::mailbox::question::{Asked, Each, Outcome, Question};
-use crate::world::{others_first, room, spawn};
+use crate::mailbox::command_batch::{CommandBatch, CommandResult, CommandSlice, PerCommand};
+use crate::runtime::{capacity, spawn, yield_to_others};
 
 /// Commands that may wait for one actor; past it the answer is `overloaded` at once. There is room
 /// for half as many more that ask for an order, and for as many more that are
@@ -44,16 +44,16 @@ pub enum LogEvent {
 }
 
 struct Inner {
-    commands: SegQueue<Asked>,
+    commands: SegQueue<CommandSlice>,
     /// Commands that search through orders, one at a time.
-    searches: SegQueue<Asked>,
+    searches: SegQueue<CommandSlice>,
     commands_waiting: AtomicUsize,
     commands_max: usize,
     log: SegQueue<LogEvent>,
     log_waiting: AtomicUsize,
     log_max: usize,
     log_drained: Notify,
-    stirred: Notify,
+    wakeup: Notify,
     /// Threads on which a [`WakeUp`] is under way, a bit for each.
     wake_ups: AtomicU64,
 }
@@ -77,7 +77,7 @@ struct WakeUp {
 impl WakeUp {
     /// Arrives after everybody who is ready has spoken.
     async fn soon(self) {
-        others_first().await;
+        yield_to_others().await;
         drop(self);
     }
 }
@@ -100,12 +100,12 @@ impl Mailbox {
             commands: SegQueue::new(),
             searches: SegQueue::new(),
             commands_waiting: AtomicUsize::new(0),
-            commands_max: room(MAILBOX_COMMANDS_MAX),
+            commands_max: capacity(MAILBOX_COMMANDS_MAX),
             log: SegQueue::new(),
             log_waiting: AtomicUsize::new(0),
-            log_max: room(LOG_EVENTS_MAX),
+            log_max: capacity(LOG_EVENTS_MAX),
             log_drained: Notify::new(),
-            stirred: Notify::new(),
+            wakeup: Notify::new(),
             wake_ups: AtomicU64::new(0),
         }))
     }
@@ -113,22 +113,22 @@ impl Mailbox {
     /// Hands a question to the shard at `place` over and waits for all its answers
     /// until `deadline`. What finds no room is `overloaded` at once, what is not
     /// answered in time has an unknown outcome.
-    pub async fn ask(
+    pub async fn execute(
         &self,
         place: impl Into<Option<Place>>,
-        question: &Arc<Question>,
+        batch: &Arc<CommandBatch>,
         deadline: Instant,
-    ) -> Each<Outcome> {
-        self.put(place, question);
+    ) -> PerCommand<CommandResult> {
+        self.put(place, batch);
         if let Some(wake_up) = self.begin_wake_up() {
             wake_up.soon().await;
         }
-        question.answers(deadline).await
+        batch.results(deadline).await
     }
 
-    /// Hands a question over as [`Mailbox::ask`] does, without waiting for its answers.
-    pub fn tell(&self, place: impl Into<Option<Place>>, question: &Arc<Question>) {
-        self.put(place, question);
+    /// Hands a question over as [`Mailbox::execute`] does, without waiting for its answers.
+    pub fn submit(&self, place: impl Into<Option<Place>>, batch: &Arc<CommandBatch>) {
+        self.put(place, batch);
         if let Some(wake_up) = self.begin_wake_up() {
             spawn(wake_up.soon());
         }
@@ -136,28 +136,28 @@ impl Mailbox {
 
     /// Hands a question over; without a place, each of its grabs goes to its own shard. The actor
     /// finds it when it is woken.
-    pub fn put(&self, place: impl Into<Option<Place>>, question: &Arc<Question>) {
+    pub fn put(&self, place: impl Into<Option<Place>>, batch: &Arc<CommandBatch>) {
         let waiting = &self.0.commands_waiting;
-        let room = |command: &Command| match command {
+        let headroom = |command: &Command| match command {
             Command::GetOrder { .. } => self.0.commands_max / 2,
             command if command.is_urgent() => self.0.commands_max,
             _ => 0,
         };
-        let room = question.commands().iter().map(room).min();
-        let most = self.0.commands_max + room.unwrap_or(0);
+        let headroom = batch.commands().iter().map(headroom).min();
+        let most = self.0.commands_max + headroom.unwrap_or(0);
         let is_search = |command: &Command| matches!(command, Command::FindOrders(_));
-        let (queue, at_a_time) = if question.commands().iter().any(is_search) {
+        let (queue, slice_len) = if batch.commands().iter().any(is_search) {
             (&self.0.searches, 1)
         } else {
             (&self.0.commands, PREFETCH_MAX)
         };
-        for asked in Asked::all(place, question, at_a_time) {
-            let count = asked.len();
+        for slice in CommandSlice::all(place, batch, slice_len) {
+            let count = slice.len();
             if waiting.fetch_add(count, Ordering::Relaxed) >= most {
                 waiting.fetch_sub(count, Ordering::Relaxed);
-                asked.refuse(&Refusal::Overloaded);
+                slice.refuse(&Refusal::Overloaded);
             } else {
-                queue.push(asked);
+                queue.push(slice);
             }
         }
     }
@@ -168,8 +168,8 @@ impl Mailbox {
     /// heard after what was just put here.
     fn begin_wake_up(&self) -> Option<WakeUp> {
         let thread = THREAD.with(|bit| *bit);
-        let under_way = self.0.wake_ups.fetch_or(thread, Ordering::AcqRel);
-        (under_way & thread == 0).then(|| WakeUp {
+        let in_flight = self.0.wake_ups.fetch_or(thread, Ordering::AcqRel);
+        (in_flight & thread == 0).then(|| WakeUp {
             mailbox: self.clone(),
             thread,
         })
@@ -177,12 +177,12 @@ impl Mailbox {
 
     /// Has the actor look around now.
     pub(crate) fn wake(&self) {
-        self.0.stirred.notify_one();
+        self.0.wakeup.notify_one();
     }
 
     /// Waits until there is something for the actor, or it was told to look around.
-    pub(crate) async fn stirred(&self) {
-        self.0.stirred.notified().await;
+    pub(crate) async fn wakeup(&self) {
+        self.0.wakeup.notified().await;
     }
 
     /// Commands that wait.
@@ -191,21 +191,21 @@ impl Mailbox {
     }
 
     /// Takes what waits longest, searches aside.
-    pub(crate) fn take_commands(&self) -> Option<Asked> {
+    pub(crate) fn take_commands(&self) -> Option<CommandSlice> {
         self.take(&self.0.commands)
     }
 
     /// Takes the search that waits longest.
-    pub(crate) fn take_search(&self) -> Option<Asked> {
+    pub(crate) fn take_search(&self) -> Option<CommandSlice> {
         self.take(&self.0.searches)
     }
 
-    fn take(&self, queue: &SegQueue<Asked>) -> Option<Asked> {
-        let asked = queue.pop()?;
+    fn take(&self, queue: &SegQueue<CommandSlice>) -> Option<CommandSlice> {
+        let slice = queue.pop()?;
         self.0
             .commands_waiting
-            .fetch_sub(asked.len(), Ordering::Relaxed);
-        Some(asked)
+            .fetch_sub(slice.len(), Ordering::Relaxed);
+        Some(slice)
     }
 
     pub(crate) fn push_log(&self, event: LogEvent) {
@@ -223,7 +223,7 @@ impl Mailbox {
     }
 
     /// Waits until the actor is not too far behind the log.
-    pub(crate) async fn log_has_room(&self) {
+    pub(crate) async fn wait_for_log_capacity(&self) {
         loop {
             let drained = self.0.log_drained.notified();
             tokio::pin!(drained);

@@ -5,13 +5,13 @@ use std::ops::Range;
 use qiang_storage::OldLogs;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::document::{Cluster, ClusterChange};
+use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::ConfigVersion;
 use crate::flows::reader::FlowQuery;
 use crate::group::status::GroupStatus;
 use crate::log::types::LogId;
-use crate::peer::Out;
+use crate::peer::Exclusion;
 
 /// What the leader of the meta group is asked.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub enum MetaRequest {
 
 /// What the leader of the meta group answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MetaAnswer {
+pub enum MetaResponse {
     /// Done, in this version or revision; or the number that was asked for.
     Done(u64),
     /// Another version is in force.
@@ -39,7 +39,7 @@ pub enum MetaAnswer {
     /// It cannot be, for this reason; nothing was changed.
     Refused(String),
     /// This node does not lead the meta group.
-    Elsewhere {
+    NotLeader {
         /// The node that does, if known.
         leader: Option<u64>,
     },
@@ -61,17 +61,17 @@ pub enum ShardRequest {
         query: FlowQuery,
     },
     /// A promotion as this replica has it, which may be behind.
-    Stale {
+    StaleRead {
         /// The promotion.
         promotion_id: qiang_engine::PromotionId,
     },
-    /// What of a group's log is there? Answered with [`crate::across_nodes::backfill::Holdings`].
-    Holdings {
+    /// What of a group's log is there? Answered with [`crate::across_nodes::backfill::LogRanges`].
+    LogRanges {
         /// The group.
         group: u16,
     },
     /// The first committed entries in a part of a group's log. Answered with
-    /// [`crate::across_nodes::backfill::Entries`], if there are any.
+    /// [`crate::across_nodes::backfill::EntryPage`], if there are any.
     Entries {
         /// The group.
         group: u16,
@@ -80,15 +80,15 @@ pub enum ShardRequest {
     },
     /// The states of all promotions, as this replica shows them.
     States,
-    /// When was this node last heard? Answered with a [`crate::lease::liveness::Watch`].
-    Watch {
+    /// When was this node last heard? Answered with a [`crate::lease::liveness::LivenessReport`].
+    Liveness {
         /// The node.
         node: u64,
     },
     /// What has this node counted of a sale? From protocol 13 on.
     Timeline {
         /// The server's own question.
-        question: bytes::Bytes,
+        request: bytes::Bytes,
     },
 }
 
@@ -172,7 +172,7 @@ pub enum RecoverRequest {
         /// The attempt.
         attempt: u64,
         /// By group, its voters; those that this node begins anew, as the one with the longest log.
-        groups: Vec<Resumption>,
+        groups: Vec<ResumePlan>,
     },
 }
 
@@ -188,18 +188,18 @@ pub struct SurvivorState {
     /// Where each of its groups ends.
     pub ends: Vec<GroupEnd>,
     /// The nodes that it hears.
-    pub hears: Vec<u64>,
+    pub alive_peers: Vec<u64>,
     /// Whether its groups stand still, for an attempt that did not end.
-    pub stands_still: bool,
+    pub is_fenced: bool,
     /// Why it is out of the cluster, if it is.
-    pub out: Option<Out>,
+    pub exclusion: Option<Exclusion>,
 }
 
 impl SurvivorState {
     /// The latest life of the cluster that it lives in or has heard of.
-    pub fn newest_known(&self) -> u64 {
-        match self.out {
-            Some(Out::OutlivedBy(by)) => by.max(self.report.incarnation),
+    pub fn newest_incarnation(&self) -> u64 {
+        match self.exclusion {
+            Some(Exclusion::SupersededBy(by)) => by.max(self.report.incarnation),
             _ => self.report.incarnation,
         }
     }
@@ -207,7 +207,7 @@ impl SurvivorState {
 
 /// A node that was given up, and sells.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SecondLife {
+pub struct SplitBrain {
     /// Its id.
     pub node_id: u64,
     /// Where it listens for its peers.
@@ -218,13 +218,13 @@ pub struct SecondLife {
 
 /// How a group goes on after recovery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resumption {
+pub struct ResumePlan {
     /// The group.
     pub group: u16,
     /// Its voters from now on.
     pub voters: Vec<(u64, NodeInfo)>,
     /// Whether the node asked has the longest log and writes the change of membership.
-    pub begins: bool,
+    pub writes_membership: bool,
     /// Above every term that was used.
     pub term: u64,
 }

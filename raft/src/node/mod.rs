@@ -16,18 +16,18 @@ use tokio::task::JoinHandle as Task;
 use tokio::time::Instant;
 
 use crate::clock::agreed_time::AgreedTime;
-use crate::cluster::document::Cluster;
-use crate::cluster::newcomers::Newcomers;
+use crate::cluster::desired_state::Cluster;
+use crate::cluster::number_reservations::NumberReservations;
 use crate::cluster::state::MetaState;
-use crate::commands::board::Board;
+use crate::commands::read_view::ReadView;
 use crate::commands::router::Router;
 use crate::flows::reader::{FlowError, FlowReader};
 use crate::group::groups::Groups;
-use crate::mailbox::question::{Each, Outcome, Question, only_outcome};
-use crate::node::messages::SecondLife;
+use crate::mailbox::command_batch::{CommandBatch, CommandResult, PerCommand, only_result};
+use crate::node::messages::SplitBrain;
 use crate::options::{NodeOptions, Policy, PolicyCell, Timing};
 use crate::peer::Tls;
-use crate::world::watch;
+use crate::runtime::watch;
 
 /// A running node. Clones share it.
 #[derive(Clone)]
@@ -36,7 +36,7 @@ pub struct Node {
 }
 
 /// Answers another node's question. It may block.
-pub(crate) type Answerer = Box<dyn Fn(&[u8]) -> Option<bytes::Bytes> + Send + Sync>;
+pub(crate) type TimelineHandler = Box<dyn Fn(&[u8]) -> Option<bytes::Bytes> + Send + Sync>;
 
 /// What the clones of a node share.
 pub(crate) struct Inner {
@@ -46,17 +46,17 @@ pub(crate) struct Inner {
     pub groups: Arc<Groups>,
     pub router: Arc<Router>,
     pub flows: Vec<FlowReader>,
-    pub board: Board,
+    pub read_view: ReadView,
     /// Who tells other nodes what this one has counted of sales.
-    pub timeline: std::sync::OnceLock<Answerer>,
+    pub timeline: std::sync::OnceLock<TimelineHandler>,
     pub policy: PolicyCell,
     /// Groups whose membership or leadership is being changed.
     pub changing: Mutex<BTreeSet<GroupId>>,
     /// Who was given a number here, and waits to be added.
-    pub newcomers: Mutex<Newcomers>,
+    pub number_reservations: Mutex<NumberReservations>,
     pub draining: AtomicBool,
     /// Where this cluster lives once more, if it was seen to.
-    pub second_life: Mutex<Option<SecondLife>>,
+    pub split_brain: Mutex<Option<SplitBrain>>,
     pub started_at: UnixMs,
     pub stop: Arc<AtomicBool>,
     pub stopped: watch::Sender<bool>,
@@ -75,46 +75,50 @@ impl Node {
     }
 
     /// Has the leader answer a command for `shard`; waits for a leader until `deadline`.
-    pub async fn ask(
+    pub async fn execute(
         &self,
         shard: ShardId,
         command: Command,
         deadline: Instant,
     ) -> Result<Answer, Refusal> {
-        let question = Question::new([command]);
-        only_outcome(self.ask_many(shard, &question, deadline).await)
+        let batch = CommandBatch::new([command]);
+        only_result(self.execute_batch(shard, &batch, deadline).await)
     }
 
-    /// Has the leader answer each command of `question`, as [`Node::ask`] would.
-    pub async fn ask_many(
+    /// Has the leader answer each command of `question`, as [`Node::execute`] would.
+    pub async fn execute_batch(
         &self,
         shard: ShardId,
-        question: &Arc<Question>,
+        batch: &Arc<CommandBatch>,
         deadline: Instant,
-    ) -> Each<Outcome> {
-        self.inner.router.ask(shard, question, deadline).await
+    ) -> PerCommand<CommandResult> {
+        self.inner.router.execute(shard, batch, deadline).await
     }
 
     /// Has the leader answer grabs of any shards, in their order.
-    pub async fn ask_grabs(&self, grabs: Vec<Command>, deadline: Instant) -> Each<Outcome> {
-        self.inner.router.ask_grabs(grabs, deadline).await
+    pub async fn execute_grabs(
+        &self,
+        grabs: Vec<Command>,
+        deadline: Instant,
+    ) -> PerCommand<CommandResult> {
+        self.inner.router.execute_grabs(grabs, deadline).await
     }
 
     /// The same without a task that waits: `told` is given all outcomes on whatever thread has the
     /// last.
     ///
     /// Where nobody answers, nor does this: whoever asks has to keep the deadline, too.
-    pub fn tell(
+    pub fn submit(
         &self,
         grabs: Vec<Command>,
         deadline: Instant,
-        told: impl FnOnce(Each<Outcome>) + Send + 'static,
+        on_complete: impl FnOnce(PerCommand<CommandResult>) + Send + 'static,
     ) {
-        self.inner.router.tell(grabs, deadline, told);
+        self.inner.router.submit(grabs, deadline, on_complete);
     }
 
     /// Refuses a grab at once, if this node leads and the refusal is certain. It is not for one
-    /// that came after grabs which are still to be [told](Node::tell).
+    /// that came after grabs which are still to be [submitted](Node::submit).
     pub fn refuse_early(&self, grab: &Grab) -> Option<Rejection> {
         self.inner.router.refuse_early(grab)
     }
@@ -123,7 +127,7 @@ impl Node {
     /// another one.
     pub fn leader_elsewhere(&self) -> Option<String> {
         let groups = &self.inner.groups;
-        let leader = groups.shards.look(|metrics| metrics.current_leader);
+        let leader = groups.shards.with_metrics(|metrics| metrics.current_leader);
         let leader = leader.flatten().filter(|id| *id != groups.node_id)?;
         let state = groups.meta_state.borrow();
         let member = state.cluster.nodes.get(&leader)?;
@@ -168,8 +172,8 @@ impl Node {
     }
 
     /// The committed counters of all promotions, as this node's replica has them.
-    pub fn board(&self) -> &Board {
-        &self.inner.board
+    pub fn read_view(&self) -> &ReadView {
+        &self.inner.read_view
     }
 
     /// How many order ids, pins and addresses are in the filters that early refusals rest on.
@@ -239,23 +243,23 @@ impl Node {
 
     /// The protocol that the cluster is known to speak: nothing of a later one may be sent.
     pub fn protocol(&self) -> u16 {
-        self.inner.groups.peers.credentials().spoken_protocol()
+        self.inner.groups.peers.credentials().active_protocol()
     }
 
     /// Takes in what the cluster's own state says of nodes.
-    pub(crate) fn learn(&self, state: &MetaState) {
+    pub(crate) fn apply_meta_state(&self, state: &MetaState) {
         let (peers, cluster) = (&self.inner.groups.peers, &state.cluster);
-        self.inner.groups.shards.speak(self.protocol());
+        self.inner.groups.shards.upgrade_protocol(self.protocol());
         for (id, member) in &cluster.nodes {
             peers.set_address(*id, &member.info.peer_address);
         }
         let members = cluster.nodes.keys().copied().collect();
         let removed = cluster.removed.iter().copied().collect();
         let liveness = &self.inner.groups.liveness;
-        liveness.keep(|node| !cluster.removed.contains(&node));
+        liveness.retain(|node| !cluster.removed.contains(&node));
         self.inner
             .clock
-            .keep(|node| cluster.nodes.contains_key(&node));
+            .retain(|node| cluster.nodes.contains_key(&node));
         peers.credentials().set_nodes(members, removed);
     }
 
@@ -277,7 +281,7 @@ impl Node {
     /// The node is about to stop: it says so, and its leaders go to others.
     pub async fn drain(&self) {
         self.inner.draining.store(true, Ordering::Release);
-        self.hand_over_all().await;
+        self.transfer_all().await;
     }
 
     /// Whether the node is about to stop.

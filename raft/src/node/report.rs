@@ -27,16 +27,18 @@ impl Node {
         let mut statuses: Vec<GroupStatus> = statuses.collect();
         let mut meta = GroupStatus::unknown();
         if let Some(raft) = groups.raft(META_GROUP) {
-            meta = raft.look(|metrics| raft_status(metrics, lease));
-            meta.deciding = raft.look(|metrics| Leadership(metrics).is_caught_up());
+            meta = raft.with_metrics(|metrics| raft_status(metrics, lease));
+            meta.deciding = raft.with_metrics(|metrics| Leadership(metrics).is_caught_up());
         }
         "meta".clone_into(&mut meta.group);
         statuses.push(meta);
-        let patience = Duration::from_millis(2 * self.inner.options.timing.election_ms_max());
+        let timeout = Duration::from_millis(2 * self.inner.options.timing.election_ms_max());
         let ids = shards().map(|_| SALES);
         for (status, group) in statuses.iter_mut().zip(ids.chain([META_GROUP])) {
             // A follower does not forget a leader that is gone.
-            let follows = groups.heard(group).is_some_and(|heard| heard < patience);
+            let follows = groups
+                .since_leader_contact(group)
+                .is_some_and(|elapsed| elapsed < timeout);
             status.has_quorum &= status.leads || follows;
         }
         statuses
@@ -73,7 +75,7 @@ impl Node {
         let held = self
             .inner
             .groups
-            .held()
+            .stored_groups()
             .map_or(true, |held| !held.is_empty());
         let identity = self.store().identity();
         Introduction {
@@ -93,10 +95,10 @@ impl Node {
             .raft(group)
             .ok_or("the group does not run here")?;
         let lease = self.inner.options.timing.lease();
-        Ok(raft.look(|metrics| {
+        Ok(raft.with_metrics(|metrics| {
             let (voters, learners) = members(metrics);
             Members {
-                leads: Leadership(metrics).hears_quorum(lease),
+                leads: Leadership(metrics).has_recent_quorum(lease),
                 voters,
                 learners,
             }

@@ -16,7 +16,7 @@ use crate::flows::reader::{FIRST_ENTRY, cursors_of};
 const READ_BYTES: usize = 4 << 20;
 
 /// Entries that are read one by one where something near is damaged.
-const ALONE: u64 = 256;
+const SINGLE_READS: u64 = 256;
 
 /// Log entries that are not there, and with them the flows in them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,16 +28,16 @@ pub struct Missing {
     /// The last; `None` where the end of the log is lost: how many there were is not known.
     pub last: Option<u64>,
     /// Why.
-    pub why: Why,
+    pub why: MissingReason,
 }
 
 /// Why entries are not there.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Why {
+pub enum MissingReason {
     /// The disk has damaged them: what is wrong with the first.
     Damaged(String),
     /// A snapshot took their place when this node had been away.
-    Elsewhere,
+    ReplacedBySnapshot,
     /// The end of the log is lost.
     EndLost,
 }
@@ -65,11 +65,11 @@ impl fmt::Display for Missing {
             ),
         }?;
         match &self.why {
-            Why::Damaged(detail) => write!(f, "damaged: {detail}"),
-            Why::Elsewhere => {
+            MissingReason::Damaged(detail) => write!(f, "damaged: {detail}"),
+            MissingReason::ReplacedBySnapshot => {
                 f.write_str("a snapshot took their place when this node had been away: take them from another node")
             }
-            Why::EndLost => f.write_str("the end of the log is lost"),
+            MissingReason::EndLost => f.write_str("the end of the log is lost"),
         }
     }
 }
@@ -81,7 +81,7 @@ pub(super) fn list(shards: &[ShardId]) -> String {
 }
 
 /// Reads a log's entries from the first to the last that is committed.
-pub(super) struct Entries {
+pub(super) struct EntryReader {
     log: GroupLog,
     shards: Vec<ShardId>,
     next: u64,
@@ -89,14 +89,14 @@ pub(super) struct Entries {
     end: u64,
     read: vec::IntoIter<Bytes>,
     /// Up to here they are read one by one.
-    alone_until: u64,
+    single_reads_until: u64,
     /// What was missing so far, if that is to be passed over.
     missing: Option<Vec<Missing>>,
     /// Whether more entries came behind the last.
     is_end_lost: bool,
 }
 
-impl Entries {
+impl EntryReader {
     /// Of the log of these shards, up to `last` inclusive. What is missing ends the reading, unless
     /// it `is_passed_over`.
     pub fn new(
@@ -105,7 +105,7 @@ impl Entries {
         last: Option<u64>,
         is_passed_over: bool,
     ) -> Self {
-        Entries {
+        EntryReader {
             next: log.first_index().unwrap_or(0),
             end: last
                 .filter(|_| log.first_index().is_some())
@@ -113,7 +113,7 @@ impl Entries {
             log,
             shards,
             read: Vec::new().into_iter(),
-            alone_until: 0,
+            single_reads_until: 0,
             missing: is_passed_over.then(Vec::new),
             is_end_lost: false,
         }
@@ -142,11 +142,11 @@ impl Entries {
             if index >= self.end {
                 return Ok(None);
             }
-            if index < self.alone_until {
+            if index < self.single_reads_until {
                 self.next += 1;
                 match self.log.read_one(index) {
                     Ok(value) => return Ok(Some((index, value))),
-                    Err(error) => self.is_missing(index..=index, Err(error))?,
+                    Err(error) => self.record_missing(index..=index, Err(error))?,
                 }
                 continue;
             }
@@ -155,7 +155,7 @@ impl Entries {
                     let mut runs = self.log.runs().into_iter();
                     let behind = runs.find(|run| run.start > index);
                     self.next = behind.map_or(self.end, |run| run.start.min(self.end));
-                    self.is_missing(index..=self.next - 1, Ok(()))?;
+                    self.record_missing(index..=self.next - 1, Ok(()))?;
                 }
                 Ok(values) => self.read = values.into_iter(),
                 Err(error) if self.missing.is_none() => return Err(error.into()),
@@ -163,20 +163,20 @@ impl Entries {
                     let mut runs = self.log.runs().into_iter();
                     let run = runs.find(|run| run.contains(&index));
                     let run_end = run.map_or(index + 1, |run| run.end);
-                    self.alone_until = run_end.min(index + ALONE).min(self.end);
+                    self.single_reads_until = run_end.min(index + SINGLE_READS).min(self.end);
                 }
             }
         }
     }
 
     /// Notes that an entry that was read makes no sense.
-    pub fn is_senseless(&mut self, index: u64, error: &str) -> Result<(), OfflineError> {
+    pub fn record_undecodable(&mut self, index: u64, error: &str) -> Result<(), OfflineError> {
         let detail = error.to_owned();
-        self.note(index..=index, Why::Damaged(detail))
+        self.record(index..=index, MissingReason::Damaged(detail))
     }
 
     /// Whether anything was missing so far.
-    pub fn has_missed(&self) -> bool {
+    pub fn has_missing(&self) -> bool {
         self.missing
             .as_ref()
             .is_some_and(|missing| !missing.is_empty())
@@ -190,26 +190,30 @@ impl Entries {
                 shards: self.shards,
                 first: self.next.max(FIRST_ENTRY),
                 last: None,
-                why: Why::EndLost,
+                why: MissingReason::EndLost,
             });
         }
         missing
     }
 
-    fn is_missing(
+    fn record_missing(
         &mut self,
         entries: RangeInclusive<u64>,
         read: Result<(), ReadError>,
     ) -> Result<(), OfflineError> {
         let why = match read {
-            Ok(()) => Why::Elsewhere,
-            Err(ReadError::Corrupt { detail, .. }) => Why::Damaged(detail),
+            Ok(()) => MissingReason::ReplacedBySnapshot,
+            Err(ReadError::Corrupt { detail, .. }) => MissingReason::Damaged(detail),
             Err(error) => return Err(error.into()),
         };
-        self.note(entries, why)
+        self.record(entries, why)
     }
 
-    fn note(&mut self, entries: RangeInclusive<u64>, why: Why) -> Result<(), OfflineError> {
+    fn record(
+        &mut self,
+        entries: RangeInclusive<u64>,
+        why: MissingReason,
+    ) -> Result<(), OfflineError> {
         let shards = self.shards.clone();
         let missing = Missing {
             shards,
@@ -225,7 +229,7 @@ impl Entries {
                 if last.last.map(|last| last + 1) == Some(missing.first)
                     && matches!(
                         (&last.why, &missing.why),
-                        (Why::Damaged(_), Why::Damaged(_))
+                        (MissingReason::Damaged(_), MissingReason::Damaged(_))
                     ) =>
             {
                 last.last = missing.last;

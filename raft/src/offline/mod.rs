@@ -16,13 +16,13 @@ use qiang_engine::routing::{SHARDS, Sharing};
 use qiang_engine::{Batch, ShardId, Tag};
 use qiang_storage::{GroupId, OpenError, ReadError, SnapshotReader, Store};
 
-use self::entries::{Entries, list};
-pub use self::entries::{Missing, Why};
-pub use self::replay::{Part, Rebuilt, Replayed, Source};
-use crate::cluster::document::Cluster;
+use self::entries::{EntryReader, list};
+pub use self::entries::{Missing, MissingReason};
+pub use self::replay::{Rebuilt, ReplaySource, Replayed, ShardSet};
+use crate::cluster::desired_state::Cluster;
 use crate::cluster::state::MetaState;
 use crate::flows::reader::{Flow, flows_of, next_entry};
-use crate::legacy::old_logs::{OldPart, sharing_of};
+use crate::legacy::old_logs::{LegacyShardLog, sharing_of};
 use crate::log::group_id::{META_GROUP, SALES};
 use crate::log::types::batch_in;
 use crate::snapshot::in_file;
@@ -44,7 +44,7 @@ pub enum OfflineError {
     Read(#[from] ReadError),
     /// The flows or the snapshots of the shards that share a log cannot be folded.
     #[error("log {log}: {source}")]
-    Fold {
+    Replay {
         /// The log.
         log: u16,
         /// Why.
@@ -76,20 +76,20 @@ impl OfflineError {
         match self {
             OfflineError::Open(OpenError::Corrupt { .. } | OpenError::NoDatabase { .. })
             | OfflineError::Read(_)
-            | OfflineError::Fold { .. }
+            | OfflineError::Replay { .. }
             | OfflineError::Cluster(_) => true,
-            OfflineError::Missing(missing) => matches!(missing.why, Why::Damaged(_)),
+            OfflineError::Missing(missing) => matches!(missing.why, MissingReason::Damaged(_)),
             _ => false,
         }
     }
 }
 
-fn fold_error(
+fn replay_error(
     log: u16,
     error: impl Into<Box<dyn std::error::Error + Send + Sync>>,
 ) -> OfflineError {
     let source = io::Error::other(error);
-    OfflineError::Fold { log, source }
+    OfflineError::Replay { log, source }
 }
 
 /// A data directory opened for reading.
@@ -147,7 +147,7 @@ fn sharing_in(store: &Store) -> Result<Sharing, OfflineError> {
         });
     }
     let sharing = sharing_of(usize::from(identity.logs));
-    sharing.map_err(|error| fold_error(SALES.0, error))
+    sharing.map_err(|error| replay_error(SALES.0, error))
 }
 
 fn cluster_in(store: &Store) -> io::Result<Arc<Cluster>> {
@@ -174,8 +174,8 @@ impl Offline {
     ) -> Result<Read, OfflineError> {
         let log = self.sharing.log_of(shard);
         let place = self.sharing.place_of(shard);
-        let wrong = |error: io::Error| fold_error(log, error);
-        let old = self.old_part(shard)?;
+        let to_error = |error: io::Error| replay_error(log, error);
+        let old = self.legacy_log(shard)?;
         let (mut first_index, mut missing) = (self.first_index(log)?, Vec::new());
         let mut next = first_index;
         if let Some(old) = &old {
@@ -185,10 +185,10 @@ impl Offline {
         }
         let snapshot = self.newest_snapshot(log)?;
         let reached = snapshot.as_ref().map(SnapshotReader::index);
-        let mut chain = Chain::new(next, snapshot).map_err(wrong)?;
+        let mut chain = TagChain::new(next, snapshot).map_err(to_error)?;
         let mut entries = self.entries(log, reached)?;
         while let Some((index, value)) = entries.next()? {
-            chain.go_to(index);
+            chain.advance_to(index);
             let records = batch_in(index, &value).and_then(|bytes| {
                 let Some(bytes) = bytes else {
                     return Ok(Vec::new());
@@ -203,10 +203,10 @@ impl Offline {
                 Ok(records) => flows_of(shard, index, records)
                     .filter(|flow| flow.cursor > after)
                     .try_for_each(&mut take)
-                    .map_err(wrong)?,
+                    .map_err(to_error)?,
                 Err(error) => {
-                    chain.lose(index);
-                    entries.is_senseless(index, &error.to_string())?;
+                    chain.mark_missing(index);
+                    entries.record_undecodable(index, &error.to_string())?;
                 }
             }
         }
@@ -220,14 +220,14 @@ impl Offline {
     /// The same of the log that the shard wrote to before all shared one; what is missing in it.
     fn old_flows(
         &self,
-        old: &OldPart,
+        old: &LegacyShardLog,
         shard: ShardId,
         after: u64,
         mut take: impl FnMut(Flow) -> io::Result<()>,
     ) -> Result<Vec<Missing>, OfflineError> {
-        let wrong = |error: io::Error| fold_error(old.log.group().0, error);
+        let to_error = |error: io::Error| replay_error(old.log.group().0, error);
         let last = Some(old.last_index);
-        let mut entries = Entries::new(old.log.clone(), vec![shard], last, self.is_damaged);
+        let mut entries = EntryReader::new(old.log.clone(), vec![shard], last, self.is_damaged);
         while let Some((index, value)) = entries.next()? {
             if old.is_void(index) || next_entry(after) > index {
                 continue;
@@ -240,16 +240,16 @@ impl Offline {
                 Ok(records) => flows_of(shard, index, records.unwrap_or_default())
                     .filter(|flow| flow.cursor > after)
                     .try_for_each(&mut take)
-                    .map_err(wrong)?,
-                Err(error) => entries.is_senseless(index, &error.to_string())?,
+                    .map_err(to_error)?,
+                Err(error) => entries.record_undecodable(index, &error.to_string())?,
             }
         }
         Ok(entries.missing())
     }
 
     /// What a shard has in the log that it wrote to before all shards shared one, if it did.
-    fn old_part(&self, shard: ShardId) -> Result<Option<OldPart>, OfflineError> {
-        OldPart::of(&self.store, shard).map_err(|error| fold_error(SALES.0, error))
+    fn legacy_log(&self, shard: ShardId) -> Result<Option<LegacyShardLog>, OfflineError> {
+        LegacyShardLog::of(&self.store, shard).map_err(|error| replay_error(SALES.0, error))
     }
 
     /// All shards.
@@ -258,14 +258,14 @@ impl Offline {
     }
 
     /// Whether all flows of a part's shards are there from the first on.
-    pub fn is_whole(&self, (log, places): &Part) -> Result<bool, OfflineError> {
-        let old = self.old_of(*log, places)?;
+    pub fn is_whole(&self, (log, places): &ShardSet) -> Result<bool, OfflineError> {
+        let old = self.legacy_log_of(*log, places)?;
         Ok(self.whole_from(*log, old.as_ref().map(|(_, old)| old))? <= 1)
     }
 
     /// The first entry from which on all flows of a shard are there: in the log that it wrote to
     /// before, if it did and nothing behind that is forgotten, or in the present one.
-    fn whole_from(&self, log: u16, old: Option<&OldPart>) -> Result<u64, OfflineError> {
+    fn whole_from(&self, log: u16, old: Option<&LegacyShardLog>) -> Result<u64, OfflineError> {
         let first_index = self.first_index(log)?;
         match old {
             Some(old) if first_index <= old.next_index => self.first_index(old.log.group().0),
@@ -316,7 +316,7 @@ impl Offline {
     /// The entries of a log that are known to be committed: what lies behind them on this disk may
     /// have had to give way to others since. Where nobody else votes, every entry is, and what a
     /// snapshot holds is everywhere.
-    fn entries(&self, log: u16, snapshot: Option<u64>) -> Result<Entries, OfflineError> {
+    fn entries(&self, log: u16, snapshot: Option<u64>) -> Result<EntryReader, OfflineError> {
         let entries = self.store.log(GroupId(log))?;
         let mut committed = entries.committed().map(|(index, _)| index).max(snapshot);
         if self.is_end_lost {
@@ -329,7 +329,7 @@ impl Offline {
             _ => committed,
         };
         let shards = self.sharing.shards_of(log).collect();
-        let mut entries = Entries::new(entries, shards, last, self.is_damaged);
+        let mut entries = EntryReader::new(entries, shards, last, self.is_damaged);
         if self.is_end_lost {
             entries = entries.without_end();
         }
@@ -340,13 +340,13 @@ impl Offline {
 
     fn newest_snapshot(&self, log: u16) -> Result<Option<SnapshotReader>, OfflineError> {
         let newest = self.store.snapshots(GroupId(log)).newest();
-        newest.map_err(|error| fold_error(log, error))
+        newest.map_err(|error| replay_error(log, error))
     }
 }
 
 /// Tells void batches from those that took effect, without folding any.
 #[derive(Debug)]
-struct Chain {
+struct TagChain {
     /// Up to where a snapshot knows them.
     known_through: Option<u64>,
     voids: Vec<u64>,
@@ -356,10 +356,10 @@ struct Chain {
     next: u64,
 }
 
-impl Chain {
+impl TagChain {
     fn new(first_index: u64, snapshot: Option<SnapshotReader>) -> io::Result<Self> {
         let Some(mut snapshot) = snapshot else {
-            return Ok(Chain {
+            return Ok(TagChain {
                 known_through: None,
                 voids: Vec::new(),
                 tail: (first_index <= 1).then(Tag::default),
@@ -367,7 +367,7 @@ impl Chain {
             });
         };
         let head = Head::read(&mut snapshot).map_err(|error| in_file(&snapshot, &error))?;
-        Ok(Chain {
+        Ok(TagChain {
             known_through: Some(snapshot.index()),
             voids: head.voids,
             tail: Some(head.tail),
@@ -376,15 +376,15 @@ impl Chain {
     }
 
     /// Goes on to the entry at `index`. If those before it are missing, the tail is lost with them.
-    fn go_to(&mut self, index: u64) {
+    fn advance_to(&mut self, index: u64) {
         if index > self.next {
-            self.lose(index - 1);
+            self.mark_missing(index - 1);
         }
         self.next = index + 1;
     }
 
     /// The batch at `index` is missing.
-    fn lose(&mut self, index: u64) {
+    fn mark_missing(&mut self, index: u64) {
         if Some(index) > self.known_through {
             self.tail = None;
         }

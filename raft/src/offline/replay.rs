@@ -13,13 +13,13 @@ use qiang_engine::routing::SHARDS;
 use qiang_engine::{Batch, Place, Record, Replica, Shard, ShardId};
 use qiang_storage::{GroupId, SnapshotReader};
 
-use super::entries::{Entries, Missing};
-use super::{Offline, OfflineError, fold_error};
-use crate::legacy::old_logs::OldPart;
+use super::entries::{EntryReader, Missing};
+use super::{Offline, OfflineError, replay_error};
+use crate::legacy::old_logs::LegacyShardLog;
 use crate::log::group_id::SALES;
 use crate::log::types::batch_in;
+use crate::runtime::random_u64;
 use crate::snapshot::in_file;
-use crate::world::random_u64;
 
 /// Bytes of a snapshot of whose shards only [`FEW_SHARDS`] are folded at a time: who checks a large
 /// shop should need little more memory than the node that runs it.
@@ -27,23 +27,23 @@ const LARGE_SNAPSHOT_BYTES: u64 = 1 << 30;
 const FEW_SHARDS: usize = 4;
 
 /// Entries after which shards forget which promotions were changed: they note that for readers.
-const ENTRIES_PER_REST: u64 = 1024;
+const ENTRIES_PER_CLEANUP: u64 = 1024;
 
 /// What states are computed from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum ReplaySource {
     /// From flows alone; the newest snapshot is compared with them.
     Flows,
     /// From flows alone, without a look at snapshots.
     FlowsWithoutSnapshots,
-    /// As [`Source::Flows`] if all flows are there, and otherwise from the newest snapshot on.
-    WhatThereIs,
+    /// As [`ReplaySource::Flows`] if all flows are there, and otherwise from the newest snapshot on.
+    BestAvailable,
     /// From the newest snapshot on, whatever flows are there.
     Snapshot,
 }
 
 /// Shards whose log is read once for all of them: the log, and their places in it.
-pub type Part = (u16, Range<usize>);
+pub type ShardSet = (u16, Range<usize>);
 
 /// What the flows of a part's shards fold to.
 #[derive(Debug)]
@@ -88,7 +88,7 @@ pub struct Rebuilt {
 
 impl Offline {
     /// All shards, in parts.
-    pub fn parts(&self) -> Result<Vec<Part>, OfflineError> {
+    pub fn parts(&self) -> Result<Vec<ShardSet>, OfflineError> {
         if self.store.identity().old_logs.is_some() {
             // Each has its first flows in another log, or at another place.
             let alone = |place| (SALES.0, place..place + 1);
@@ -97,7 +97,7 @@ impl Offline {
         let mut parts = Vec::new();
         for log in 0..self.sharing.logs() {
             let snapshots = self.store.snapshots(GroupId(log)).list();
-            let newest = snapshots.map_err(|error| fold_error(log, error))?.pop();
+            let newest = snapshots.map_err(|error| replay_error(log, error))?.pop();
             let is_large = newest.is_some_and(|newest| newest.bytes > LARGE_SNAPSHOT_BYTES);
             let all = self.sharing.shards_per_log();
             let at_once = if is_large { FEW_SHARDS } else { all };
@@ -109,48 +109,50 @@ impl Offline {
 
     /// The only shard of a part, and what it has in the log that it wrote to before all shards
     /// shared one, if it did.
-    pub(super) fn old_of(
+    pub(super) fn legacy_log_of(
         &self,
         log: u16,
         places: &Range<usize>,
-    ) -> Result<Option<(ShardId, OldPart)>, OfflineError> {
+    ) -> Result<Option<(ShardId, LegacyShardLog)>, OfflineError> {
         let shard = self.sharing.shard_at(log, place_at(places.start));
-        Ok(self.old_part(shard)?.map(|old| (shard, old)))
+        Ok(self.legacy_log(shard)?.map(|old| (shard, old)))
     }
 
     /// Folds the flows of a part's shards, and hands `each` all that are there, in commit order.
     pub fn replay(
         &self,
-        (log, places): Part,
-        from: Source,
+        (log, places): ShardSet,
+        from: ReplaySource,
         mut each: impl FnMut(ShardId, &Record),
     ) -> Result<Replayed, OfflineError> {
-        let wrong = |error: io::Error| fold_error(log, error);
+        let to_error = |error: io::Error| replay_error(log, error);
         let newest = match from {
-            Source::FlowsWithoutSnapshots => None,
+            ReplaySource::FlowsWithoutSnapshots => None,
             _ => self.newest_snapshot(log)?,
         };
         let snapshot_index = newest.as_ref().map(SnapshotReader::index);
         let first_index = self.first_index(log)?;
         let is_whole = self.is_whole(&(log, places.clone()))?;
         let (mut fold, mut comparison) = match newest {
-            newest if is_whole && from != Source::Snapshot => {
+            newest if is_whole && from != ReplaySource::Snapshot => {
                 let nothing = Replica::new(self.sharing.shards_per_log(), random_u64());
                 let nothing = nothing.part(places.clone());
-                let fold = match self.old_of(log, &places)? {
-                    Some((shard, old)) => fold_old(&old, shard, nothing, &mut each)?,
-                    None => Fold::new(nothing, first_index),
+                let fold = match self.legacy_log_of(log, &places)? {
+                    Some((shard, old)) => replay_legacy(&old, shard, nothing, &mut each)?,
+                    None => Replay::new(nothing, first_index),
                 };
-                let is_thorough = from == Source::Flows;
+                let is_thorough = from == ReplaySource::Flows;
                 let compare = |snapshot| Comparison::new(snapshot, &places, is_thorough);
                 (fold, newest.map(compare))
             }
-            Some(mut newest) if matches!(from, Source::WhatThereIs | Source::Snapshot) => {
-                let begun = load(&mut newest, places.clone()).map_err(wrong)?;
-                (Fold::new(begun, newest.index() + 1), None)
+            Some(mut newest)
+                if matches!(from, ReplaySource::BestAvailable | ReplaySource::Snapshot) =>
+            {
+                let begun = load(&mut newest, places.clone()).map_err(to_error)?;
+                (Replay::new(begun, newest.index() + 1), None)
             }
             _ => {
-                let old = self.old_of(log, &places)?.map(|(_, old)| old);
+                let old = self.legacy_log_of(log, &places)?.map(|(_, old)| old);
                 let shard = |place| self.sharing.shard_at(log, place_at(place));
                 return Err(OfflineError::Forgotten {
                     shards: places.clone().map(shard).collect(),
@@ -159,19 +161,19 @@ impl Offline {
             }
         };
         let mut entries = self.entries(log, snapshot_index)?;
-        if from == Source::Snapshot {
+        if from == ReplaySource::Snapshot {
             entries = entries.after(fold.last_index);
         }
         let mut left_out = 0;
         while let Some((index, value)) = entries.next()? {
-            if entries.has_missed() {
+            if entries.has_missing() {
                 left_out += 1;
                 continue;
             }
             if let Some(comparison) = &mut comparison {
                 comparison
-                    .look(fold.last_index, &mut fold.replica)
-                    .map_err(wrong)?;
+                    .compare_at(fold.last_index, &mut fold.replica)
+                    .map_err(to_error)?;
             }
             let batch = batch_in(index, &value).and_then(|bytes| {
                 let decode = |bytes: bytes::Bytes| fold.replica.decode(&bytes);
@@ -180,16 +182,16 @@ impl Offline {
             let batch = match batch {
                 Ok(batch) => batch,
                 Err(error) => {
-                    entries.is_senseless(index, &error.to_string())?;
+                    entries.record_undecodable(index, &error.to_string())?;
                     continue;
                 }
             };
-            let is_effective = fold.entry(index, batch.as_ref()).map_err(wrong)?;
+            let is_effective = fold.entry(index, batch.as_ref()).map_err(to_error)?;
             let Some(batch) = batch else {
                 continue;
             };
             if let Some(comparison) = &mut comparison {
-                comparison.fold(index, &batch).map_err(wrong)?;
+                comparison.advance(index, &batch).map_err(to_error)?;
             }
             if is_effective {
                 let records = batch.records();
@@ -198,8 +200,8 @@ impl Offline {
         }
         if let Some(comparison) = &mut comparison {
             comparison
-                .look(fold.last_index, &mut fold.replica)
-                .map_err(wrong)?;
+                .compare_at(fold.last_index, &mut fold.replica)
+                .map_err(to_error)?;
         }
         let is_compared = comparison.as_ref().is_none_or(Comparison::is_done);
         let mut counted = comparison.map(|one| one.differing).unwrap_or_default();
@@ -210,7 +212,7 @@ impl Offline {
         };
         Ok(Replayed {
             shards: places.zip(fold.replica.shards).map(rebuilt).collect(),
-            is_whole: is_whole && from != Source::Snapshot,
+            is_whole: is_whole && from != ReplaySource::Snapshot,
             voids: fold.replica.voids,
             first_index: fold.first_index,
             last_index: fold.last_index,
@@ -224,25 +226,25 @@ impl Offline {
 
 /// Folds all that a shard has in the log that it wrote to before all shards shared one. The fold
 /// goes on behind that with `next`, a state of that shard alone.
-fn fold_old(
-    old: &OldPart,
+fn replay_legacy(
+    old: &LegacyShardLog,
     shard: ShardId,
     mut next: Replica,
     mut each: impl FnMut(ShardId, &Record),
-) -> Result<Fold, OfflineError> {
-    let wrong = |error: io::Error| fold_error(old.log.group().0, error);
+) -> Result<Replay, OfflineError> {
+    let to_error = |error: io::Error| replay_error(old.log.group().0, error);
     let place = old.place.index();
     let nothing = Replica::new(old.shards, random_u64());
-    let mut fold = Fold::new(nothing.part(place..place + 1), 0);
-    let mut entries = Entries::new(old.log.clone(), vec![shard], Some(old.last_index), true);
+    let mut fold = Replay::new(nothing.part(place..place + 1), 0);
+    let mut entries = EntryReader::new(old.log.clone(), vec![shard], Some(old.last_index), true);
     while let Some((index, value)) = entries.next()? {
-        if entries.has_missed() {
+        if entries.has_missing() {
             break;
         }
-        let bytes = batch_in(index, &value).map_err(wrong)?;
+        let bytes = batch_in(index, &value).map_err(to_error)?;
         let batch = bytes.map(|bytes| fold.replica.decode(&bytes)).transpose();
-        let batch = batch.map_err(|error| wrong(io::Error::other(error)))?;
-        let is_effective = fold.entry(index, batch.as_ref()).map_err(wrong)?;
+        let batch = batch.map_err(|error| to_error(io::Error::other(error)))?;
+        let is_effective = fold.entry(index, batch.as_ref()).map_err(to_error)?;
         if let Some(batch) = batch.filter(|_| is_effective) {
             batch.records().for_each(|(_, record)| each(shard, record));
         }
@@ -252,23 +254,23 @@ fn fold_old(
         return Err(OfflineError::Missing(missing));
     }
     next.shards = fold.replica.shards;
-    Ok(Fold {
+    Ok(Replay {
         entries: fold.entries,
-        ..Fold::new(next, old.next_index)
+        ..Replay::new(next, old.next_index)
     })
 }
 
 /// A state and how far it has come.
-struct Fold {
+struct Replay {
     replica: Replica,
     first_index: u64,
     last_index: u64,
     entries: u64,
 }
 
-impl Fold {
+impl Replay {
     fn new(replica: Replica, first_index: u64) -> Self {
-        Fold {
+        Replay {
             replica,
             first_index,
             last_index: first_index.saturating_sub(1),
@@ -286,7 +288,7 @@ impl Fold {
         let folded =
             folded.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
         (self.last_index, self.entries) = (index, self.entries + 1);
-        if self.entries.is_multiple_of(ENTRIES_PER_REST) {
+        if self.entries.is_multiple_of(ENTRIES_PER_CLEANUP) {
             self.replica.forget_touched();
         }
         Ok(folded != Some(Folded::Void))
@@ -319,7 +321,7 @@ impl Comparison {
     }
 
     /// Compares the snapshot with the state after entry `index`, if it is of there.
-    fn look(&mut self, index: u64, state: &mut Replica) -> io::Result<()> {
+    fn compare_at(&mut self, index: u64, state: &mut Replica) -> io::Result<()> {
         let Some(mut snapshot) = self.snapshot.take_if(|snapshot| snapshot.index() == index) else {
             return Ok(());
         };
@@ -338,7 +340,7 @@ impl Comparison {
         Ok(())
     }
 
-    fn fold(&mut self, index: u64, batch: &Batch) -> io::Result<()> {
+    fn advance(&mut self, index: u64, batch: &Batch) -> io::Result<()> {
         for replica in self.differing.values_mut() {
             let folded = replica.fold(index, batch);
             folded.map_err(|error| {

@@ -18,12 +18,12 @@ use super::frame::{FRAME_BYTES_MAX, read_frame};
 use super::link::{Link, SILENCE_MAX};
 use super::peers::WeakPeers;
 use super::{Lane, Stream};
-use crate::world::{others_first, random_below};
+use crate::runtime::{random_below, yield_to_others};
 
 /// The pause after a failed connection: the first, and the longest. A node that restarts is found
 /// again within the longest.
-pub const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+pub const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// Keeps the connection of a link.
 pub struct Dialler {
@@ -31,9 +31,9 @@ pub struct Dialler {
     node: u64,
     lane: Lane,
     link: Arc<Link>,
-    pause: Duration,
+    backoff: Duration,
     /// The last failure that was logged.
-    told: Option<String>,
+    last_logged: Option<String>,
 }
 
 /// However its dialler ends, a link ends with it.
@@ -51,48 +51,48 @@ impl Dialler {
             node,
             lane,
             link,
-            pause: PAUSE_MIN,
-            told: None,
+            backoff: BACKOFF_MIN,
+            last_logged: None,
         }
     }
 
     /// Dials when there is something to say, until the link is closed.
     pub async fn run(mut self) {
-        while self.link.has_questions().await {
+        while self.link.wait_for_requests().await {
             match self.peers.connect(self.node, self.lane).await {
                 Ok((stream, protocol)) => {
-                    if self.told.take().is_some() {
+                    if self.last_logged.take().is_some() {
                         tracing::info!(node = node_number(self.node), lane = ?self.lane, "connected again");
                     }
-                    self.pause = PAUSE_MIN;
-                    self.converse(stream, protocol).await;
+                    self.backoff = BACKOFF_MIN;
+                    self.exchange(stream, protocol).await;
                 }
-                Err(error) => self.rest(&error).await,
+                Err(error) => self.back_off(&error).await,
             }
         }
     }
 
     /// After a failed connection: every question ends at once until the pause is over.
-    async fn rest(&mut self, error: &io::Error) {
+    async fn back_off(&mut self, error: &io::Error) {
         let why = error.to_string();
-        if self.told.as_ref() != Some(&why) {
+        if self.last_logged.as_ref() != Some(&why) {
             tracing::warn!(node = node_number(self.node), lane = ?self.lane, why, "a peer cannot be reached");
-            self.told = Some(why.clone());
+            self.last_logged = Some(why.clone());
         }
-        self.link.go_down(why.into());
-        sleep(self.pause + random_below(self.pause)).await;
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
-        self.link.come_up();
+        self.link.mark_down(why.into());
+        sleep(self.backoff + random_below(self.backoff)).await;
+        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+        self.link.mark_up();
     }
 
     /// Sends questions and gives out answers until the connection ends.
-    async fn converse(&self, stream: Box<dyn Stream>, protocol: u16) {
+    async fn exchange(&self, stream: Box<dyn Stream>, protocol: u16) {
         self.link.begin();
         let (reader, writer) = split(stream);
         let is_silent = tokio::select! {
             biased;
-            () = read_answers(reader, &self.link) => false,
-            is_silent = self.send_questions(writer, protocol) => is_silent,
+            () = read_responses(reader, &self.link) => false,
+            is_silent = self.send_requests(writer, protocol) => is_silent,
         };
         self.link.disconnect();
         if is_silent {
@@ -103,17 +103,17 @@ impl Dialler {
     }
 
     /// Until the connection ends; whether it does because the other side is silent.
-    async fn send_questions(&self, mut writer: WriteHalf<Box<dyn Stream>>, protocol: u16) -> bool {
+    async fn send_requests(&self, mut writer: WriteHalf<Box<dyn Stream>>, protocol: u16) -> bool {
         let link = &self.link;
-        let is_current = || self.peers.speaks(protocol);
-        let mut look = interval(SILENCE_MAX / 4);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let is_current = || self.peers.is_protocol_current(protocol);
+        let mut ticker = interval(SILENCE_MAX / 4);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
-                open = link.has_questions() => {
+                open = link.wait_for_requests() => {
                     // One frame carries the questions of many groups.
-                    others_first().await;
+                    yield_to_others().await;
                     // What waits goes over the next connection, of the newer protocol.
                     if !open || !is_current() {
                         return false;
@@ -122,7 +122,7 @@ impl Dialler {
                         return error.kind() == io::ErrorKind::TimedOut;
                     }
                 }
-                _ = look.tick() => if link.is_given_up() {
+                _ = ticker.tick() => if link.should_close() {
                     return true;
                 },
             }
@@ -148,7 +148,7 @@ async fn send_frames(
                 taken?
             } else {
                 let taken = timeout(SILENCE_MAX, write).await??;
-                link.note_taken();
+                link.record_progress();
                 taken
             };
             if taken == 0 {
@@ -161,16 +161,16 @@ async fn send_frames(
 }
 
 /// Gives out answers until the connection ends.
-async fn read_answers(reader: ReadHalf<Box<dyn Stream>>, link: &Link) {
+async fn read_responses(reader: ReadHalf<Box<dyn Stream>>, link: &Link) {
     let mut reader = BufReader::with_capacity(64 << 10, reader);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     loop {
         let read = read_frame(&mut reader, FRAME_BYTES_MAX, |message| {
-            answers.push(message);
+            responses.push(message);
         })
         .await;
         match read {
-            Ok(true) => link.answer(&mut answers),
+            Ok(true) => link.deliver_responses(&mut responses),
             Ok(false) => return,
             Err(error) => {
                 tracing::debug!(%error, "a peer's connection ended");

@@ -133,7 +133,7 @@ pub fn fits(payload: &[u8]) -> bool {
     payload.len() + MESSAGE_HEAD_BYTES <= FRAME_BYTES_MAX
 }
 
-fn wrong(what: String) -> io::Error {
+fn to_error(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
@@ -153,25 +153,25 @@ pub async fn read_frame(
     let length = u32::from_le_bytes(head[0..4].try_into().expect("four bytes")) as usize;
     let crc = u32::from_le_bytes(head[4..8].try_into().expect("four bytes"));
     if length > bytes_max {
-        return Err(wrong(format!(
+        return Err(to_error(format!(
             "a frame of {length} bytes is longer than the {bytes_max} allowed here: this is no peer, or one of another version"
         )));
     }
     let mut body = BytesMut::zeroed(length);
     from.read_exact(&mut body).await?;
     if crc32c::crc32c(&body) != crc {
-        return Err(wrong(format!(
+        return Err(to_error(format!(
             "a frame of {length} bytes fails its checksum"
         )));
     }
     let mut body = body.freeze();
     while !body.is_empty() {
         if body.len() < MESSAGE_HEAD_BYTES {
-            return Err(wrong("a frame ends within a message's head".to_owned()));
+            return Err(to_error("a frame ends within a message's head".to_owned()));
         }
         let (id, kind, length) = (body.get_u64_le(), body.get_u8(), body.get_u32_le() as usize);
         if body.len() < length {
-            return Err(wrong("a frame ends within a message".to_owned()));
+            return Err(to_error("a frame ends within a message".to_owned()));
         }
         let payload = body.split_to(length);
         take(Message { id, kind, payload });

@@ -31,7 +31,7 @@ pub const SILENCE_MAX: Duration = Duration::from_secs(2);
 const SLOWEST_BYTES_PER_MS: usize = 256;
 
 /// How long a question of so many bytes may be under way beside what any may.
-pub fn time_on_way(bytes: usize) -> Duration {
+pub fn transfer_time(bytes: usize) -> Duration {
     Duration::from_millis((bytes / SLOWEST_BYTES_PER_MS) as u64)
 }
 
@@ -42,28 +42,28 @@ const LARGE_BYTES: usize = 32 << 10;
 const IDLE_MAX: Duration = Duration::from_mins(1);
 
 /// Where an answer goes.
-pub type Caller = oneshot::Sender<Result<Bytes, CallError>>;
+pub type ResponseSender = oneshot::Sender<Result<Bytes, CallError>>;
 
 /// One lane to one node, as those who ask and its dialler share it.
 #[derive(Default)]
 pub struct Link {
     state: Mutex<LinkState>,
     /// There is something to send, or the link was closed.
-    stirred: Notify,
+    wakeup: Notify,
 }
 
 #[derive(Default)]
 struct LinkState {
     outbox: Outbox,
-    callers: FxHashMap<u64, Caller>,
+    callers: FxHashMap<u64, ResponseSender>,
     /// Large questions and their bytes, the first of which may still be awaited.
     large: VecDeque<(u64, usize)>,
     /// Questions asked so far; the number of one is how many there were with it.
-    asked: u64,
+    enqueued: u64,
     /// Questions of those that were given to a connection.
     sent: u64,
     /// The last answer, or when answers began to be awaited.
-    heard: Option<Instant>,
+    last_activity: Option<Instant>,
     /// Why nothing can be sent now.
     down: Option<Arc<str>>,
     closed: bool,
@@ -75,9 +75,9 @@ impl Link {
     }
 
     /// Asks; `caller` learns the end, at once if it cannot be sent.
-    pub fn ask(&self, kind: u8, payload: &[u8], caller: Caller) {
+    pub fn enqueue(&self, kind: u8, payload: &[u8], caller: ResponseSender) {
         let mut state = self.lock();
-        if let Some(why) = state.refuses(payload) {
+        if let Some(why) = state.rejection(payload) {
             drop(state);
             // Whoever asks holds the other end.
             let _ = caller.send(Err(CallError::NotSent(why)));
@@ -85,10 +85,10 @@ impl Link {
         }
         let is_first = state.outbox.is_empty();
         if state.callers.is_empty() {
-            state.heard = Some(Instant::now());
+            state.last_activity = Some(Instant::now());
         }
-        state.asked += 1;
-        let id = state.asked;
+        state.enqueued += 1;
+        let id = state.enqueued;
         state.callers.insert(id, caller);
         if payload.len() >= LARGE_BYTES {
             state.large.push_back((id, payload.len()));
@@ -96,7 +96,7 @@ impl Link {
         state.outbox.push(id, kind, payload);
         drop(state);
         if is_first {
-            self.stirred.notify_one();
+            self.wakeup.notify_one();
         }
     }
 
@@ -108,26 +108,26 @@ impl Link {
     /// Ends the link: nothing more is sent.
     pub fn close(&self) {
         self.lock().closed = true;
-        self.go_down("this node is stopping".into());
+        self.mark_down("this node is stopping".into());
         self.disconnect();
-        self.stirred.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Waits for something to send; false if the link was closed.
-    pub async fn has_questions(&self) -> bool {
+    pub async fn wait_for_requests(&self) -> bool {
         let waits = || {
             let state = self.lock();
             !state.closed && state.outbox.is_empty()
         };
         while waits() {
-            self.stirred.notified().await;
+            self.wakeup.notified().await;
         }
         !self.is_closed()
     }
 
     /// A connection begins.
     pub fn begin(&self) {
-        self.lock().heard = Some(Instant::now());
+        self.lock().last_activity = Some(Instant::now());
     }
 
     /// The next frame for the connection.
@@ -139,16 +139,16 @@ impl Link {
     }
 
     /// The other side has taken a part of a frame: it is not silent.
-    pub fn note_taken(&self) {
-        self.lock().heard = Some(Instant::now());
+    pub fn record_progress(&self) {
+        self.lock().last_activity = Some(Instant::now());
     }
 
     /// Gives out the answers of one frame.
-    pub fn answer(&self, answers: &mut Vec<Message>) {
+    pub fn deliver_responses(&self, responses: &mut Vec<Message>) {
         let mut state = self.lock();
-        state.heard = Some(Instant::now());
+        state.last_activity = Some(Instant::now());
         let caller = |answer: Message| Some((state.callers.remove(&answer.id)?, answer.payload));
-        let answered: Vec<_> = answers.drain(..).filter_map(caller).collect();
+        let answered: Vec<_> = responses.drain(..).filter_map(caller).collect();
         state.forget_large();
         drop(state);
         for (caller, payload) in answered {
@@ -159,16 +159,18 @@ impl Link {
 
     /// Whether the connection is silent though answers are awaited, or
     /// nobody has needed it for long.
-    pub fn is_given_up(&self) -> bool {
+    pub fn should_close(&self) -> bool {
         let state = self.lock();
-        let patience = if state.callers.is_empty() {
+        let time_limit = if state.callers.is_empty() {
             IDLE_MAX
         } else {
             // Nobody answers before it has arrived.
             let largest = state.large.iter().map(|(_, bytes)| *bytes).max();
-            SILENCE_MAX + time_on_way(largest.unwrap_or(0))
+            SILENCE_MAX + transfer_time(largest.unwrap_or(0))
         };
-        state.heard.is_some_and(|heard| heard.elapsed() > patience)
+        state
+            .last_activity
+            .is_some_and(|last_activity| last_activity.elapsed() > time_limit)
     }
 
     /// The connection has ended: what was sent over it gets no answer.
@@ -179,8 +181,8 @@ impl Link {
     }
 
     /// Nothing can be sent for now: whoever waits for it, and whoever asks until
-    /// [`Link::come_up`], learns why.
-    pub fn go_down(&self, why: Arc<str>) {
+    /// [`Link::mark_up`], learns why.
+    pub fn mark_down(&self, why: Arc<str>) {
         self.lock().down = Some(why.clone());
         self.drop_waiting(why);
     }
@@ -190,12 +192,12 @@ impl Link {
         let mut state = self.lock();
         state.outbox = Outbox::default();
         let sent = state.sent;
-        state.sent = state.asked;
+        state.sent = state.enqueued;
         end(state, |id| id > sent, &CallError::NotSent(why));
     }
 
     /// It may be tried again.
-    pub fn come_up(&self) {
+    pub fn mark_up(&self) {
         let mut state = self.lock();
         if !state.closed {
             state.down = None;
@@ -214,14 +216,15 @@ impl LinkState {
     }
 
     /// Why a question cannot be sent, if it cannot.
-    fn refuses(&self, payload: &[u8]) -> Option<Arc<str>> {
+    fn rejection(&self, payload: &[u8]) -> Option<Arc<str>> {
         if let Some(why) = &self.down {
             return Some(why.clone());
         }
         if !fits(payload) {
             return Some("it is longer than a frame may be".into());
         }
-        let is_full = self.asked - self.sent >= QUEUE_MAX || self.outbox.bytes() >= QUEUE_BYTES_MAX;
+        let is_full =
+            self.enqueued - self.sent >= QUEUE_MAX || self.outbox.bytes() >= QUEUE_BYTES_MAX;
         is_full.then(|| "too much waits for this node".into())
     }
 }

@@ -13,7 +13,7 @@
 
 mod dialler;
 mod frame;
-mod hello;
+mod handshake;
 mod link;
 mod peers;
 pub mod rpc;
@@ -27,11 +27,11 @@ use std::pin::Pin;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use frame::{FRAME_BYTES_MAX, fits};
-pub use hello::{Credentials, Identified, Out, PROTOCOLS};
-pub(crate) use hello::{protocol_of, removal_of};
-pub(crate) use link::time_on_way;
+pub use handshake::{Credentials, Exclusion, PROTOCOLS, PeerIdentity};
+pub(crate) use handshake::{protocol_of, removal_message};
+pub(crate) use link::transfer_time;
 pub use peers::{Call, CallError, Peers};
-pub(crate) use serve::tell_dropped;
+pub(crate) use serve::log_dropped;
 pub use serve::{Handler, Incoming, Responder, serve};
 pub use tls::{Tls, TlsError, TlsFiles, authorities, certificates, private_key};
 

@@ -15,10 +15,10 @@ use tokio::time::timeout;
 
 use super::dialler::Dialler;
 use super::frame::{FRAME_BYTES_MAX, FrameWriter, read_frame};
-use super::hello::{Credentials, Identified, introduce};
+use super::handshake::{Credentials, PeerIdentity, send_handshake};
 use super::link::Link;
 use super::{Dial, Lane, Stream};
-use crate::world::{Home, spawn};
+use crate::runtime::{NodeRuntime, spawn};
 
 /// How long a connection and its handshake may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -42,8 +42,8 @@ pub struct Call(oneshot::Receiver<Result<Bytes, CallError>>);
 
 impl Call {
     /// Waits for the answer, at most for `patience`.
-    pub async fn within(self, patience: Duration) -> Result<Bytes, CallError> {
-        timeout(patience, self)
+    pub async fn with_timeout(self, time_limit: Duration) -> Result<Bytes, CallError> {
+        timeout(time_limit, self)
             .await
             .unwrap_or(Err(CallError::TimedOut))
     }
@@ -66,7 +66,7 @@ pub struct Peers(Arc<Inner>);
 struct Inner {
     credentials: Credentials,
     dial: Arc<dyn Dial>,
-    home: Home,
+    node_runtime: NodeRuntime,
     addresses: RwLock<BTreeMap<u64, String>>,
     links: Mutex<BTreeMap<(u64, Lane), Arc<Link>>>,
 }
@@ -93,7 +93,7 @@ impl Peers {
         Peers(Arc::new(Inner {
             credentials,
             dial,
-            home: Home::here(),
+            node_runtime: NodeRuntime::current(),
             addresses: RwLock::default(),
             links: Mutex::default(),
         }))
@@ -106,14 +106,20 @@ impl Peers {
 
     /// Links of the same node that speak the newest protocol it knows.
     #[must_use]
-    pub fn ahead(&self) -> Self {
-        Self::new(self.credentials().ahead(), self.0.dial.clone())
+    pub fn with_newest_protocol(&self) -> Self {
+        Self::new(
+            self.credentials().with_newest_protocol(),
+            self.0.dial.clone(),
+        )
     }
 
     /// Links of the same node that speak the oldest protocol it knows.
     #[must_use]
-    pub fn behind(&self) -> Self {
-        Self::new(self.credentials().behind(), self.0.dial.clone())
+    pub fn with_oldest_protocol(&self) -> Self {
+        Self::new(
+            self.credentials().with_oldest_protocol(),
+            self.0.dial.clone(),
+        )
     }
 
     /// Begins the cluster's next life. What was asked in the last one, and waits for a connection,
@@ -153,7 +159,7 @@ impl Peers {
     /// leave in the order of the calls.
     pub fn call(&self, node: u64, lane: Lane, kind: u8, payload: &[u8]) -> Call {
         let (caller, call) = oneshot::channel();
-        self.link(node, lane).ask(kind, payload, caller);
+        self.link(node, lane).enqueue(kind, payload, caller);
         Call(call)
     }
 
@@ -166,28 +172,29 @@ impl Peers {
         let link = Arc::new(Link::default());
         let peers = WeakPeers(Arc::downgrade(&self.0));
         let dialler = Dialler::new(peers, node, lane, link.clone());
-        self.0.home.host(|| spawn(dialler.run()));
+        self.0.node_runtime.enter(|| spawn(dialler.run()));
         links.insert((node, lane), link.clone());
         link
     }
 
     /// Asks whoever listens at `address`, over a connection of its own: for
     /// nodes not yet known by number.
-    pub async fn ask_stranger(
+    pub async fn call_address(
         &self,
         address: &str,
         kind: u8,
         payload: &[u8],
-        patience: Duration,
-    ) -> io::Result<(Identified, Bytes)> {
-        let lane = if kind == super::rpc::Kind::Recover as u8 {
+        time_limit: Duration,
+    ) -> io::Result<(PeerIdentity, Bytes)> {
+        let lane = if kind == super::rpc::MessageKind::Recover as u8 {
             Lane::Recovery
         } else {
             Lane::Control
         };
-        let asked = async {
+        let response = async {
             let mut stream = self.0.dial.dial(address, lane).await?;
-            let (who, _) = introduce(stream.as_mut(), &self.0.credentials, None, lane).await?;
+            let (identity, _) =
+                send_handshake(stream.as_mut(), &self.0.credentials, None, lane).await?;
             let mut frame = FrameWriter::default();
             frame.push(1, kind, payload);
             stream.write_all(&frame.finish()).await?;
@@ -198,9 +205,9 @@ impl Peers {
             })
             .await?;
             let answer = answer.ok_or(io::ErrorKind::UnexpectedEof)?;
-            Ok((who, answer))
+            Ok((identity, answer))
         };
-        timeout(patience, asked)
+        timeout(time_limit, response)
             .await
             .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time")))
     }
@@ -216,9 +223,9 @@ pub struct WeakPeers(Weak<Inner>);
 
 impl WeakPeers {
     /// Whether the node speaks no later protocol than this.
-    pub fn speaks(&self, protocol: u16) -> bool {
+    pub fn is_protocol_current(&self, protocol: u16) -> bool {
         let inner = self.0.upgrade();
-        inner.is_some_and(|inner| inner.credentials.spoken_protocol() <= protocol)
+        inner.is_some_and(|inner| inner.credentials.active_protocol() <= protocol)
     }
 
     /// A connection to `node`, of which both sides know what it is for, and its protocol.
@@ -230,7 +237,7 @@ impl WeakPeers {
             .ok_or_else(|| io::Error::other("its address is not known"))?;
         let connected = async {
             let mut stream = peers.0.dial.dial(&address, lane).await?;
-            let introduced = introduce(stream.as_mut(), peers.credentials(), Some(node), lane);
+            let introduced = send_handshake(stream.as_mut(), peers.credentials(), Some(node), lane);
             let (_, protocol) = introduced.await?;
             Ok((stream, protocol))
         };

@@ -11,9 +11,9 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, advance, sleep};
 
 use super::*;
-use crate::peer::dialler::PAUSE_MIN;
-use crate::peer::hello::receive_introduction;
-use crate::peer::link::{QUEUE_MAX, SILENCE_MAX, time_on_way};
+use crate::peer::dialler::BACKOFF_MIN;
+use crate::peer::handshake::receive_handshake;
+use crate::peer::link::{QUEUE_MAX, SILENCE_MAX, transfer_time};
 use crate::peer::{BoxFuture, Handler, Incoming, Responder, serve};
 use crate::testing::empty_store;
 
@@ -21,19 +21,19 @@ const SOON: Duration = Duration::from_secs(5);
 
 /// A node that keeps every question until the test takes it.
 #[derive(Default)]
-struct Keeping {
+struct HoldingHandler {
     kept: Mutex<Vec<(Bytes, Responder)>>,
     came: Notify,
 }
 
-impl Handler for Keeping {
+impl Handler for HoldingHandler {
     fn handle(&self, _: Incoming, _: u8, payload: Bytes, to: Responder) {
         self.kept.lock().expect("whole").push((payload, to));
         self.came.notify_one();
     }
 }
 
-impl Keeping {
+impl HoldingHandler {
     fn count(&self) -> usize {
         self.kept.lock().expect("whole").len()
     }
@@ -49,7 +49,7 @@ impl Keeping {
 
 /// Dials node 2, if it is there.
 struct Dialer {
-    node: Arc<Keeping>,
+    node: Arc<HoldingHandler>,
     credentials: Credentials,
     is_away: AtomicBool,
     /// It says who it is, and nothing more is heard of it, nor taken by it.
@@ -59,7 +59,7 @@ struct Dialer {
 
 impl Dialer {
     /// Ends every connection.
-    fn hang_up(&self) {
+    fn close(&self) {
         let serving = std::mem::take(&mut *self.serving.lock().expect("whole"));
         serving.iter().for_each(AbortHandle::abort);
     }
@@ -74,8 +74,8 @@ impl Dial for Dialer {
         if self.is_frozen.load(Ordering::Relaxed) {
             let credentials = self.credentials.clone();
             tokio::spawn(async move {
-                let hello = receive_introduction(&mut there, &credentials).await;
-                hello.expect("a handshake");
+                let request = receive_handshake(&mut there, &credentials).await;
+                request.expect("a handshake");
                 std::future::pending::<()>().await;
             });
             return Box::pin(async { Ok(Box::new(here) as Box<dyn Stream>) });
@@ -109,9 +109,9 @@ fn ask(peers: &Peers, payload: &[u8]) -> Call {
     peers.call(2, Lane::Forward, 7, payload)
 }
 
-fn answer_all(questions: Vec<(Bytes, Responder)>, answer: &[u8]) {
-    for (_, to) in questions {
-        to.answer(answer);
+fn answer_all(requests: Vec<(Bytes, Responder)>, answer: &[u8]) {
+    for (_, to) in requests {
+        to.respond(answer);
     }
 }
 
@@ -127,10 +127,13 @@ async fn questions_come_in_order_and_answers_as_they_are_ready() {
     assert!(kept.iter().map(|(payload, _)| payload[0]).eq(0..100));
     kept.reverse();
     for (payload, to) in kept {
-        to.answer(&[payload[0], payload[0]]);
+        to.respond(&[payload[0], payload[0]]);
     }
     for (n, call) in (0..).zip(calls) {
-        assert_eq!(call.within(SOON).await, Ok(Bytes::copy_from_slice(&[n, n])));
+        assert_eq!(
+            call.with_timeout(SOON).await,
+            Ok(Bytes::copy_from_slice(&[n, n]))
+        );
     }
 }
 
@@ -140,9 +143,12 @@ async fn an_answer_that_is_not_there_at_once_comes_later() {
     let call = ask(&peers, b"now or later");
     let (_, to) = dialer.node.take(1).await.pop().expect("one");
     let (tell, told) = oneshot::channel::<Bytes>();
-    to.answer_with(async { told.await.expect("it is told") });
+    to.respond_with(async { told.await.expect("it is told") });
     tell.send(Bytes::from_static(b"later")).expect("it listens");
-    assert_eq!(call.within(SOON).await, Ok(Bytes::from_static(b"later")));
+    assert_eq!(
+        call.with_timeout(SOON).await,
+        Ok(Bytes::from_static(b"later"))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -158,10 +164,17 @@ async fn who_asks_a_node_that_is_away_learns_at_once_that_nothing_was_sent() {
     assert!(is_not_sent(&ask(&peers, b"c").await));
     assert_eq!(Instant::now(), now);
     dialer.is_away.store(false, Ordering::Relaxed);
-    advance(2 * PAUSE_MIN).await;
+    advance(2 * BACKOFF_MIN).await;
     sleep(Duration::from_millis(1)).await;
     let call = ask(&peers, b"d");
-    dialer.node.take(1).await.pop().expect("one").1.answer(b"e");
+    dialer
+        .node
+        .take(1)
+        .await
+        .pop()
+        .expect("one")
+        .1
+        .respond(b"e");
     assert_eq!(call.await, Ok(Bytes::from_static(b"e")));
 }
 
@@ -170,7 +183,7 @@ async fn what_was_sent_is_broken_with_its_connection_and_the_next_one_goes_on() 
     let (peers, dialer) = links();
     let sent = ask(&peers, b"sent");
     let kept = dialer.node.take(1).await;
-    dialer.hang_up();
+    dialer.close();
     assert_eq!(sent.await, Err(CallError::Broken));
     let call = ask(&peers, b"anew");
     // An answer to a connection of the past is heard by nobody.
@@ -182,8 +195,11 @@ async fn what_was_sent_is_broken_with_its_connection_and_the_next_one_goes_on() 
         .pop()
         .expect("one")
         .1
-        .answer(b"yes");
-    assert_eq!(call.within(SOON).await, Ok(Bytes::from_static(b"yes")));
+        .respond(b"yes");
+    assert_eq!(
+        call.with_timeout(SOON).await,
+        Ok(Bytes::from_static(b"yes"))
+    );
 }
 
 #[tokio::test]
@@ -193,26 +209,32 @@ async fn what_waits_for_a_connection_is_not_asked_in_the_next_incarnation() {
     dialer.credentials.set_incarnation(2);
     peers.begin_incarnation(2);
     answer_all(dialer.node.take(1).await, b"yes");
-    assert!(is_not_sent(&past.within(SOON).await));
-    assert_eq!(recovery.within(SOON).await, Ok(Bytes::from_static(b"yes")));
+    assert!(is_not_sent(&past.with_timeout(SOON).await));
+    assert_eq!(
+        recovery.with_timeout(SOON).await,
+        Ok(Bytes::from_static(b"yes"))
+    );
 }
 
 #[tokio::test]
 async fn who_was_let_in_just_before_the_next_incarnation_is_not_heard() {
-    let (node, credentials) = (Arc::new(Keeping::default()), Credentials::new("c", 1, 2));
+    let (node, credentials) = (
+        Arc::new(HoldingHandler::default()),
+        Credentials::new("c", 1, 2),
+    );
     let ((mut here, near), (far, there)) = (duplex(1 << 20), duplex(1));
     let serving = tokio::spawn(serve(Box::new(there), credentials.clone(), node.clone()));
-    let ((mut questions, mut back), (mut answers, mut on)) = (split(near), split(far));
-    tokio::spawn(async move { copy(&mut questions, &mut on).await });
+    let ((mut requests, mut back), (mut responses, mut on)) = (split(near), split(far));
+    tokio::spawn(async move { copy(&mut requests, &mut on).await });
     tokio::spawn(async move {
         // Its welcome is decided, and half said.
-        let first = answers.read_u8().await?;
+        let first = responses.read_u8().await?;
         credentials.set_incarnation(2);
         back.write_u8(first).await?;
-        copy(&mut answers, &mut back).await
+        copy(&mut responses, &mut back).await
     });
     let past = Credentials::new("c", 1, 1);
-    let introduced = introduce(&mut here, &past, Some(2), Lane::Control).await;
+    let introduced = send_handshake(&mut here, &past, Some(2), Lane::Control).await;
     introduced.expect("it is let in");
     let mut frame = FrameWriter::default();
     frame.push(1, 7, b"q");
@@ -229,25 +251,31 @@ async fn a_connection_ends_with_its_incarnation_unless_it_serves_recovery() {
     for lane in [Lane::Forward, Lane::Recovery] {
         let call = ask(lane);
         answer_all(dialer.node.take(1).await, b"yes");
-        assert_eq!(call.within(SOON).await, Ok(Bytes::from_static(b"yes")));
+        assert_eq!(
+            call.with_timeout(SOON).await,
+            Ok(Bytes::from_static(b"yes"))
+        );
     }
     dialer.credentials.set_incarnation(2);
     assert_eq!(
-        ask(Lane::Forward).within(SOON).await,
+        ask(Lane::Forward).with_timeout(SOON).await,
         Err(CallError::Broken)
     );
     assert!(is_not_sent(&ask(Lane::Forward).await));
     assert_eq!(dialer.node.count(), 0, "a question of the past was heard");
     let call = ask(Lane::Recovery);
     answer_all(dialer.node.take(1).await, b"yes");
-    assert_eq!(call.within(SOON).await, Ok(Bytes::from_static(b"yes")));
+    assert_eq!(
+        call.with_timeout(SOON).await,
+        Ok(Bytes::from_static(b"yes"))
+    );
 }
 
 #[tokio::test]
 async fn who_answers_may_hang_up_instead() {
     let (peers, dialer) = links();
     let call = ask(&peers, b"what nobody may ask");
-    dialer.node.take(1).await.pop().expect("one").1.hang_up();
+    dialer.node.take(1).await.pop().expect("one").1.close();
     assert_eq!(call.await, Err(CallError::Broken));
 }
 
@@ -277,7 +305,7 @@ async fn a_large_question_is_waited_for_as_long_as_it_takes_over_a_slow_link() {
     let payload = vec![7; 512 << 10];
     let large = ask(&peers, &payload);
     let asked = dialer.node.take(1).await;
-    sleep(SILENCE_MAX + time_on_way(payload.len()) / 2).await;
+    sleep(SILENCE_MAX + transfer_time(payload.len()) / 2).await;
     answer_all(asked, b"here");
     assert_eq!(large.await, Ok(Bytes::from_static(b"here")));
     // From then on as before.
@@ -318,7 +346,10 @@ async fn a_crowd_of_questions_is_read_as_far_as_there_is_room_and_the_rest_later
     let rest = dialer.node.take(CROWD - 8_192 - more).await;
     answer_all(rest, b"yes");
     for call in calls {
-        assert_eq!(call.within(SOON).await, Ok(Bytes::from_static(b"yes")));
+        assert_eq!(
+            call.with_timeout(SOON).await,
+            Ok(Bytes::from_static(b"yes"))
+        );
     }
 }
 
@@ -350,8 +381,11 @@ async fn an_answer_that_may_take_long_is_waited_for_while_somebody_works_at_it()
     let call = peers.call(2, Lane::Bulk, 7, b"take in a snapshot");
     let (_, to) = dialer.node.take(1).await.pop().expect("one");
     sleep(10 * SILENCE_MAX).await;
-    to.answer(b"done");
-    assert_eq!(call.within(SOON).await, Ok(Bytes::from_static(b"done")));
+    to.respond(b"done");
+    assert_eq!(
+        call.with_timeout(SOON).await,
+        Ok(Bytes::from_static(b"done"))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -361,12 +395,12 @@ async fn a_connection_that_nobody_uses_any_more_is_let_go() {
     let served = tokio::spawn(serve(
         Box::new(there),
         credentials,
-        Arc::new(Keeping::default()),
+        Arc::new(HoldingHandler::default()),
     ));
     let mut stream: Box<dyn Stream> = Box::new(here);
     let own = Credentials::new("c", 1, 1);
-    let welcome = introduce(stream.as_mut(), &own, Some(2), Lane::Log).await;
-    welcome.expect("it is let in");
+    let response = send_handshake(stream.as_mut(), &own, Some(2), Lane::Log).await;
+    response.expect("it is let in");
     sleep(Duration::from_mins(30)).await;
     assert!(
         served.is_finished(),
@@ -378,13 +412,16 @@ async fn a_connection_that_nobody_uses_any_more_is_let_go() {
 async fn halves_that_speak_different_protocols_can_still_ask_each_other_how_they_are() {
     for newer in 0..2 {
         let both = [Credentials::new("c", 2, 1), Credentials::new("c", 3, 2)];
-        let spoken = both[newer].speak(protocol::NEWEST).await;
-        spoken.expect("there is no disk");
+        let active = both[newer].upgrade_protocol(protocol::NEWEST).await;
+        active.expect("there is no disk");
         both[1 - newer].set_protocols(protocol::OLDEST..=protocol::OLDEST);
         let [own, other] = both;
         let (peers, dialer) = links_of(own, other);
-        let (behind, kind) = (peers.behind(), crate::peer::rpc::Kind::Recover as u8);
-        let asked = behind.ask_stranger("node-2:7500", kind, b"", SOON);
+        let (behind, kind) = (
+            peers.with_oldest_protocol(),
+            crate::peer::rpc::MessageKind::Recover as u8,
+        );
+        let asked = behind.call_address("node-2:7500", kind, b"", SOON);
         let answered = async { answer_all(dialer.node.take(1).await, b"") };
         tokio::join!(asked, answered).0.expect("it is heard");
     }
@@ -399,21 +436,23 @@ async fn a_newer_protocol_is_written_down_on_both_sides_before_anything_passes()
         // Both stores are those of a node 1.
         peers.set_address(1, "node-1:7500");
         let formats = || stores.each_ref().map(|(_, store)| store.format());
-        let ahead = peers.ahead();
-        let asked = ahead.ask_stranger("node-1:7500", 10, b"", SOON);
+        let ahead = peers.with_newest_protocol();
+        let asked = ahead.call_address("node-1:7500", 10, b"", SOON);
         let answered = async { answer_all(dialer.node.take(1).await, b"") };
         tokio::join!(asked, answered)
             .0
             .expect("it knows the newest");
         assert_eq!(formats(), [FIRST_START_FORMAT; 2], "it was only asked");
 
-        let spoken = [&own, &other][first].speak(protocol::NEWEST).await;
-        spoken.expect("it is written down");
+        let active = [&own, &other][first]
+            .upgrade_protocol(protocol::NEWEST)
+            .await;
+        active.expect("it is written down");
         let _call = peers.call(1, Lane::Log, 1, b"newer");
         dialer.node.take(1).await;
         assert_eq!(formats(), [FORMAT_VERSION; 2]);
         for (_, store) in &stores {
-            assert_eq!(Credentials::of(store).spoken_protocol(), protocol::NEWEST);
+            assert_eq!(Credentials::of(store).active_protocol(), protocol::NEWEST);
         }
     }
 }
@@ -425,15 +464,15 @@ async fn nothing_newer_passes_a_connection_with_an_older_program_in_either_direc
         let sides = [1, 2].map(|node| Credentials::new("c", 1, node));
         sides[older].set_protocols(protocol::OLDEST..=protocol::OLDEST);
         let (peers, dialer) = links_of(sides[0].clone(), sides[1].clone());
-        let under_way = ask(&peers, b"older");
+        let in_flight = ask(&peers, b"older");
         let kept = dialer.node.take(1).await;
-        let spoken = sides[1 - older].speak(protocol::NEWEST).await;
-        spoken.expect("nothing is to be written");
+        let active = sides[1 - older].upgrade_protocol(protocol::NEWEST).await;
+        active.expect("nothing is to be written");
         if older == 0 {
             answer_all(kept, b"newer");
-            assert_eq!(under_way.within(SOON).await, Err(CallError::Broken));
+            assert_eq!(in_flight.with_timeout(SOON).await, Err(CallError::Broken));
         }
-        let refused = ask(&peers, b"newer").within(SOON).await;
+        let refused = ask(&peers, b"newer").with_timeout(SOON).await;
         assert!(is_not_sent(&refused), "{refused:?}");
         assert!(
             format!("{refused:?}").contains("speaks protocol"),

@@ -11,7 +11,7 @@ use crate::peer::{CallError, fits};
 /// What a message is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Kind {
+pub enum MessageKind {
     /// `Append`, to one group.
     Append = 1,
     /// openraft's `VoteRequest`, to one group.
@@ -36,33 +36,33 @@ pub enum Kind {
     Shard = 11,
     /// `RecoverRequest`: of a node that survived.
     Recover = 12,
-    /// `Beat`: this node is there. Answered with another.
-    Beat = 13,
+    /// `NodeHeartbeat`: this node is there. Answered with another.
+    NodeHeartbeat = 13,
     /// What does the wall clock show? Answered with a `UnixMs`. From protocol 13 on.
     Clock = 14,
     /// Which number is the node at this peer address to have? Answered to strangers, too.
     Number = 15,
 }
 
-impl Kind {
+impl MessageKind {
     /// The kind of a received message.
     pub fn from_u8(kind: u8) -> Option<Self> {
         [
-            Kind::Append,
-            Kind::Vote,
-            Kind::PreVote,
-            Kind::TransferLeader,
-            Kind::SnapshotChunk,
-            Kind::SnapshotInstall,
-            Kind::Forward,
-            Kind::Meta,
-            Kind::Report,
-            Kind::Introduce,
-            Kind::Shard,
-            Kind::Recover,
-            Kind::Beat,
-            Kind::Clock,
-            Kind::Number,
+            MessageKind::Append,
+            MessageKind::Vote,
+            MessageKind::PreVote,
+            MessageKind::TransferLeader,
+            MessageKind::SnapshotChunk,
+            MessageKind::SnapshotInstall,
+            MessageKind::Forward,
+            MessageKind::Meta,
+            MessageKind::Report,
+            MessageKind::Introduce,
+            MessageKind::Shard,
+            MessageKind::Recover,
+            MessageKind::NodeHeartbeat,
+            MessageKind::Clock,
+            MessageKind::Number,
         ]
         .into_iter()
         .find(|known| *known as u8 == kind)
@@ -71,7 +71,7 @@ impl Kind {
 
 /// A message to one group.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Scoped<T> {
+pub struct GroupMessage<T> {
     /// The group.
     pub group: u16,
     /// The message.
@@ -93,7 +93,7 @@ pub enum Error {
 }
 
 /// An answer as bytes: what was asked for, or why not.
-pub fn encode_answer<T: Serialize>(answer: &Result<T, String>) -> Bytes {
+pub fn encode_response<T: Serialize>(answer: &Result<T, String>) -> Bytes {
     let encoded = codec::encode(answer);
     if fits(&encoded) {
         return encoded.into();
@@ -103,7 +103,9 @@ pub fn encode_answer<T: Serialize>(answer: &Result<T, String>) -> Bytes {
 }
 
 /// An answer from bytes.
-pub fn answer<T: DeserializeOwned>(received: Result<Bytes, CallError>) -> Result<T, Error> {
+pub fn decode_response<T: DeserializeOwned>(
+    received: Result<Bytes, CallError>,
+) -> Result<T, Error> {
     let answer: Result<T, String> =
         codec::decode(&received?).map_err(|error| Error::Malformed(error.to_string()))?;
     answer.map_err(Error::Refused)
@@ -117,10 +119,10 @@ mod tests {
     #[test]
     fn an_answer_that_no_frame_holds_is_refused_and_not_sent() {
         let long = "x".repeat(FRAME_BYTES_MAX);
-        let encoded = encode_answer(&Ok(long));
+        let encoded = encode_response(&Ok(long));
         assert!(fits(&encoded));
         assert!(matches!(
-            answer::<String>(Ok(encoded)),
+            decode_response::<String>(Ok(encoded)),
             Err(Error::Refused(_))
         ));
     }

@@ -17,29 +17,29 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::frame::{FRAME_BYTES_MAX, Message, Outbox, fits, read_frame};
-use super::hello::{Credentials, HELLO_BYTES_MAX, receive_introduction};
+use super::handshake::{Credentials, HANDSHAKE_BYTES_MAX, receive_handshake};
 use super::{Lane, Stream};
-use crate::world::{others_first, spawn};
+use crate::runtime::{spawn, yield_to_others};
 
 /// How long a stranger may take to say who it is.
-const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Questions of one connection under way at once; past it, at the end of a frame, reading pauses
 /// and the asking side's queue fills.
-const UNDER_WAY_MAX: usize = 8192;
+const IN_FLIGHT_MAX: usize = 8192;
 
 /// Bytes of answers that wait for whoever asked; past it, at the end of a frame, reading pauses.
-const ANSWERS_BYTES_MAX: usize = 8 << 20;
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// Questions that are handled before others on this thread have their turn.
-const HANDLED_AT_ONCE: usize = 64;
+const REQUESTS_PER_YIELD: usize = 64;
 
 /// How often whoever works at questions that may take long says that it still does: silence is
 /// taken for a cut.
-const AT_WORK_INTERVAL: Duration = Duration::from_millis(500);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The question that word of that answers: there is none of this number.
-const AT_WORK: u64 = 0;
+const KEEPALIVE_ID: u64 = 0;
 
 /// How long a connection is kept without a question: who dialled it has long closed it by then, or
 /// is gone.
@@ -65,92 +65,94 @@ pub trait Handler: Send + Sync + 'static {
 /// Takes the answer to one question. Dropped without one, whoever asked
 /// waits for as long as they like.
 pub struct Responder {
-    line: Arc<Answering>,
+    connection: Arc<ConnectionState>,
     id: u64,
 }
 
 impl Responder {
     /// Answers. Answers that are given one after the other leave together.
-    pub fn answer(self, payload: &[u8]) {
+    pub fn respond(self, payload: &[u8]) {
         assert!(fits(payload), "answers are bounded by those who make them");
-        let mut outbox = self.line.lock();
+        let mut outbox = self.connection.lock();
         let is_first = outbox.is_empty();
         outbox.push(self.id, 0, payload);
         drop(outbox);
         if is_first {
-            self.line.answered.notify_one();
+            self.connection.response_ready.notify_one();
         }
     }
 
     /// Answers with what `answering` comes to. It is polled once before this returns.
-    pub fn answer_with(self, answering: impl Future<Output = Bytes> + Send + 'static) {
-        let mut answering = Box::pin(answering);
-        match (&mut answering).now_or_never() {
-            Some(answer) => self.answer(&answer),
-            None => drop(spawn(async move { self.answer(&answering.await) })),
+    pub fn respond_with(self, response: impl Future<Output = Bytes> + Send + 'static) {
+        let mut response = Box::pin(response);
+        match (&mut response).now_or_never() {
+            Some(answer) => self.respond(&answer),
+            None => drop(spawn(async move { self.respond(&response.await) })),
         }
     }
 
     /// Closes the connection.
-    pub fn hang_up(self) {
-        self.line.hung_up.notify_one();
+    pub fn close(self) {
+        self.connection.closed.notify_one();
     }
 }
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        if self.line.under_way.fetch_sub(1, Ordering::AcqRel) == UNDER_WAY_MAX {
-            self.line.has_room.notify_one();
+        if self.connection.in_flight.fetch_sub(1, Ordering::AcqRel) == IN_FLIGHT_MAX {
+            self.connection.has_capacity.notify_one();
         }
     }
 }
 
 /// What a connection shares with those who answer.
 #[derive(Default)]
-struct Answering {
-    answers: Mutex<Outbox>,
-    answered: Notify,
+struct ConnectionState {
+    responses: Mutex<Outbox>,
+    response_ready: Notify,
     /// Questions read whose responders are still there.
-    under_way: AtomicUsize,
+    in_flight: AtomicUsize,
     /// Whether questions have come since somebody last looked.
-    was_asked: AtomicBool,
-    has_room: Notify,
-    hung_up: Notify,
+    had_request: AtomicBool,
+    has_capacity: Notify,
+    closed: Notify,
 }
 
-impl Answering {
+impl ConnectionState {
     fn lock(&self) -> MutexGuard<'_, Outbox> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.responses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_idle(&self) -> bool {
-        self.under_way.load(Ordering::Acquire) == 0
+        self.in_flight.load(Ordering::Acquire) == 0
     }
 
     /// Waits until no question has come for long, and none is under way.
     async fn idle(&self) {
         loop {
             sleep(IDLE_MAX).await;
-            if !self.was_asked.swap(false, Ordering::Relaxed) && self.is_idle() {
+            if !self.had_request.swap(false, Ordering::Relaxed) && self.is_idle() {
                 return;
             }
         }
     }
 
     fn begin(self: &Arc<Self>, id: u64) -> Responder {
-        self.under_way.fetch_add(1, Ordering::Relaxed);
+        self.in_flight.fetch_add(1, Ordering::Relaxed);
         Responder {
-            line: self.clone(),
+            connection: self.clone(),
             id,
         }
     }
 
-    /// Waits until fewer than [`UNDER_WAY_MAX`] questions are under way, and few answers wait.
-    async fn room(&self) {
-        while self.under_way.load(Ordering::Acquire) >= UNDER_WAY_MAX
-            || self.lock().bytes() >= ANSWERS_BYTES_MAX
+    /// Waits until fewer than [`IN_FLIGHT_MAX`] questions are under way, and few answers wait.
+    async fn wait_for_capacity(&self) {
+        while self.in_flight.load(Ordering::Acquire) >= IN_FLIGHT_MAX
+            || self.lock().bytes() >= RESPONSE_BYTES_MAX
         {
-            self.has_room.notified().await;
+            self.has_capacity.notified().await;
         }
     }
 }
@@ -158,12 +160,12 @@ impl Answering {
 /// Serves one connection until it ends. An error is told in one line, whatever a stranger sends.
 pub async fn serve(stream: Box<dyn Stream>, credentials: Credentials, handler: Arc<dyn Handler>) {
     if let Err(error) = serve_connection(stream, credentials, handler).await {
-        tell_dropped(&error);
+        log_dropped(&error);
     }
 }
 
 /// Tells in one line why a connection was dropped.
-pub(crate) fn tell_dropped(error: &io::Error) {
+pub(crate) fn log_dropped(error: &io::Error) {
     match error.kind() {
         io::ErrorKind::UnexpectedEof
         | io::ErrorKind::ConnectionReset
@@ -180,45 +182,46 @@ async fn serve_connection(
     handler: Arc<dyn Handler>,
 ) -> io::Result<()> {
     let introduced = timeout(
-        HELLO_TIMEOUT,
-        receive_introduction(stream.as_mut(), &credentials),
+        HANDSHAKE_TIMEOUT,
+        receive_handshake(stream.as_mut(), &credentials),
     )
     .await;
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "a stranger did not say who it is");
-    let Some(hello) = introduced.map_err(late)?? else {
+    let Some(request) = introduced.map_err(late)?? else {
         return Ok(());
     };
     let incoming = Incoming {
-        from: hello.who.node_id,
-        is_member: !hello.who.cluster_id.is_empty(),
-        lane: hello.lane,
+        from: request.identity.node_id,
+        is_member: !request.identity.cluster_id.is_empty(),
+        lane: request.lane,
     };
     // That of the handshake: a recovery may have begun the next one since.
     let incarnation = if incoming.is_member {
-        hello.who.incarnation
+        request.identity.incarnation
     } else {
-        credentials.who().incarnation
+        credentials.identity().incarnation
     };
     let (reader, writer) = split(stream);
-    let line = Arc::new(Answering::default());
-    let is_current = || !hello.is_of_a_link() || credentials.spoken_protocol() <= hello.protocol;
+    let connection = Arc::new(ConnectionState::default());
+    let is_current =
+        || !request.is_member_connection() || credentials.active_protocol() <= request.protocol;
     let still_ours = || {
-        let lives = || credentials.who().incarnation == incarnation;
+        let lives = || credentials.identity().incarnation == incarnation;
         is_current() && (incoming.lane == Lane::Recovery || lives())
     };
     // Answers before further questions, however many of those come.
     tokio::select! {
         biased;
-        written = write_answers(writer, incoming.lane, &line, is_current) => written,
-        read = read_questions(reader, incoming, handler, &line, still_ours) => read,
+        written = write_responses(writer, incoming.lane, &connection, is_current) => written,
+        read = read_requests(reader, incoming, handler, &connection, still_ours) => read,
     }
 }
 
-async fn read_questions(
+async fn read_requests(
     reader: ReadHalf<Box<dyn Stream>>,
     incoming: Incoming,
     handler: Arc<dyn Handler>,
-    line: &Arc<Answering>,
+    connection: &Arc<ConnectionState>,
     still_ours: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(64 << 10, reader);
@@ -226,22 +229,22 @@ async fn read_questions(
     let bytes_max = if incoming.is_member {
         FRAME_BYTES_MAX
     } else {
-        HELLO_BYTES_MAX
+        HANDSHAKE_BYTES_MAX
     };
     let mut has_asked = false;
-    let mut questions: Vec<Message> = Vec::new();
-    let mut idle = pin!(line.idle());
+    let mut requests: Vec<Message> = Vec::new();
+    let mut idle = pin!(connection.idle());
     loop {
         let read = async {
-            line.room().await;
+            connection.wait_for_capacity().await;
             read_frame(&mut reader, bytes_max, |message| {
-                questions.push(message);
+                requests.push(message);
             })
             .await
         };
         let more = tokio::select! {
             biased;
-            () = line.hung_up.notified() => return Ok(()),
+            () = connection.closed.notified() => return Ok(()),
             more = read => more?,
             () = &mut idle => return Ok(()),
         };
@@ -249,25 +252,25 @@ async fn read_questions(
         if !more || !still_ours() {
             return Ok(());
         }
-        if !incoming.is_member && (has_asked || questions.len() > 1) {
+        if !incoming.is_member && (has_asked || requests.len() > 1) {
             let what = "who belongs to no cluster asked more than one question";
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
         has_asked = true;
-        line.was_asked.store(true, Ordering::Relaxed);
-        for (count, Message { id, kind, payload }) in (1..).zip(questions.drain(..)) {
-            handler.handle(incoming, kind, payload, line.begin(id));
-            if count % HANDLED_AT_ONCE == 0 {
-                others_first().await;
+        connection.had_request.store(true, Ordering::Relaxed);
+        for (count, Message { id, kind, payload }) in (1..).zip(requests.drain(..)) {
+            handler.handle(incoming, kind, payload, connection.begin(id));
+            if count % REQUESTS_PER_YIELD == 0 {
+                yield_to_others().await;
             }
         }
     }
 }
 
-async fn write_answers(
+async fn write_responses(
     mut writer: WriteHalf<Box<dyn Stream>>,
     lane: Lane,
-    line: &Answering,
+    connection: &ConnectionState,
     is_current: impl Fn() -> bool,
 ) -> io::Result<()> {
     // A snapshot is taken in, or all groups are stopped.
@@ -275,25 +278,25 @@ async fn write_answers(
     loop {
         tokio::select! {
             biased;
-            () = line.answered.notified() => {}
-            () = sleep(AT_WORK_INTERVAL), if may_take_long => {
-                if line.is_idle() {
+            () = connection.response_ready.notified() => {}
+            () = sleep(KEEPALIVE_INTERVAL), if may_take_long => {
+                if connection.is_idle() {
                     continue;
                 }
-                line.lock().push(AT_WORK, 0, &[]);
+                connection.lock().push(KEEPALIVE_ID, 0, &[]);
             }
         }
         // One frame carries what all that are ready to answer say.
-        others_first().await;
+        yield_to_others().await;
         loop {
-            let Some(frame) = line.lock().take() else {
+            let Some(frame) = connection.lock().take() else {
                 break;
             };
             if !is_current() {
                 return Ok(());
             }
             writer.write_all(&frame.bytes).await?;
-            line.has_room.notify_one();
+            connection.has_capacity.notify_one();
         }
         writer.flush().await?;
     }

@@ -71,7 +71,7 @@ impl Tls {
         let key = private_key(&files.key)?;
         let roots = Arc::new(authorities(&files.authority)?);
         let provider = Arc::new(ring::default_provider());
-        let wrong = |error: &dyn std::fmt::Display| TlsError::Certificate {
+        let to_error = |error: &dyn std::fmt::Display| TlsError::Certificate {
             path: files.certificate.clone(),
             why: error.to_string(),
         };
@@ -80,16 +80,16 @@ impl Tls {
             .map_err(|error| unusable(&files.authority, &error))?;
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|error| wrong(&error))?
+            .map_err(|error| to_error(&error))?
             .with_root_certificates(roots)
             .with_client_auth_cert(certificates.clone(), key.clone_key())
-            .map_err(|error| wrong(&error))?;
+            .map_err(|error| to_error(&error))?;
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
-            .map_err(|error| wrong(&error))?
+            .map_err(|error| to_error(&error))?
             .with_client_cert_verifier(verifier)
             .with_single_cert(certificates, key)
-            .map_err(|error| wrong(&error))?;
+            .map_err(|error| to_error(&error))?;
         Ok(Tls {
             connector: Arc::new(client).into(),
             acceptor: Arc::new(server).into(),

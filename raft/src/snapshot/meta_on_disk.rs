@@ -9,8 +9,8 @@ use qiang_storage::{GroupLog, SnapshotDir, SnapshotReader, Store};
 use crate::cluster::state::{MetaCommand, MetaState};
 use crate::log::group_id::META_GROUP;
 use crate::log::types::{StoredMembership, decode_entry};
+use crate::runtime::blocking;
 use crate::snapshot;
-use crate::world::blocking;
 
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 1 << 20;
@@ -28,7 +28,7 @@ impl MetaState {
     pub fn on_disk(log: &GroupLog, snapshots: &SnapshotDir) -> io::Result<Self> {
         let newest = snapshots.newest_good().map_err(io::Error::other)?;
         let reached = newest.as_ref().map(SnapshotReader::index);
-        let from = snapshot::fold_from(log, reached)?;
+        let from = snapshot::replay_start(log, reached)?;
         let to = log.last_index().map_or(from, |last| last + 1);
         Ok(Self::replay(newest, log, from..to)?.0)
     }
@@ -89,7 +89,7 @@ mod tests {
     use qiang_engine::codec;
 
     use super::*;
-    use crate::cluster::document::Cluster;
+    use crate::cluster::desired_state::Cluster;
     use crate::log::types::{Entry, Payload, encode_entry};
     use crate::testing::{empty_store, log_id};
 

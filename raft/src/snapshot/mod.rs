@@ -27,10 +27,10 @@ use crate::cluster::state::MetaState;
 use crate::log::group_id::META_GROUP;
 use crate::log::log_store::{LogStore, encode_log_id};
 use crate::log::types::{LogId, StoredMembership, TypeConfig, batch_in, membership_in};
-use crate::world::{blocking, random_u64, room};
+use crate::runtime::{blocking, capacity, random_u64};
 
 /// Bytes of entries read at once while folding.
-const FOLD_READ_BYTES: usize = 4 << 20;
+const REPLAY_READ_BYTES: usize = 4 << 20;
 
 /// Shards whose state is in memory a second time while a snapshot is built.
 /// The log is read once for so many.
@@ -54,7 +54,7 @@ pub struct SnapshotFile {
 /// What it may contradict leaves the log first: neither a reader of flows nor a start after a crash
 /// finds both. When it returns, the log goes on from there also after a crash: whoever sent it may
 /// have this node vote from then on, and it must not come back without the group.
-pub fn take_in<T>(
+pub fn import<T>(
     log: &GroupLog,
     snapshots: &SnapshotDir,
     file: &SnapshotFile,
@@ -77,15 +77,15 @@ pub fn take_in<T>(
 
 /// The state of the shards that share a log, and the membership of
 /// their group, at some place in it.
-pub struct Folding {
+pub struct ReplayState {
     pub replica: Replica,
     pub membership: StoredMembership,
 }
 
-impl Folding {
+impl ReplayState {
     /// Of so many shards before the first entry.
     pub fn new(shards: usize) -> Self {
-        Folding {
+        ReplayState {
             replica: Replica::new(shards, random_u64()),
             membership: StoredMembership::default(),
         }
@@ -95,7 +95,7 @@ impl Folding {
 /// The first entry to fold after a snapshot of this index, or, without one, into nothing.
 /// Where what came before it is gone, the rest must not be folded: nothing would follow
 /// the tail, and all of it be void.
-pub fn fold_from(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
+pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
     if let Some(joined) = log.joined_up_to()
         && snapshot < Some(joined)
     {
@@ -120,8 +120,8 @@ pub fn fold_from(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
 }
 
 /// Folds the committed entries of `log` from `from` to `to` inclusive into `folding`.
-pub fn fold(folding: &mut Folding, log: &GroupLog, from: u64, to: u64) -> io::Result<u64> {
-    let read_bytes = room(FOLD_READ_BYTES);
+pub fn replay(state: &mut ReplayState, log: &GroupLog, from: u64, to: u64) -> io::Result<u64> {
+    let read_bytes = capacity(REPLAY_READ_BYTES);
     let mut next = from;
     while next <= to {
         let values = log
@@ -135,31 +135,32 @@ pub fn fold(folding: &mut Folding, log: &GroupLog, from: u64, to: u64) -> io::Re
         }
         for value in &values {
             if let Some(bytes) = batch_in(next, value)? {
-                let wrong = |error: String| io::Error::other(format!("log entry {next}: {error}"));
-                let batch = folding.replica.decode(&bytes);
-                let batch = batch.map_err(|error| wrong(error.to_string()))?;
-                let folded = folding.replica.fold(next, &batch);
-                folded.map_err(|error| wrong(error.to_string()))?;
+                let to_error =
+                    |error: String| io::Error::other(format!("log entry {next}: {error}"));
+                let batch = state.replica.decode(&bytes);
+                let batch = batch.map_err(|error| to_error(error.to_string()))?;
+                let folded = state.replica.fold(next, &batch);
+                folded.map_err(|error| to_error(error.to_string()))?;
             } else if let Some(membership) = membership_in(next, value)? {
-                folding.membership = membership;
+                state.membership = membership;
             }
             next += 1;
         }
-        folding.replica.forget_touched();
+        state.replica.forget_touched();
     }
     Ok(next - from)
 }
 
 /// The header of a snapshot file.
 pub fn read_meta(reader: &SnapshotReader) -> io::Result<SnapshotMetaOf<TypeConfig>> {
-    let wrong = |error| {
+    let to_error = |error| {
         io::Error::other(format!(
             "the header of {}: {error}",
             reader.path().display()
         ))
     };
     let (last_log_id, last_membership): (Option<LogId>, StoredMembership) =
-        codec::decode(reader.meta()).map_err(wrong)?;
+        codec::decode(reader.meta()).map_err(to_error)?;
     Ok(SnapshotMeta {
         last_log_id,
         last_membership,
@@ -206,7 +207,7 @@ pub struct SnapshotBuilder {
 
 impl SnapshotBuilder {
     /// One that builds nothing, but hands Raft what the keeper has written.
-    pub fn taking_over(self) -> Self {
+    pub fn already_written(self) -> Self {
         SnapshotBuilder {
             is_written: true,
             ..self
@@ -221,7 +222,7 @@ impl SnapshotBuilder {
         let Some(floor) = floor.filter(|_| found.is_none()) else {
             return Ok(found);
         };
-        mend(&self.log, &self.snapshots, floor)?;
+        repair(&self.log, &self.snapshots, floor)?;
         current(&self.snapshots)
     }
 
@@ -235,8 +236,8 @@ impl SnapshotBuilder {
             return Ok(());
         }
         let reached = newest.as_ref().map(SnapshotReader::index);
-        let from = fold_from(&self.log, reached).map_err(BuildError::Replay)?;
-        set_bad_aside(&self.snapshots, reached).map_err(BuildError::Write)?;
+        let from = replay_start(&self.log, reached).map_err(BuildError::Replay)?;
+        quarantine_damaged(&self.snapshots, reached).map_err(BuildError::Write)?;
         let writer = if self.log.group() == META_GROUP {
             self.write_meta(newest, from)?
         } else {
@@ -272,29 +273,29 @@ impl SnapshotBuilder {
         from: u64,
     ) -> Result<SnapshotWriter, BuildError> {
         let mut last = match newest {
-            Some(reader) => Last::read(reader).map_err(BuildError::Replay)?,
-            None => Last::nothing(),
+            Some(reader) => BaseState::read(reader).map_err(BuildError::Replay)?,
+            None => BaseState::empty(),
         };
         let mut writer = None;
         for first in (0..usize::from(SHARDS)).step_by(SHARDS_AT_ONCE) {
-            let mut folding = last
+            let mut state = last
                 .part(first..first + SHARDS_AT_ONCE)
                 .map_err(BuildError::Replay)?;
             if let Some(to) = self.last_log_id {
-                let folded = fold(&mut folding, &self.log, from, to.index);
+                let folded = replay(&mut state, &self.log, from, to.index);
                 folded.map_err(BuildError::Replay)?;
             }
             // How the log ends, the first part says as well as any.
             let writer = match &mut writer {
                 Some(writer) => writer,
                 none => {
-                    let writer = none.insert(self.begin(&folding.membership)?);
-                    let head = folding.replica.head(usize::from(SHARDS));
+                    let writer = none.insert(self.begin(&state.membership)?);
+                    let head = state.replica.head(usize::from(SHARDS));
                     head.write(writer).map_err(BuildError::Write)?;
                     writer
                 }
             };
-            let saved = folding.replica.save_shards(writer);
+            let saved = state.replica.save_shards(writer);
             saved.map_err(BuildError::Write)?;
         }
         Ok(writer.expect("there are shards"))
@@ -310,17 +311,17 @@ impl SnapshotBuilder {
 }
 
 /// The state that the next snapshot begins with, handed out part by part.
-struct Last {
+struct BaseState {
     /// The last snapshot after its head; without one everything is in the log.
     reader: Option<SnapshotReader>,
     head: Head,
     membership: StoredMembership,
 }
 
-impl Last {
+impl BaseState {
     /// Before the first entry.
-    fn nothing() -> Self {
-        Last {
+    fn empty() -> Self {
+        BaseState {
             reader: None,
             head: Replica::new(0, 0).head(usize::from(SHARDS)),
             membership: StoredMembership::default(),
@@ -329,7 +330,7 @@ impl Last {
 
     fn read(mut reader: SnapshotReader) -> io::Result<Self> {
         let head = Head::read(&mut reader).map_err(|error| in_file(&reader, &error))?;
-        Ok(Last {
+        Ok(BaseState {
             head,
             membership: read_meta(&reader)?.last_membership,
             reader: Some(reader),
@@ -337,13 +338,13 @@ impl Last {
     }
 
     /// The state of the shards at these places, which come next.
-    fn part(&mut self, places: Range<usize>) -> io::Result<Folding> {
+    fn part(&mut self, places: Range<usize>) -> io::Result<ReplayState> {
         let replica = match &mut self.reader {
             Some(reader) => Replica::load_part(&self.head, places, reader, random_u64())
                 .map_err(|error| in_file(reader, &error))?,
             None => Replica::new(self.head.shards, random_u64()).part(places),
         };
-        Ok(Folding {
+        Ok(ReplayState {
             replica,
             membership: self.membership.clone(),
         })
@@ -352,11 +353,11 @@ impl Last {
 
 /// Renames the snapshots above the newest good one: they are bad, and must not count among those
 /// kept. But one may have come in since, or only have been unreadable for a moment.
-fn set_bad_aside(snapshots: &SnapshotDir, newest_good: Option<u64>) -> io::Result<()> {
+fn quarantine_damaged(snapshots: &SnapshotDir, newest_good: Option<u64>) -> io::Result<()> {
     let known = snapshots.list().map_err(io::Error::other)?;
     for SnapshotInfo { index, path, .. } in known {
         if Some(index) > newest_good {
-            SnapshotFile { index, path }.set_aside_if_bad()?;
+            SnapshotFile { index, path }.quarantine_if_damaged()?;
         }
     }
     Ok(())
@@ -364,7 +365,7 @@ fn set_bad_aside(snapshots: &SnapshotDir, newest_good: Option<u64>) -> io::Resul
 
 impl SnapshotFile {
     /// Reads the file to its end, and gives it another name if it is damaged.
-    pub fn set_aside_if_bad(&self) -> io::Result<()> {
+    pub fn quarantine_if_damaged(&self) -> io::Result<()> {
         let verified = SnapshotReader::open(&self.path).and_then(|reader| reader.verify());
         // One that cannot be read just now may be good.
         if !matches!(verified, Err(SnapshotError::Corrupt { .. })) {
@@ -383,7 +384,7 @@ impl SnapshotFile {
 /// Raft can replay only what is above the floor of its log. If no good snapshot reaches
 /// up to there, because files went bad or were deleted, the flows below it, which are
 /// kept for much longer, make one.
-pub fn mend(log: &GroupLog, snapshots: &SnapshotDir, floor: LogId) -> io::Result<()> {
+pub fn repair(log: &GroupLog, snapshots: &SnapshotDir, floor: LogId) -> io::Result<()> {
     let newest = snapshots.newest_good().map_err(io::Error::other)?;
     let reached = newest.as_ref().map(SnapshotReader::index);
     if reached >= Some(floor.index) {

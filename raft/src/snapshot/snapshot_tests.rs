@@ -12,7 +12,7 @@ use qiang_storage::{GroupId, Store};
 use tempfile::TempDir;
 
 use super::*;
-use crate::group::groups::Presence;
+use crate::group::groups::AliveGuard;
 use crate::group::state_machine::{Machine, StateMachine, ToActor};
 use crate::log::log_store::encode_log_id;
 use crate::log::types::{Entry, Payload, encode_entry};
@@ -172,7 +172,7 @@ async fn who_hears_of_a_snapshot_reads_nothing_that_it_may_contradict() {
         snapshots: mine.snapshots.clone(),
         applied: Some(log_id(3)),
         membership: StoredMembership::default(),
-        presence: Presence::new().0,
+        alive_guard: AliveGuard::new().0,
     };
     let installed = machine.install_snapshot(&meta, file).await;
     installed.expect("it is taken in");

@@ -10,10 +10,10 @@ use serde::de::DeserializeOwned;
 
 use crate::node::Node;
 use crate::node::messages::Introduction;
-use crate::options::{Begin, NodeOptions, StartError, World};
-use crate::peer::rpc::{self, Kind};
-use crate::peer::{Credentials, Identified, Peers};
-use crate::world::random_u64;
+use crate::options::{Environment, NodeOptions, StartError, StartMode};
+use crate::peer::rpc::{self, MessageKind};
+use crate::peer::{Credentials, PeerIdentity, Peers};
+use crate::runtime::random_u64;
 
 /// How long a node that joins waits for the node it asks.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,13 +21,22 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 impl Node {
     /// The number for a node that was given none: that of its data directory; without one, the one
     /// that the cluster which it joins chooses; otherwise that of `options`.
-    pub async fn find_number(options: &NodeOptions, world: &World) -> Result<u64, StartError> {
-        match (Identity::read(&options.data_dir)?, &options.begin) {
+    pub async fn find_number(
+        options: &NodeOptions,
+        environment: &Environment,
+    ) -> Result<u64, StartError> {
+        match (Identity::read(&options.data_dir)?, &options.start_mode) {
             (Some(known), _) => Ok(node_number(known.node_id)),
-            (None, Begin::Join(address)) => {
-                let question = codec::encode(&options.info.peer_address);
-                let asked = ask_as_stranger(options, world, address, Kind::Number, &question);
-                match asked.await {
+            (None, StartMode::Join(address)) => {
+                let request = codec::encode(&options.info.peer_address);
+                let response = call_before_joining(
+                    options,
+                    environment,
+                    address,
+                    MessageKind::Number,
+                    &request,
+                );
+                match response.await {
                     // An older program hangs up on a question that it does not know.
                     Err(StartError::Join { address, source })
                         if source.kind() == io::ErrorKind::UnexpectedEof =>
@@ -39,7 +48,7 @@ impl Node {
                     answered => Ok(answered?.1),
                 }
             }
-            (None, Begin::Bootstrap | Begin::Existing) => Ok(options.node_id),
+            (None, StartMode::Bootstrap | StartMode::Existing) => Ok(options.node_id),
         }
     }
 }
@@ -47,13 +56,13 @@ impl Node {
 /// Asks the node at `address` which cluster it belongs to.
 pub(super) async fn join(
     options: &NodeOptions,
-    world: &World,
+    environment: &Environment,
     address: &str,
 ) -> Result<Identity, StartError> {
     let node_id = new_node_id(options.node_id, random_u64());
     let node_id = node_id.ok_or(StartError::NumberTooGreat(options.node_id))?;
-    let asked = ask_as_stranger(options, world, address, Kind::Introduce, &[]);
-    let (who, introduction): (_, Introduction) = asked.await?;
+    let response = call_before_joining(options, environment, address, MessageKind::Introduce, &[]);
+    let (who, introduction): (_, Introduction) = response.await?;
     if node_number(introduction.node_id) == options.node_id {
         return Err(StartError::SameNode {
             address: address.to_owned(),
@@ -80,24 +89,25 @@ pub(super) async fn join(
 }
 
 /// Asks the node at `address` something before this one has a part in its cluster.
-async fn ask_as_stranger<T: DeserializeOwned>(
+async fn call_before_joining<T: DeserializeOwned>(
     options: &NodeOptions,
-    world: &World,
+    environment: &Environment,
     address: &str,
-    kind: Kind,
-    question: &[u8],
-) -> Result<(Identified, T), StartError> {
+    kind: MessageKind,
+    request: &[u8],
+) -> Result<(PeerIdentity, T), StartError> {
     // An id that nobody has: one that was removed would not be let in.
     let unknown = new_node_id(0, random_u64()).expect("0 is a small number");
     let credentials = Credentials::new("", 0, unknown);
     credentials.set_protocols(options.protocols.clone());
-    let stranger = Peers::new(credentials, world.dial.clone());
-    let wrong = |source: io::Error| StartError::Join {
+    let stranger = Peers::new(credentials, environment.dial.clone());
+    let to_error = |source: io::Error| StartError::Join {
         address: address.to_owned(),
         source,
     };
-    let asked = stranger.ask_stranger(address, kind as u8, question, JOIN_TIMEOUT);
-    let (who, answer) = asked.await.map_err(wrong)?;
-    let answer = rpc::answer(Ok(answer)).map_err(|error| wrong(io::Error::other(error)))?;
+    let response = stranger.call_address(address, kind as u8, request, JOIN_TIMEOUT);
+    let (who, answer) = response.await.map_err(to_error)?;
+    let answer =
+        rpc::decode_response(Ok(answer)).map_err(|error| to_error(io::Error::other(error)))?;
     Ok((who, answer))
 }

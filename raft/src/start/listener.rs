@@ -8,10 +8,10 @@ use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-use crate::answers::Answers;
 use crate::node::Node;
-use crate::peer::{Handler, Stream, serve, tell_dropped};
-use crate::world::spawn;
+use crate::peer::{Handler, Stream, log_dropped, serve};
+use crate::peer_handler::PeerHandler;
+use crate::runtime::spawn;
 
 /// Connections of peers at a time: four lanes of every other node, and
 /// room for those that reconnect.
@@ -24,11 +24,11 @@ impl Node {
     /// Answers peers that connect to `listener` until the node stops.
     pub fn serve_peers(&self, listener: TcpListener) {
         let node = self.clone();
-        let places = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
+        let permits = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
         self.add_task(spawn(async move {
-            let answers = node.peer_answers();
+            let handler = node.peer_handler();
             loop {
-                let Ok(place) = places.clone().acquire_owned().await else {
+                let Ok(permit) = permits.clone().acquire_owned().await else {
                     return;
                 };
                 match listener.accept().await {
@@ -37,13 +37,13 @@ impl Node {
                             tracing::debug!(%error, "a peer's connection ended");
                             continue;
                         }
-                        let (node, answers) = (node.clone(), answers.clone());
+                        let (node, handler) = (node.clone(), handler.clone());
                         spawn(async move {
-                            match node.secured(stream).await {
-                                Ok(stream) => node.serve_peer(stream, answers).await,
-                                Err(error) => tell_dropped(&error),
+                            match node.accept_tls(stream).await {
+                                Ok(stream) => node.serve_peer(stream, handler).await,
+                                Err(error) => log_dropped(&error),
                             }
-                            drop(place);
+                            drop(permit);
                         });
                     }
                     Err(error) => {
@@ -56,7 +56,7 @@ impl Node {
     }
 
     /// A connection with what stands in front of it.
-    async fn secured(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
+    async fn accept_tls(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
         match &self.inner.tls {
             Some(tls) => tls.accept(stream).await,
             None => Ok(Box::new(stream)),
@@ -64,22 +64,22 @@ impl Node {
     }
 
     /// What answers this node's peers.
-    pub fn peer_answers(&self) -> Arc<dyn Handler> {
-        Arc::new(Answers::new(self.clone()))
+    pub fn peer_handler(&self) -> Arc<dyn Handler> {
+        Arc::new(PeerHandler::new(self.clone()))
     }
 
     /// Answers the peer behind one connection until it ends or the node stops.
     pub fn serve_peer(
         &self,
         stream: Box<dyn Stream>,
-        answers: Arc<dyn Handler>,
+        handler: Arc<dyn Handler>,
     ) -> impl Future<Output = ()> + Send + use<> {
         let credentials = self.inner.groups.peers.credentials().clone();
         let mut stopped = self.inner.stopped.subscribe();
         async move {
             tokio::select! {
                 biased;
-                () = serve(stream, credentials, answers) => {}
+                () = serve(stream, credentials, handler) => {}
                 // Whether told or because nobody is left to tell.
                 _ = stopped.wait_until(|stopped| *stopped) => {}
             }

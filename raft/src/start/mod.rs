@@ -17,31 +17,31 @@ use qiang_engine::ShardId;
 use qiang_engine::routing::SHARDS;
 use tokio::task::JoinHandle;
 
-use self::store::{bring_over, known_state, open_store};
+use self::store::{known_state, migrate_old_logs, open_store};
 use crate::across_nodes::backfill::run_backfill;
 use crate::clock::agreed_time::AgreedTime;
-use crate::clock::steady_time::Timekeeper;
-use crate::cluster::document::Cluster;
-use crate::commands::actor_task::{ActorContext, ActorTask, run_actor_task, run_clockwork};
-use crate::commands::board::Board;
+use crate::clock::steady_time::SteadyTimeUpdater;
+use crate::cluster::desired_state::Cluster;
+use crate::commands::actor_task::{ActorContext, ActorTask, run_actor_task, run_ticker};
 use crate::commands::early_refusal::EarlyRefusals;
+use crate::commands::read_view::ReadView;
 use crate::commands::router::Router;
-use crate::control::beats::{CLOCKS_PROTOCOL, run_beats};
+use crate::control::heartbeats::{CLOCKS_PROTOCOL, run_heartbeats};
 use crate::control::reconcile::run_reconciler;
-use crate::control::recover::second_life::run_search;
-use crate::flows::keeper::run_keeper;
+use crate::control::recover::split_brain::run_split_brain_detector;
+use crate::flows::compactor::run_compactor;
 use crate::flows::reader::FlowReader;
 use crate::group::deleted_flows::DeletedFlows;
 use crate::group::groups::{Groups, group_error};
 use crate::group::shard_group::ShardGroup;
 use crate::lease::liveness::Lease;
-use crate::legacy::old_logs::OldPart;
+use crate::legacy::old_logs::LegacyShardLog;
 use crate::log::group_id::{GROUPS, SALES, name};
 use crate::mailbox::Mailbox;
 use crate::node::{Inner, Node};
-use crate::options::{Begin, NodeOptions, Policy, PolicyCell, StartError, World};
+use crate::options::{Environment, NodeOptions, Policy, PolicyCell, StartError, StartMode};
 use crate::peer::{Credentials, Peers};
-use crate::world::{blocking, spawn, watch};
+use crate::runtime::{blocking, spawn, watch};
 
 /// Entries in one replication message at most.
 const PAYLOAD_ENTRIES_MAX: u64 = 1024;
@@ -52,26 +52,26 @@ impl Node {
     pub async fn start(
         options: NodeOptions,
         policy: Policy,
-        world: World,
+        environment: Environment,
     ) -> Result<Self, StartError> {
-        let store = open_store(&options, &world).await?;
-        bring_over(&store).await?;
+        let store = open_store(&options, &environment).await?;
+        migrate_old_logs(&store).await?;
         let known = known_state(&store, &options).await?;
         let policy = PolicyCell::new(policy);
-        let board = Board::default();
+        let read_view = ReadView::default();
         let lease = Lease::of(options.timing);
-        let clock = AgreedTime::new(store.identity().node_id, world.clock);
-        let timekeeper = Timekeeper::new(store.dir(), clock.now());
-        let around = ActorContext {
-            board: board.clone(),
+        let clock = AgreedTime::new(store.identity().node_id, environment.clock);
+        let time_updater = SteadyTimeUpdater::new(store.dir(), clock.now());
+        let context = ActorContext {
+            read_view: read_view.clone(),
             policy: policy.clone(),
             lease: lease.clone(),
             clock: clock.clone(),
             waits_for_clocks: known.protocol >= CLOCKS_PROTOCOL,
-            steady_time: timekeeper.time(),
+            steady_time: time_updater.time(),
         };
         let stop = Arc::new(AtomicBool::new(false));
-        let (shards, actor) = start_actor(&around, &stop);
+        let (shards, actor) = start_actor(&context, &stop);
         *shards.deleted() = DeletedFlows::load(&store);
         let credentials = Credentials::of(&store);
         credentials.set_protocols(options.protocols.clone());
@@ -81,14 +81,14 @@ impl Node {
             store.identity().node_id,
             options.info.clone(),
             store.clone(),
-            Peers::new(credentials, world.dial.clone()),
+            Peers::new(credentials, environment.dial.clone()),
             shards,
             Arc::new(raft_config(&options)),
             lease.clone(),
         ));
         let begun = async {
             // Who did not join was told to found the cluster when the directory was made.
-            let is_told = options.begin == Begin::Bootstrap || world.store.is_none();
+            let is_told = options.start_mode == StartMode::Bootstrap || environment.store.is_none();
             start_groups(&groups, is_told).await?;
             let readers = (0..SHARDS).map(|shard| reader(&groups, ShardId(shard)));
             readers.collect::<Result<Vec<_>, _>>()
@@ -101,16 +101,16 @@ impl Node {
                 return Err(error);
             }
         };
-        let keeper = run_keeper(
+        let compactor = run_compactor(
             groups.clone(),
             options.snapshot_entries,
             policy.clone(),
             clock.clone(),
-            timekeeper,
+            time_updater,
         );
-        let tasks = vec![spawn(keeper)];
+        let tasks = vec![spawn(compactor)];
         let early = EarlyRefusals {
-            board: board.clone(),
+            read_view: read_view.clone(),
             policy: policy.clone(),
             clock: clock.clone(),
             lease,
@@ -119,17 +119,17 @@ impl Node {
             router: Arc::new(Router::new(groups.clone(), early)),
             started_at: clock.now(),
             clock,
-            tls: world.tls,
+            tls: environment.tls,
             options,
             groups,
             flows,
-            board,
+            read_view,
             policy,
             timeline: std::sync::OnceLock::new(),
             changing: Mutex::default(),
-            newcomers: Mutex::default(),
+            number_reservations: Mutex::default(),
             draining: AtomicBool::new(false),
-            second_life: Mutex::default(),
+            split_brain: Mutex::default(),
             stop,
             stopped: watch::Sender::new(false),
             actor: Mutex::new(Some(actor)),
@@ -138,11 +138,11 @@ impl Node {
         let node = Node {
             inner: Arc::new(inner),
         };
-        node.learn(&node.meta_state().borrow());
+        node.apply_meta_state(&node.meta_state().borrow());
         node.add_task(spawn(run_reconciler(node.clone())));
-        node.add_task(spawn(run_beats(node.clone())));
+        node.add_task(spawn(run_heartbeats(node.clone())));
         node.add_task(spawn(run_backfill(node.clone())));
-        node.add_task(spawn(run_search(node.clone())));
+        node.add_task(spawn(run_split_brain_detector(node.clone())));
         Ok(node)
     }
 
@@ -179,16 +179,18 @@ impl Node {
 /// the cluster, it begins all of them; nobody is served before that is written down, so a founding
 /// that was interrupted goes on where it was.
 async fn start_groups(groups: &Arc<Groups>, may_found: bool) -> Result<(), StartError> {
-    groups.check_present()?;
+    groups.check_data_present()?;
     let identity = groups.store.identity();
     let founds = may_found && !identity.joined && !identity.has_history;
-    let mut present = groups.held()?;
+    let mut present = groups.stored_groups()?;
     if founds && present.is_empty() {
         // A new cluster has no older node. So nothing is left to write down once it serves.
         let credentials = groups.peers.credentials();
-        let spoken = credentials.speak(credentials.newest_protocol()).await;
+        let active = credentials
+            .upgrade_protocol(credentials.newest_protocol())
+            .await;
         let doing = "write down the format of the data directory";
-        spoken.map_err(|source| StartError::System { doing, source })?;
+        active.map_err(|source| StartError::System { doing, source })?;
     }
     if founds {
         present = GROUPS.into();
@@ -197,18 +199,18 @@ async fn start_groups(groups: &Arc<Groups>, may_found: bool) -> Result<(), Start
         groups.start(*group).await?;
     }
     for group in &present {
-        groups.lead_alone(*group, founds).await?;
+        groups.lead_as_sole_voter(*group, founds).await?;
     }
     if !present.is_empty() {
-        groups.remember_history().await?;
+        groups.mark_initialized().await?;
     }
     Ok(())
 }
 
 fn reader(groups: &Groups, shard: ShardId) -> Result<FlowReader, StartError> {
-    let wrong = |error: &dyn std::fmt::Display| group_error(&name(SALES), &error);
-    let log = groups.store.log(SALES).map_err(|error| wrong(&error))?;
-    let old = OldPart::of(&groups.store, shard).map_err(|error| wrong(&error))?;
+    let to_error = |error: &dyn std::fmt::Display| group_error(&name(SALES), &error);
+    let log = groups.store.log(SALES).map_err(|error| to_error(&error))?;
+    let old = LegacyShardLog::of(&groups.store, shard).map_err(|error| to_error(&error))?;
     Ok(FlowReader {
         group: groups.shards.clone(),
         shard,
@@ -246,11 +248,14 @@ fn raft_config(options: &NodeOptions) -> Config {
 
 /// Starts the actor of all shards in a task of its own, and starts the
 /// clockwork that has it look around.
-fn start_actor(around: &ActorContext, stop: &Arc<AtomicBool>) -> (Arc<ShardGroup>, JoinHandle<()>) {
+fn start_actor(
+    context: &ActorContext,
+    stop: &Arc<AtomicBool>,
+) -> (Arc<ShardGroup>, JoinHandle<()>) {
     let group = Arc::new(ShardGroup::new(Mailbox::new()));
-    let actor = ActorTask::new(group.clone(), around.clone());
+    let actor = ActorTask::new(group.clone(), context.clone());
     let task = spawn(run_actor_task(actor, stop.clone()));
-    spawn(run_clockwork(group.clone(), stop.clone()));
+    spawn(run_ticker(group.clone(), stop.clone()));
     (group, task)
 }
 

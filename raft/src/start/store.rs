@@ -5,18 +5,21 @@ use std::io;
 use qiang_storage::{Identity, Store, node_number};
 
 use super::join::join;
-use crate::answers::INCOMING;
 use crate::cluster::state::MetaState;
 use crate::group::groups::group_error;
 use crate::legacy::old_logs;
 use crate::log::group_id::{META_GROUP, name};
-use crate::options::{Begin, NodeOptions, StartError, World};
+use crate::options::{Environment, NodeOptions, StartError, StartMode};
 use crate::peer::protocol_of;
-use crate::world::{blocking, random_u64};
+use crate::peer_handler::INCOMING;
+use crate::runtime::{blocking, random_u64};
 
 /// Opens the store: of the cluster that the directory belongs to, a new one, or the one to join.
-pub(super) async fn open_store(options: &NodeOptions, world: &World) -> Result<Store, StartError> {
-    if let Some(store) = &world.store {
+pub(super) async fn open_store(
+    options: &NodeOptions,
+    environment: &Environment,
+) -> Result<Store, StartError> {
+    if let Some(store) = &environment.store {
         return Ok(store.clone());
     }
     let known = Identity::read(&options.data_dir)?;
@@ -28,19 +31,19 @@ pub(super) async fn open_store(options: &NodeOptions, world: &World) -> Result<S
             source,
         })??;
     }
-    let identity = match (known, &options.begin) {
+    let identity = match (known, &options.start_mode) {
         (Some(known), _) if node_number(known.node_id) == options.node_id => known,
         // Refused, unless the number is one that is its own id.
         (Some(known), _) => Identity {
             node_id: options.node_id,
             ..known
         },
-        (None, Begin::Bootstrap) => {
+        (None, StartMode::Bootstrap) => {
             let cluster_id = format!("{:016x}", random_u64());
             Identity::new(cluster_id, options.node_id, 1)
         }
-        (None, Begin::Join(address)) => join(options, world, address).await?,
-        (None, Begin::Existing) => {
+        (None, StartMode::Join(address)) => join(options, environment, address).await?,
+        (None, StartMode::Existing) => {
             return Err(StartError::NotBootstrapped {
                 dir: options.data_dir.clone(),
             });
@@ -82,7 +85,7 @@ fn check_id(store: &Store) -> Result<(), StartError> {
 }
 
 /// Joins the logs of a cluster that had several, or expects what others have of them.
-pub(super) async fn bring_over(store: &Store) -> Result<(), StartError> {
+pub(super) async fn migrate_old_logs(store: &Store) -> Result<(), StartError> {
     let store = store.clone();
     let joined = blocking(move || {
         old_logs::join(&store)?;
@@ -99,10 +102,10 @@ pub(super) async fn known_state(
 ) -> Result<MetaState, StartError> {
     let known = MetaState::in_store(store).await;
     let known = known.map_err(|error| group_error(&name(META_GROUP), &error))?;
-    let spoken = known.protocol.max(protocol_of(store));
+    let active = known.protocol.max(protocol_of(store));
     let newest = *options.protocols.end();
-    if spoken > newest {
-        return Err(StartError::OlderProgram { spoken, newest });
+    if active > newest {
+        return Err(StartError::OlderProgram { active, newest });
     }
     let nodes = &known.cluster.nodes;
     let own = nodes.get(&store.identity().node_id);

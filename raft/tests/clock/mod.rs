@@ -9,8 +9,10 @@ use qiang_engine::promotion::{Channel, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, OrderId, Pin, Refusal, UnixMs};
 use qiang_raft::peer::PROTOCOLS;
-use qiang_raft::world::Clock;
-use qiang_raft::{Begin, Flow, FlowQuery, Node, NodeInfo, NodeOptions, Policy, Timing, World};
+use qiang_raft::runtime::Clock;
+use qiang_raft::{
+    Environment, Flow, FlowQuery, Node, NodeInfo, NodeOptions, Policy, StartMode, Timing,
+};
 
 use crate::{deadline, promotion, until};
 
@@ -19,7 +21,7 @@ fn options(dir: &Path) -> NodeOptions {
         node_id: 1,
         info: NodeInfo::default(),
         data_dir: dir.to_owned(),
-        begin: Begin::Bootstrap,
+        start_mode: StartMode::Bootstrap,
         snapshot_entries: 1_000,
         entries_kept: 100,
         timing: Timing::default(),
@@ -41,8 +43,8 @@ fn policy() -> Policy {
     }
 }
 
-async fn started_in(world: World, options: NodeOptions) -> Node {
-    let node = Node::start(options, policy(), world)
+async fn started_in(environment: Environment, options: NodeOptions) -> Node {
+    let node = Node::start(options, policy(), environment)
         .await
         .expect("the node starts");
     until("every group decides", async || {
@@ -62,7 +64,7 @@ async fn create(node: &Node, id: &str, quantity: u64) {
         quantity,
         terms: Box::new(Terms::default()),
     };
-    let answer = node.ask(shard, create, deadline()).await;
+    let answer = node.execute(shard, create, deadline()).await;
     assert!(
         matches!(answer, Ok(Answer::Promotion { created: true, .. })),
         "{answer:?}"
@@ -83,7 +85,7 @@ async fn grab(node: &Node, order: &str, id: &str) -> Result<Granted, Refusal> {
         within: CallerLimits::default(),
     };
     let shard = shard_of(&promotion(id));
-    match node.ask(shard, Command::Grab(grab), deadline()).await? {
+    match node.execute(shard, Command::Grab(grab), deadline()).await? {
         Answer::Granted(granted) => Ok(granted),
         other => panic!("a grab was answered {other:?}"),
     }
@@ -107,16 +109,16 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
     const DAY_MS: u64 = 24 * 3_600_000;
     let dir = tempfile::tempdir().unwrap();
     let clock = Clock::simulated(tokio::time::Instant::now(), UnixMs(21_000 * DAY_MS));
-    let world = World {
+    let environment = Environment {
         clock: clock.clone(),
-        ..World::default()
+        ..Environment::default()
     };
     let options = NodeOptions {
         snapshot_entries: 1,
         entries_kept: 1,
         ..options(dir.path())
     };
-    let node = started_in(world, options).await;
+    let node = started_in(environment, options).await;
     let kept_for = |days| Policy {
         order_retention_ms: days * DAY_MS,
         flow_retention_ms: days * DAY_MS,
@@ -139,14 +141,16 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
         },
     ];
     for command in over {
-        node.ask(shard, command, deadline()).await.expect("done");
+        node.execute(shard, command, deadline())
+            .await
+            .expect("done");
     }
     let is_known = async || {
         let ask = Command::GetOrder {
             order_id: order_id.clone(),
             lead: None,
         };
-        node.ask(shard, ask, deadline()).await.is_ok()
+        node.execute(shard, ask, deadline()).await.is_ok()
     };
     let before = flows(&node, "A").await;
 

@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use qiang_engine::routing::shard_of;
-use qiang_raft::{Begin, Flow, FlowError, FlowQuery, Node, Policy};
+use qiang_raft::{Flow, FlowError, FlowQuery, Node, Policy, StartMode};
 use qiang_storage::GroupId;
 
-use crate::{Cluster, PATIENCE, promotion, until};
+use crate::{Cluster, WAIT_TIMEOUT, promotion, until};
 
 fn keep_flows_for(node: &Node, flow_retention_ms: u64) {
     node.set_policy(Policy {
@@ -76,14 +76,14 @@ async fn time_alone_deletes_flows_on_every_node_also_on_one_that_was_away() {
         let snapshots = node.store().snapshots(GroupId(0)).list().expect("a list");
         assert_eq!(snapshots.len(), 2, "one is to fall back to");
     }
-    cluster.start(4, Begin::Existing).await;
+    cluster.start(4, StartMode::Existing).await;
     keep_flows_for(&cluster.nodes[&4], 1_000);
     loses(&cluster.nodes[&4], &last).await;
     for id in 1..=4 {
         cluster.stop(id).await;
     }
     for id in 1..=4 {
-        cluster.start(id, Begin::Existing).await;
+        cluster.start(id, StartMode::Existing).await;
     }
     cluster.settle().await;
     cluster.agree("A", 8).await;
@@ -110,7 +110,7 @@ async fn the_reader_of_a_quiet_shard_goes_on_after_what_others_had_is_deleted() 
     );
 
     cluster.stop(1).await;
-    cluster.start(1, Begin::Existing).await;
+    cluster.start(1, StartMode::Existing).await;
     cluster.settle().await;
     cluster.grab(1, "o-2", "A").await.expect("granted");
     let node = &cluster.nodes[&1];
@@ -129,7 +129,7 @@ async fn a_reader_that_waits_wakes_for_its_own_shard_alone() {
     cluster.create(1, other, 100).await;
     let node = &cluster.nodes[&1];
     let waiting = FlowQuery {
-        wait: PATIENCE,
+        wait: WAIT_TIMEOUT,
         ..query("A", last_flow(node, "A").await.cursor)
     };
     // A reader asks whether to stop whenever it has looked in vain.

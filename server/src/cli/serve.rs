@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::Args;
-use qiang_raft::Begin;
+use qiang_raft::StartMode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 
@@ -111,11 +111,11 @@ fn runtime(name: &str, threads: usize) -> Result<Runtime, Failure> {
 
 impl ServeArgs {
     /// What an empty data directory becomes.
-    fn begin(&self) -> Begin {
+    fn begin(&self) -> StartMode {
         match &self.join {
-            Some(address) => Begin::Join(address.clone()),
-            None if self.bootstrap => Begin::Bootstrap,
-            None => Begin::Existing,
+            Some(address) => StartMode::Join(address.clone()),
+            None if self.bootstrap => StartMode::Bootstrap,
+            None => StartMode::Existing,
         }
     }
 

@@ -77,7 +77,7 @@ impl NodeCollector {
             encoder,
             "second_life",
             "1 where the cluster was recovered on both sides, which sell the same units",
-            self.service.node().second_life().is_some().into(),
+            self.service.node().split_brain().is_some().into(),
         )?;
         gauge(
             encoder,
@@ -160,13 +160,13 @@ impl NodeCollector {
             encoder,
             "promotions_kept",
             "Promotions in memory, in any state",
-            node.board().count() as u64,
+            node.read_view().count() as u64,
         )?;
         gauge(
             encoder,
             "promotions_open",
             "Promotions that have neither ended nor been deleted",
-            node.board().open_count() as u64,
+            node.read_view().open_count() as u64,
         )?;
         gauge(
             encoder,

@@ -49,7 +49,9 @@ const UNITS: [(&str, &str, MetricType, Read); 5] = [
 
 pub(super) fn encode(service: &Service, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let busiest = service.busiest();
-    let shown = busiest.iter().filter_map(|(id, _)| service.board().get(id));
+    let shown = busiest
+        .iter()
+        .filter_map(|(id, _)| service.read_view().get(id));
     let shown = shown.filter(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))));
     let shown: Vec<_> = shown.collect();
     for (name, help, kind, read) in UNITS {

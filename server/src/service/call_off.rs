@@ -9,7 +9,7 @@ use qiang_engine::order::{Item, ReturnReason};
 use qiang_engine::promotion::PromotionView;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal};
-use qiang_raft::Question;
+use qiang_raft::CommandBatch;
 use tokio::time::{Instant, timeout_at};
 
 use super::Service;
@@ -71,8 +71,8 @@ impl Service {
             any |= !order_ids.is_empty();
             let changes = order_ids.into_iter();
             let changes = changes.map(|order_id| without(order_id, promotion_id, refund));
-            let question = Question::new(changes.collect::<Vec<_>>());
-            let outcomes = self.node.ask_many(shard, &question, self.deadline());
+            let batch = CommandBatch::new(changes.collect::<Vec<_>>());
+            let outcomes = self.node.execute_batch(shard, &batch, self.deadline());
             for outcome in outcomes.await {
                 match outcome {
                     // What was paid or given back meanwhile is refused, and what is in doubt is

@@ -4,14 +4,17 @@ use std::time::Instant;
 
 use qiang_engine::command::{Grab, Granted};
 use qiang_engine::{Answer, Command, Refusal};
-use qiang_raft::{Each, Outcome, shard_of_grab};
+use qiang_raft::{CommandResult, PerCommand, shard_of_grab};
 
 use super::Service;
 use super::timeline::RefusalCounter;
 
 /// What grabs that were asked for together came to, in their order. A refusal is counted when it is
 /// taken.
-pub(crate) struct Outcomes(<Each<Outcome> as IntoIterator>::IntoIter, RefusalCounter);
+pub(crate) struct Outcomes(
+    <PerCommand<CommandResult> as IntoIterator>::IntoIter,
+    RefusalCounter,
+);
 
 impl Iterator for Outcomes {
     type Item = Result<Granted, Refusal>;
@@ -48,8 +51,9 @@ impl Service {
     ) {
         let deadline = (began + self.request_timeout()).into();
         let refusals = self.refusal_counter();
-        let told = move |each: Each<Outcome>| told(Outcomes(each.into_iter(), refusals));
-        self.node.tell(grabs, deadline, told);
+        let told =
+            move |each: PerCommand<CommandResult>| told(Outcomes(each.into_iter(), refusals));
+        self.node.submit(grabs, deadline, told);
     }
 
     /// Independent grabs, decided and answered in their order.
@@ -58,13 +62,13 @@ impl Service {
         grabs: Vec<Grab>,
     ) -> impl Iterator<Item = Result<Granted, Refusal>> + use<> {
         let grabs = grabs.into_iter().map(Command::Grab).collect();
-        let outcomes = self.node.ask_grabs(grabs, self.deadline()).await;
+        let outcomes = self.node.execute_grabs(grabs, self.deadline()).await;
         Outcomes(outcomes.into_iter(), self.refusal_counter())
     }
 }
 
 /// What a grab came to. Every one that was asked for passes here once, where refusals are counted.
-fn granted_of(outcome: Outcome, refusals: RefusalCounter) -> Result<Granted, Refusal> {
+fn granted_of(outcome: CommandResult, refusals: RefusalCounter) -> Result<Granted, Refusal> {
     match outcome {
         Ok(Answer::Granted(granted)) => Ok(granted),
         Ok(_) => Err(Refusal::OutcomeUnknown),

@@ -11,7 +11,7 @@ use qiang_engine::command::Code;
 use qiang_engine::promotion::{CloseReason, Promotion, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, PromotionId, Refusal, Rejection, ShardId};
-use qiang_raft::{Outcome, Question};
+use qiang_raft::{CommandBatch, CommandResult};
 use tokio::time::Instant;
 
 use super::{Service, as_read};
@@ -102,7 +102,7 @@ impl Service {
         &self,
         offers: &[Offer],
         command: impl Fn(&Offer) -> Command,
-    ) -> Vec<Outcome> {
+    ) -> Vec<CommandResult> {
         let deadline = self.deadline();
         let mut outcomes = Vec::with_capacity(offers.len());
         let mut left = offers;
@@ -119,7 +119,7 @@ impl Service {
         offers: &[Offer],
         command: impl Fn(&Offer) -> Command,
         deadline: Instant,
-    ) -> Vec<Outcome> {
+    ) -> Vec<CommandResult> {
         // Without this the shards would still be asked, each for an answer that comes too late.
         if Instant::now() >= deadline {
             return vec![Err(Refusal::Unavailable); offers.len()];
@@ -131,8 +131,8 @@ impl Service {
         }
         let asked = of_shard.into_iter().map(async |(shard, positions)| {
             let commands = positions.iter().map(|position| command(&offers[*position]));
-            let question = Question::new(commands.collect::<Vec<_>>());
-            let answers = self.node.ask_many(shard, &question, deadline).await;
+            let batch = CommandBatch::new(commands.collect::<Vec<_>>());
+            let answers = self.node.execute_batch(shard, &batch, deadline).await;
             (positions, answers)
         });
         let mut outcomes = vec![Err(Refusal::OutcomeUnknown); offers.len()];

@@ -18,7 +18,7 @@ use futures::future::join_all;
 use qiang_engine::promotion::{PromotionState, PromotionView};
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{Answer, Command, PromotionId, Refusal, ShardId, UnixMs};
-use qiang_raft::{Board, Flow, FlowError, Node, NodeReport, Policy};
+use qiang_raft::{Flow, FlowError, Node, NodeReport, Policy, ReadView};
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
 
@@ -302,8 +302,8 @@ impl Service {
     }
 
     /// The committed counters of all promotions.
-    pub fn board(&self) -> &Board {
-        self.node.board()
+    pub fn read_view(&self) -> &ReadView {
+        self.node.read_view()
     }
 
     /// Whether the node is about to stop.
@@ -327,14 +327,14 @@ impl Service {
         command: Command,
         deadline: Instant,
     ) -> Result<Answer, Refusal> {
-        self.node.ask(shard, command, deadline).await
+        self.node.execute(shard, command, deadline).await
     }
 
     /// Puts every new configuration in force as soon as this node learns of it.
     fn follow_config(&self) {
         let mut state = self.node.meta_state();
         let (node, shared) = (self.node.clone(), self.shared.clone());
-        qiang_raft::world::spawn(async move {
+        qiang_raft::runtime::spawn(async move {
             loop {
                 shared.put_in_force(&node);
                 if !state.next().await {

@@ -11,7 +11,7 @@ use qiang_engine::command::{CallerLimits, Code, Grab, Granted, OrderChange};
 use qiang_engine::order::{Item, Items, Order, OrderState, ReturnReason};
 use qiang_engine::promotion::{Channel, PromotionView};
 use qiang_engine::{Command, OrderId, Pin, PromotionId, Refusal, Rejection};
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use qiang_server::service::{CancelOrder, Service};
 use rand::RngExt;
 use tokio::time::{sleep, timeout};

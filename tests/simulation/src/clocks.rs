@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use qiang_engine::UnixMs;
-use qiang_raft::JUMP_BELIEVED_AFTER;
-use qiang_raft::world::Clock;
+use qiang_raft::CLOCK_JUMP_ACCEPTED_AFTER;
+use qiang_raft::runtime::Clock;
 use tokio::time::Instant;
 
 /// The clocks of a run.
@@ -71,7 +71,7 @@ impl Clocks {
     /// and may stand still before it sees the jump.
     fn believed(&self) -> impl Iterator<Item = &i64> {
         let former = self.former.iter();
-        let lately = former.filter(|(_, set)| set.elapsed() < 2 * JUMP_BELIEVED_AFTER);
+        let lately = former.filter(|(_, set)| set.elapsed() < 2 * CLOCK_JUMP_ACCEPTED_AFTER);
         lately
             .map(|(ahead_ms, _)| ahead_ms)
             .chain(self.ahead_ms.values())

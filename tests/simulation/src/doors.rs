@@ -13,7 +13,7 @@ use futures::future::join;
 use qiang_engine::command::{Code, Granted};
 use qiang_engine::promotion::Terms;
 use qiang_engine::{Command, PromotionId, Refusal};
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::sleep;
 

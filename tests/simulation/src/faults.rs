@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use qiang_engine::routing::shard_of;
 use qiang_raft::ClusterChange;
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -386,7 +386,7 @@ impl Faults {
         for id in take_over(&mut self.paused, now) {
             if let Some(process) = stage.process(id) {
                 stage.trace.note(format_args!("{id} goes on"));
-                process.life.go_on();
+                process.life.resume();
                 self.crowds_come(stage);
             }
         }

@@ -17,7 +17,7 @@ use qiang_engine::promotion::{CloseReason, Promotion, Terms};
 use qiang_engine::record::Record;
 use qiang_engine::shard::Shard;
 use qiang_engine::{Command, PromotionId, Refusal, UnixMs};
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::sleep;
 

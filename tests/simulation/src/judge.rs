@@ -79,7 +79,7 @@ impl Judge {
                     }
                 }
             }
-            process.node.board().for_each(|promotion| {
+            process.node.read_view().for_each(|promotion| {
                 let counters = &promotion.counters;
                 let given = counters.remaining + counters.held + counters.confirmed;
                 if i128::from(given) != i128::from(counters.original) + i128::from(counters.added) {

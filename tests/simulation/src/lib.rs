@@ -142,7 +142,7 @@ pub fn run_wrong_clock(seed: u64) -> Result<(), String> {
 
 /// What comes of a story that is told in one thread, under simulated time.
 fn simulated<T>(seed: u64, story: impl Future<Output = T>) -> T {
-    qiang_raft::world::seed_this_thread(Some(seed));
+    qiang_raft::runtime::seed_this_thread(Some(seed));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -151,6 +151,6 @@ fn simulated<T>(seed: u64, story: impl Future<Output = T>) -> T {
     let outcome = runtime.block_on(story);
     // What still runs ends here, before the thread is given back its own randomness.
     drop(runtime);
-    qiang_raft::world::seed_this_thread(None);
+    qiang_raft::runtime::seed_this_thread(None);
     outcome
 }

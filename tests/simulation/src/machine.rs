@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use qiang_raft::backup::{RestoreOptions, fill};
-use qiang_raft::world::{Clock, Life, Random};
-use qiang_raft::{Begin, Node, NodeInfo, NodeOptions, StartError, Timing, World};
+use qiang_raft::runtime::{Clock, Random, SimProcess};
+use qiang_raft::{Environment, Node, NodeInfo, NodeOptions, StartError, StartMode, Timing};
 use qiang_server::service::{Service, policy_of};
 use qiang_storage::{DiskImage, Identity, Options, SimulatedDisk, Store, node_number};
 use rand::RngExt;
@@ -78,7 +78,7 @@ pub enum Start {
 /// What runs on a machine.
 #[derive(Clone)]
 pub struct Process {
-    pub life: Life,
+    pub life: SimProcess,
     pub node: Node,
     pub service: Service,
     /// How long it waits for others, in true time.
@@ -199,16 +199,16 @@ impl Machine {
             check_log(&store).map_err(unread)?;
         }
         self.earlier = Some(self.disk.image());
-        let life = Life::default();
+        let life = SimProcess::default();
         life.spawn(run_disk(store.clone(), self.stall_us.clone()));
         let options = NodeOptions {
             node_id: node_number(self.id),
             info: self.info(),
             data_dir: self.dir.clone(),
-            begin: if bootstrap {
-                Begin::Bootstrap
+            start_mode: if bootstrap {
+                StartMode::Bootstrap
             } else {
-                Begin::Existing
+                StartMode::Existing
             },
             snapshot_entries: SNAPSHOT_ENTRIES,
             entries_kept: ENTRIES_KEPT,
@@ -217,7 +217,7 @@ impl Machine {
             protocols,
             storage: storage(),
         };
-        let world = World {
+        let environment = Environment {
             dial: net.dialer(self.id, is_older),
             clock: self.clock.clone(),
             tls: None,
@@ -225,7 +225,7 @@ impl Machine {
         };
         let policy = policy_of(&self.retention.config());
         let starting = life.spawn(async move {
-            let node = Node::start(options, policy, world).await?;
+            let node = Node::start(options, policy, environment).await?;
             let service = Service::new(node.clone(), REQUEST_TIMEOUT);
             Ok::<_, StartError>((node, service))
         });

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use qiang_raft::Node;
 use qiang_raft::peer::{BoxFuture, Dial, Lane, Stream};
-use qiang_raft::world::{Life, Random};
+use qiang_raft::runtime::{Random, SimProcess};
 use qiang_storage::node_number;
 use rand::RngExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, duplex, split};
@@ -77,7 +77,7 @@ struct State {
     cuts: BTreeSet<(u64, u64)>,
     /// Directions in which everything comes so much later.
     held_up: BTreeMap<(u64, u64), Duration>,
-    listening: BTreeMap<u64, (Life, Node)>,
+    listening: BTreeMap<u64, (SimProcess, Node)>,
     trace: Trace,
 }
 
@@ -131,7 +131,7 @@ impl Net {
         !std::mem::take(&mut self.lock().cuts).is_empty()
     }
 
-    pub fn listen(&self, id: u64, life: Life, node: Node) {
+    pub fn listen(&self, id: u64, life: SimProcess, node: Node) {
         self.lock().listening.insert(node_number(id), (life, node));
     }
 
@@ -196,7 +196,7 @@ impl Dial for Dialer {
             };
             tokio::spawn(carry(net.clone(), questions, near_read, far_write));
             tokio::spawn(carry(net, answers, far_read, near_write));
-            let answers = node.peer_answers();
+            let answers = node.peer_handler();
             life.spawn(node.serve_peer(Box::new(server), answers));
             Ok(Box::new(client) as Box<dyn Stream>)
         })

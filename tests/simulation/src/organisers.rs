@@ -15,7 +15,7 @@ use qiang_engine::command::{
 use qiang_engine::order::{Item, Order, Prices, ReturnReason, UnitPrice};
 use qiang_engine::promotion::{Channel, Limits, PromotionView, Terms};
 use qiang_engine::{Command, OrderId, Pin, PromotionId, Refusal, UnixMs};
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use qiang_server::service::Service;
 use rand::RngExt;
 use rand::seq::SliceRandom;

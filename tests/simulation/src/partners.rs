@@ -17,8 +17,8 @@ use qiang_engine::record::Record;
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::Shard;
 use qiang_engine::{Command, PromotionId, Refusal};
-use qiang_raft::Stale;
-use qiang_raft::world::Random;
+use qiang_raft::StaleRead;
+use qiang_raft::runtime::Random;
 use qiang_server::service::Service;
 use rand::RngExt;
 use tokio::time::sleep;
@@ -162,7 +162,7 @@ async fn read_stale(stage: &Arc<Stage>, kept: &Kept) -> Told {
     let call = begin(stage, &kept.promotion, Question::StaleRead);
     let read = move |service: Service| async move { service.node().stale_promotion(&id).await };
     match ask(stage, read).await.flatten() {
-        Some(Stale {
+        Some(StaleRead {
             promotion: Some(promotion),
             ..
         }) => end_seen(stage, call, &promotion),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use qiang_engine::command::{Code, Granted};
 use qiang_engine::promotion::{Limits, Terms};
 use qiang_engine::{Command, PromotionId, Refusal};
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::sleep;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_engine::ShardId;
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use qiang_raft::{Flow, FlowError, FlowQuery};
 use rand::RngExt;
 use tokio::time::sleep;

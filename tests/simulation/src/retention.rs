@@ -6,7 +6,7 @@ use qiang_engine::order::{Order, OrderState};
 use qiang_engine::record::Record;
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::Shard;
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use qiang_server::settings::cluster_config::ClusterConfig;
 use rand::RngExt;
 

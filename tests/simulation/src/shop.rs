@@ -10,7 +10,7 @@ use std::time::Duration;
 use qiang_engine::command::PromotionChange;
 use qiang_engine::promotion::{PromotionView, Terms};
 use qiang_engine::{Command, PromotionId, Refusal};
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use qiang_server::service::{ConfigRefusal, ConfigVersion, Service};
 use qiang_server::settings::cluster_config::ClusterConfig;
 use rand::RngExt;

@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use qiang_engine::promotion::Terms;
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{Command, PromotionId};
-use qiang_raft::world::{Clock, Random};
+use qiang_raft::runtime::{Clock, Random};
 use qiang_raft::{Cluster, Duty, Member, WITNESS_DC};
 use qiang_storage::node_number;
 use rand::RngExt;

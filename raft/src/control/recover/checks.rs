@@ -8,42 +8,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use qiang_storage::{GroupId, node_number};
 
 use super::RecoverError;
-use super::roll::{Roll, is_present};
+use super::discovery::{Discovery, is_present};
 use crate::cluster::member::WITNESS_DC;
 use crate::group::status::GroupStatus;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES, name};
 use crate::node::Node;
 use crate::node::messages::{GroupEnd, SurvivorState};
-use crate::peer::{Out, removal_of, rpc};
+use crate::peer::{Exclusion, removal_message, rpc};
 
 impl Node {
     /// Makes sure that recovery is needed and can succeed.
     pub(super) fn check_recovery(
         &self,
-        roll: &Roll,
+        discovery: &Discovery,
         dc: &str,
         lost: &[u64],
         force: bool,
     ) -> Result<BTreeSet<u64>, RecoverError> {
-        let in_dc = |id: &u64| roll.nodes.get(id).is_some_and(|info| info.dc == dc);
+        let in_dc = |id: &u64| discovery.nodes.get(id).is_some_and(|info| info.dc == dc);
         let own = self.node_id();
-        if roll.removed.contains(&own) {
-            let removal = removal_of(own, roll.nodes.keys());
+        if discovery.removed.contains(&own) {
+            let removal = removal_message(own, discovery.nodes.keys());
             return refused(format!("{removal}: ask one that is in it"));
         }
-        for id in roll.nodes.keys() {
-            if let Err(rpc::Error::Refused(why)) = &roll.answers[id] {
+        for id in discovery.nodes.keys() {
+            if let Err(rpc::Error::Refused(why)) = &discovery.answers[id] {
                 let number = node_number(*id);
                 return refused(format!("node {number} cannot say what it has: {why}"));
             }
         }
-        if roll.answers[&own].is_ok() && roll.cluster.nodes.is_empty() {
+        if discovery.answers[&own].is_ok() && discovery.cluster.nodes.is_empty() {
             return refused(format!(
                 "node {} waits to be added to the cluster: ask one that is in it",
                 node_number(own)
             ));
         }
-        if dc == WITNESS_DC || !roll.nodes.keys().any(in_dc) {
+        if dc == WITNESS_DC || !discovery.nodes.keys().any(in_dc) {
             return refused(format!(
                 "the cluster has no data centre {dc:?} that could go on"
             ));
@@ -54,17 +54,17 @@ impl Node {
             ));
         }
         let is_lost = |id: &u64| !in_dc(id) || lost.contains(&node_number(*id));
-        let mut talk_otherwise = roll.talk_otherwise.iter();
-        if let Some((id, why)) = talk_otherwise.find(|(id, _)| is_lost(id) && !force) {
-            let (number, address) = (node_number(*id), &roll.nodes[id].peer_address);
+        let mut incompatible = discovery.incompatible.iter();
+        if let Some((id, why)) = incompatible.find(|(id, _)| is_lost(id) && !force) {
+            let (number, address) = (node_number(*id), &discovery.nodes[id].peer_address);
             return refused(format!(
                 "node {number} is not lost: it answers at {address}, though not to this node ({why}). Stop it, or use --force if something else answers there"
             ));
         }
         let mut survivors = BTreeMap::new();
-        for (id, info) in &roll.nodes {
+        for (id, info) in &discovery.nodes {
             let number = node_number(*id);
-            match (in_dc(id), &roll.answers[id]) {
+            match (in_dc(id), &discovery.answers[id]) {
                 (true, Ok(_)) if lost.contains(&number) => {
                     return refused(format!("node {number} answers: it is not lost"));
                 }
@@ -87,39 +87,40 @@ impl Node {
             }
         }
         // Nodes of the past answer: those that live in it with them still hear them.
-        let is_silent = |id: &&u64| roll.nodes.contains_key(*id) && roll.answers[*id].is_err();
+        let is_silent =
+            |id: &&u64| discovery.nodes.contains_key(*id) && discovery.answers[*id].is_err();
         for (id, state) in &survivors {
-            if let Some(lost) = state.hears.iter().find(is_silent) {
+            if let Some(lost) = state.alive_peers.iter().find(is_silent) {
                 return refused(format!(
                     "node {} hears node {} of data centre {:?}: it is not lost. Stop it, or use move-leaders",
                     node_number(*id),
                     node_number(*lost),
-                    roll.nodes[lost].dc
+                    discovery.nodes[lost].dc
                 ));
             }
         }
-        Self::check_survivors(roll, &survivors, dc, force)?;
+        Self::check_survivors(discovery, &survivors, dc, force)?;
         Ok(survivors.into_keys().collect())
     }
 
     /// Makes sure that those who are left are a part of the cluster that cannot go on
     /// by itself, and have all of it.
     fn check_survivors(
-        roll: &Roll,
+        discovery: &Discovery,
         survivors: &BTreeMap<u64, &SurvivorState>,
         dc: &str,
         force: bool,
     ) -> Result<(), RecoverError> {
-        let lives = survivors.values().map(|state| state.report.incarnation);
-        let newest = lives.max().unwrap_or_default();
+        let incarnations = survivors.values().map(|state| state.report.incarnation);
+        let newest = incarnations.max().unwrap_or_default();
         for (id, state) in survivors {
             let number = node_number(*id);
-            match state.out {
-                Some(Out::Removed) => {
+            match state.exclusion {
+                Some(Exclusion::Removed) => {
                     return refused(format!("node {number} was removed from the cluster"));
                 }
                 // An attempt that did not end may have begun the next one on a survivor alone.
-                Some(Out::OutlivedBy(by)) if by > newest && !force => {
+                Some(Exclusion::SupersededBy(by)) if by > newest && !force => {
                     return refused(format!(
                         "node {number} has heard of incarnation {by} of the cluster, which goes on without it: ask a node of that, or use --force if it is gone, too"
                     ));
@@ -152,13 +153,13 @@ impl Node {
         // the same life of the cluster, or they stand still.
         let is_needed = survivors.values().any(|state| {
             let mut groups = state.report.groups.iter();
-            state.stands_still
+            state.is_fenced
                 || state.report.incarnation != newest
                 || groups.any(needs_lost)
                 || state.cluster.voters().iter().any(is_lost)
         });
         if !is_needed {
-            return refused(if roll.nodes.keys().all(|id| !is_lost(id)) {
+            return refused(if discovery.nodes.keys().all(|id| !is_lost(id)) {
                 format!("every node is in data centre {dc:?}: there is nothing to recover from")
             } else {
                 format!(
@@ -212,23 +213,23 @@ pub(super) fn check_majorities<'a>(
 /// Makes sure that those who stand still now are all who should, by what they have learnt since
 /// they were asked for their state; and, unless it was known before that recovery `gives_up` what
 /// was acknowledged, that it does not.
-pub(super) fn check_standstill(
-    roll: &Roll,
+pub(super) fn check_fenced(
+    discovery: &Discovery,
     ends: &BTreeMap<u64, Vec<GroupEnd>>,
     dc: &str,
     lost: &[u64],
-    gives_up: bool,
+    loses_commits: bool,
 ) -> Result<(), String> {
     let is_lost = |id: &u64| !ends.contains_key(id);
     let is_late = |id: &u64| is_lost(id) && !lost.contains(&node_number(*id));
-    let late = roll
+    let late = discovery
         .nodes
         .iter()
         .find(|(id, info)| info.dc == dc && is_late(id));
     if let Some((id, _)) = late {
         return Err(format!("node {} has joined meanwhile", node_number(*id)));
     }
-    if gives_up {
+    if loses_commits {
         return Ok(());
     }
     check_majorities(ends.values().flatten(), is_lost)

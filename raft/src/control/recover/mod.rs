@@ -21,9 +21,9 @@
 //! cursors come again. Whatever dies in between, the same command run again ends it.
 
 mod checks;
+mod discovery;
 mod plan;
-mod roll;
-pub mod second_life;
+pub mod split_brain;
 mod survivor;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,16 +35,16 @@ use qiang_storage::{GroupId, node_number};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
-use self::checks::check_standstill;
+use self::checks::check_fenced;
 use self::plan::plan;
-use crate::cluster::document::ClusterChange;
+use crate::cluster::desired_state::ClusterChange;
 use crate::cluster::member::NodeInfo;
 use crate::log::group_id::META_GROUP;
 use crate::node::Node;
-use crate::node::messages::{Fenced, MetaAnswer, RecoverRequest};
+use crate::node::messages::{Fenced, MetaResponse, RecoverRequest};
 use crate::peer::Lane;
-use crate::peer::rpc::{self, Kind};
-use crate::world::random_u64;
+use crate::peer::rpc::{self, MessageKind};
+use crate::runtime::random_u64;
 
 /// How long a node is asked whether it lives.
 const ALIVE_TIMEOUT: Duration = Duration::from_millis(700);
@@ -90,19 +90,19 @@ impl Node {
         lost: &[u64],
         force: bool,
     ) -> Result<Recovered, RecoverError> {
-        let mut roll = self.call_roll().await;
-        let mut checked = self.check_recovery(&roll, dc, lost, force);
+        let mut discovery = self.discover_nodes().await;
+        let mut checked = self.check_recovery(&discovery, dc, lost, force);
         // What survivors hear and lead may be of just before the others were lost.
-        if checked.is_err() && roll.is_silent_outside(dc) {
-            sleep(self.timing().trust()).await;
-            roll = self.call_roll().await;
-            checked = self.check_recovery(&roll, dc, lost, force);
+        if checked.is_err() && discovery.only_dc_responds(dc) {
+            sleep(self.timing().liveness_timeout()).await;
+            discovery = self.discover_nodes().await;
+            checked = self.check_recovery(&discovery, dc, lost, force);
         }
         let survivors = checked?;
-        let incarnation = roll.newest_known() + 1;
+        let incarnation = discovery.newest_incarnation() + 1;
         let attempt = random_u64();
-        let gives_up = force && self.check_recovery(&roll, dc, lost, false).is_err();
-        let begins_history = gives_up || !roll.is_of_one_history(&survivors);
+        let loses_commits = force && self.check_recovery(&discovery, dc, lost, false).is_err();
+        let begins_history = loses_commits || !discovery.share_history(&survivors);
         let fence = RecoverRequest::Fence {
             incarnation,
             attempt,
@@ -111,18 +111,24 @@ impl Node {
         let mut ends = BTreeMap::new();
         for node in &survivors {
             let fenced: Fenced = self.step(*node, &fence).await?;
-            roll.take_in(&fenced.cluster);
+            discovery.merge(&fenced.cluster);
             ends.insert(*node, fenced.ends);
         }
-        check_standstill(&roll, &ends, dc, lost, gives_up).map_err(RecoverError::Interrupted)?;
+        check_fenced(&discovery, &ends, dc, lost, loses_commits)
+            .map_err(RecoverError::Interrupted)?;
         // Should a leader of the past still run somewhere, one of them may have answered it just
         // before, and trusts it for so long.
-        sleep(self.timing().trust()).await;
-        let plan = plan(&roll, &ends)?;
+        sleep(self.timing().liveness_timeout()).await;
+        let plan = plan(&discovery, &ends)?;
         // Whoever begins a group finds the others already up.
-        let begins = |node: &u64| plan[node].iter().filter(|group| group.begins).count();
+        let writes_membership = |node: &u64| {
+            plan[node]
+                .iter()
+                .filter(|group| group.writes_membership)
+                .count()
+        };
         let mut order: Vec<u64> = survivors.iter().copied().collect();
-        order.sort_by_key(begins);
+        order.sort_by_key(writes_membership);
         for node in order {
             let groups = plan[&node].clone();
             let resume = RecoverRequest::Resume { attempt, groups };
@@ -132,7 +138,7 @@ impl Node {
         self.record_recovery(change).await?;
         let is_lost_too =
             |(id, info): &(&u64, &NodeInfo)| info.dc == dc && lost.contains(&node_number(**id));
-        for (node_id, _) in roll.nodes.iter().filter(is_lost_too) {
+        for (node_id, _) in discovery.nodes.iter().filter(is_lost_too) {
             let (node_id, force) = (*node_id, true);
             let change = ClusterChange::Remove { node_id, force };
             let removed = self.record_recovery(change).await;
@@ -146,7 +152,7 @@ impl Node {
             META_GROUP => 1,
             _ => usize::from(SHARDS),
         };
-        let abandoned = roll.nodes.keys();
+        let abandoned = discovery.nodes.keys();
         let abandoned = abandoned.filter(|id| !survivors.contains(id));
         let number = |id: &u64| node_number(*id);
         Ok(Recovered {
@@ -162,25 +168,25 @@ impl Node {
         node: u64,
         request: &RecoverRequest,
     ) -> Result<T, RecoverError> {
-        self.ask_survivor(node, request, STEP_TIMEOUT)
+        self.call_survivor(node, request, STEP_TIMEOUT)
             .await
             .map_err(|error| {
                 RecoverError::Interrupted(format!("node {}: {error}", node_number(node)))
             })
     }
 
-    async fn ask_survivor<T: DeserializeOwned>(
+    async fn call_survivor<T: DeserializeOwned>(
         &self,
         node: u64,
         request: &RecoverRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, rpc::Error> {
         let payload = codec::encode(request);
-        let call = self
-            .groups()
-            .peers
-            .call(node, Lane::Recovery, Kind::Recover as u8, &payload);
-        rpc::answer(call.within(patience).await)
+        let call =
+            self.groups()
+                .peers
+                .call(node, Lane::Recovery, MessageKind::Recover as u8, &payload);
+        rpc::decode_response(call.with_timeout(timeout).await)
     }
 
     /// Once the meta group decides again: only the survivors are left.
@@ -189,7 +195,7 @@ impl Node {
         loop {
             let why = match self.change_cluster(change.clone()).await {
                 Ok(_) => return Ok(()),
-                Err(MetaAnswer::Refused(why)) => why,
+                Err(MetaResponse::Refused(why)) => why,
                 Err(answer) => format!("{answer:?}"),
             };
             if Instant::now() >= until {

@@ -6,26 +6,26 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::RecoverError;
-use super::roll::Roll;
+use super::discovery::Discovery;
 use crate::cluster::member::NodeInfo;
 use crate::log::group_id::{GROUPS, name};
-use crate::node::messages::{GroupEnd, Resumption};
+use crate::node::messages::{GroupEnd, ResumePlan};
 
 /// Added to the highest term seen: far above what nodes that cannot be asked may have reached.
 const TERMS_SKIPPED: u64 = 1000;
 
 /// How every group goes on, by node: the survivors that have it vote, the longest log begins.
 pub(super) fn plan(
-    roll: &Roll,
+    discovery: &Discovery,
     ends: &BTreeMap<u64, Vec<GroupEnd>>,
-) -> Result<BTreeMap<u64, Vec<Resumption>>, RecoverError> {
+) -> Result<BTreeMap<u64, Vec<ResumePlan>>, RecoverError> {
     let term = ends
         .values()
         .flatten()
         .map(|end| end.term.max(end.last.map_or(0, |last| last.leader_id.term)))
         .max();
     let term = term.unwrap_or(0) + TERMS_SKIPPED;
-    let mut plan: BTreeMap<u64, Vec<Resumption>> =
+    let mut plan: BTreeMap<u64, Vec<ResumePlan>> =
         ends.keys().map(|node| (*node, Vec::new())).collect();
     for group in GROUPS {
         let holders: Vec<(u64, &GroupEnd)> = ends
@@ -36,7 +36,7 @@ pub(super) fn plan(
             })
             .collect();
         // Who only listened votes from now on only if it should have, or has the longest log.
-        let votes = |node: &u64| roll.cluster.voters().contains(node);
+        let votes = |node: &u64| discovery.cluster.voters().contains(node);
         // Of equal logs that of a voter goes on: who votes alone by its own log might lead, too.
         let longest = holders.iter().max_by_key(|(node, end)| {
             let has_voted = end.voters.iter().any(|voters| voters.contains(node));
@@ -51,14 +51,14 @@ pub(super) fn plan(
         let voters = holders.iter().map(|(node, _)| node);
         let voters: Vec<(u64, NodeInfo)> = voters
             .filter(|node| votes(node) || *node == best)
-            .filter_map(|node| Some((*node, roll.nodes.get(node)?.clone())))
+            .filter_map(|node| Some((*node, discovery.nodes.get(node)?.clone())))
             .collect();
         for (node, _) in &holders {
             if let Some(groups) = plan.get_mut(node) {
-                groups.push(Resumption {
+                groups.push(ResumePlan {
                     group: group.0,
                     voters: voters.clone(),
-                    begins: node == best,
+                    writes_membership: node == best,
                     term,
                 });
             }

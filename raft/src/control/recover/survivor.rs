@@ -12,43 +12,43 @@ use qiang_storage::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;
 
-use crate::cluster::document::Cluster;
+use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::MetaState;
-use crate::group::groups::{Standstill, Voters};
+use crate::group::groups::{RecoveryFence, Voters};
 use crate::group::raft::GroupRaft;
 use crate::log::group_id::{GROUPS, META_GROUP, name};
 use crate::log::log_store::LogStore;
 use crate::log::types::{Entry, LogId, encode_entry};
 use crate::node::Node;
-use crate::node::messages::{Fenced, GroupEnd, Resumption, SurvivorState};
-use crate::peer::Out;
+use crate::node::messages::{Fenced, GroupEnd, ResumePlan, SurvivorState};
+use crate::peer::Exclusion;
 
 impl Node {
     /// What this node knows, for whoever leads a recovery.
     pub(crate) async fn survivor_state(&self) -> Result<SurvivorState, String> {
-        let cluster = self.document_on_disk().await?;
-        let standstill = self.groups().standstill.lock().await;
-        let ends = match &*standstill {
-            Some(standstill) => self.ends(&standstill.voters)?,
+        let cluster = self.desired_state_on_disk().await?;
+        let recovery_fence = self.groups().recovery_fence.lock().await;
+        let ends = match &*recovery_fence {
+            Some(recovery_fence) => self.ends(&recovery_fence.voters)?,
             None => self.ends(&voters_of(&self.running()))?,
         };
         // Until somebody says so again, a node that was started anew
         // is not fenced, but it remembers.
         let identity = self.groups().store.identity();
-        let outlived = identity.outlived_by.map(Out::OutlivedBy);
+        let outlived = identity.outlived_by.map(Exclusion::SupersededBy);
         Ok(SurvivorState {
             report: self.report(),
             history: identity.history().to_owned(),
             cluster,
             ends,
-            hears: self.groups().liveness.alive(),
-            stands_still: standstill.is_some(),
-            out: outlived.max(self.groups().peers.credentials().out()),
+            alive_peers: self.groups().liveness.alive(),
+            is_fenced: recovery_fence.is_some(),
+            exclusion: outlived.max(self.groups().peers.credentials().exclusion()),
         })
     }
 
-    async fn document_on_disk(&self) -> Result<Cluster, String> {
+    async fn desired_state_on_disk(&self) -> Result<Cluster, String> {
         let on_disk = MetaState::in_store(&self.groups().store).await;
         let on_disk = on_disk.map_err(|error| format!("group {}: {error}", name(META_GROUP)))?;
         Ok(on_disk.cluster.as_ref().clone())
@@ -63,7 +63,7 @@ impl Node {
         history: Option<String>,
     ) -> Result<Fenced, String> {
         let groups = self.groups();
-        let mut standstill = groups.standstill.lock().await;
+        let mut recovery_fence = groups.recovery_fence.lock().await;
         // Whoever asks has stood still while another was faster, and
         // knows nothing of what came then.
         let own = groups.store.identity().incarnation;
@@ -82,13 +82,13 @@ impl Node {
         let running = self.running();
         groups.stop_all().await;
         // Those that ran, by what they showed last; those that stood still before, as noted then.
-        let before = standstill.take().map(|before| before.voters);
+        let before = recovery_fence.take().map(|before| before.voters);
         let mut voters = before.unwrap_or_default();
         voters.extend(voters_of(&running));
-        let Standstill { voters, .. } = standstill.insert(Standstill { attempt, voters });
+        let RecoveryFence { voters, .. } = recovery_fence.insert(RecoveryFence { attempt, voters });
         let ends = self.ends(voters)?;
-        let cluster = self.document_on_disk().await?;
-        let noted = self.note_given_up(&cluster).await;
+        let cluster = self.desired_state_on_disk().await?;
+        let noted = self.record_abandoned(&cluster).await;
         noted.map_err(|error| format!("whom recovery gives up was not noted: {error}"))?;
         Ok(Fenced { cluster, ends })
     }
@@ -104,7 +104,10 @@ impl Node {
 
     /// Where each group ends that this node holds, of which these vote.
     fn ends(&self, voters: &Voters) -> Result<Vec<GroupEnd>, String> {
-        let held = self.groups().held().map_err(|error| error.to_string())?;
+        let held = self
+            .groups()
+            .stored_groups()
+            .map_err(|error| error.to_string())?;
         let end_of = |group: GroupId| {
             let voters = voters.get(&group.0).cloned();
             self.end_of(group, voters.unwrap_or_default())
@@ -113,11 +116,11 @@ impl Node {
     }
 
     fn end_of(&self, group: GroupId, voters: Vec<Vec<u64>>) -> Result<GroupEnd, String> {
-        let wrong = |error: &dyn std::fmt::Display| format!("group {}: {error}", name(group));
+        let to_error = |error: &dyn std::fmt::Display| format!("group {}: {error}", name(group));
         let log = self.groups().store.log(group);
-        let store = LogStore::new(log.map_err(|error| wrong(&error))?);
-        let last = store.last().map_err(|error| wrong(&error))?;
-        let voted = store.vote().map_err(|error| wrong(&error))?;
+        let store = LogStore::new(log.map_err(|error| to_error(&error))?);
+        let last = store.last().map_err(|error| to_error(&error))?;
+        let voted = store.vote().map_err(|error| to_error(&error))?;
         Ok(GroupEnd {
             group: group.0,
             last,
@@ -130,12 +133,12 @@ impl Node {
     pub(crate) async fn resume(
         &self,
         attempt: u64,
-        resumed: Vec<Resumption>,
+        resumed: Vec<ResumePlan>,
     ) -> Result<(), String> {
         let groups = self.groups();
-        let mut standstill = groups.standstill.lock().await;
+        let mut recovery_fence = groups.recovery_fence.lock().await;
         // Logs may end elsewhere by now than where they were said to.
-        if standstill
+        if recovery_fence
             .take_if(|still| still.attempt == attempt)
             .is_none()
         {
@@ -143,7 +146,7 @@ impl Node {
                 "it was started, or told otherwise, since it said where its logs end".to_owned(),
             );
         }
-        for group in resumed.iter().filter(|group| group.begins) {
+        for group in resumed.iter().filter(|group| group.writes_membership) {
             self.write_new_membership(group).await?;
         }
         groups.reopen().await;
@@ -153,7 +156,7 @@ impl Node {
                 .await
                 .map_err(|error| error.to_string())?;
         }
-        for group in resumed.iter().filter(|group| group.begins) {
+        for group in resumed.iter().filter(|group| group.writes_membership) {
             if let Some(raft) = groups.raft(GroupId(group.group)) {
                 raft.trigger()
                     .elect(false)
@@ -166,19 +169,23 @@ impl Node {
     }
 
     /// Ends a stopped group's log with a membership of the survivors, in a term above all others.
-    async fn write_new_membership(&self, group: &Resumption) -> Result<(), String> {
+    async fn write_new_membership(&self, group: &ResumePlan) -> Result<(), String> {
         let id = GroupId(group.group);
-        let wrong = |error: &dyn std::fmt::Display| format!("group {}: {error}", name(id));
-        let log = self.groups().store.log(id).map_err(|error| wrong(&error))?;
+        let to_error = |error: &dyn std::fmt::Display| format!("group {}: {error}", name(id));
+        let log = self
+            .groups()
+            .store
+            .log(id)
+            .map_err(|error| to_error(&error))?;
         let store = LogStore::new(log.clone());
-        let last = store.last().map_err(|error| wrong(&error))?;
+        let last = store.last().map_err(|error| to_error(&error))?;
         let leader_id = LeaderId {
             term: group.term,
             node_id: self.node_id(),
         };
         let voters: BTreeSet<u64> = group.voters.iter().map(|(id, _)| *id).collect();
         let nodes: BTreeMap<u64, NodeInfo> = group.voters.iter().cloned().collect();
-        let membership = Membership::new(vec![voters], nodes).map_err(|error| wrong(&error))?;
+        let membership = Membership::new(vec![voters], nodes).map_err(|error| to_error(&error))?;
         let log_id = LogId {
             leader_id,
             index: last.map_or(0, |last| last.index + 1),
@@ -205,8 +212,8 @@ impl Node {
         for written in [vote_saved, entry_appended] {
             written
                 .await
-                .map_err(|error| wrong(&error))?
-                .map_err(|error| wrong(&error))?;
+                .map_err(|error| to_error(&error))?
+                .map_err(|error| to_error(&error))?;
         }
         Ok(())
     }
@@ -215,7 +222,7 @@ impl Node {
 /// Who votes in these instances; where that is being changed, who did before and who will.
 fn voters_of(running: &[(GroupId, GroupRaft)]) -> Voters {
     let voters = |raft: &GroupRaft| {
-        raft.look(|metrics| {
+        raft.with_metrics(|metrics| {
             let membership = metrics.membership_config.membership();
             let sets = membership.get_joint_config().iter();
             sets.map(|set| set.iter().copied().collect()).collect()

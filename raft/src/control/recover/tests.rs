@@ -1,9 +1,9 @@
 //! The roll call, the checks and the plan of a recovery, without a cluster.
 
 use super::checks::check_majorities;
-use super::roll::Roll;
+use super::discovery::Discovery;
 use super::*;
-use crate::cluster::document::Cluster;
+use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::{Duty, Member};
 use crate::node::messages::GroupEnd;
 use crate::testing::log_id;
@@ -30,30 +30,30 @@ pub(super) fn document(revision: u64, nodes: &[u64], voters: &[u64], removed: &[
     cluster
 }
 
-fn addresses(roll: &Roll) -> Vec<&str> {
-    let infos = roll.nodes.values();
+fn addresses(discovery: &Discovery) -> Vec<&str> {
+    let infos = discovery.nodes.values();
     infos.map(|info| info.peer_address.as_str()).collect()
 }
 
 #[test]
 fn a_roll_has_whom_any_document_names_as_the_newest_does_but_nobody_who_was_removed() {
-    let mut roll = Roll::default();
-    roll.take_in(&document(3, &[3, 4], &[], &[]));
-    roll.take_in(&document(5, &[4, 5], &[], &[2]));
-    roll.take_in(&document(4, &[2, 3, 4], &[], &[]));
-    assert_eq!(addresses(&roll), ["node-3-3", "node-4-5", "node-5-5"]);
-    assert_eq!(roll.cluster.revision, 5);
-    roll.take_in(&document(6, &[4, 5], &[], &[2, 3]));
-    assert_eq!(addresses(&roll), ["node-4-6", "node-5-6"]);
-    roll.take_in(&document(1, &[3], &[], &[]));
-    assert_eq!(addresses(&roll), ["node-4-6", "node-5-6"]);
+    let mut discovery = Discovery::default();
+    discovery.merge(&document(3, &[3, 4], &[], &[]));
+    discovery.merge(&document(5, &[4, 5], &[], &[2]));
+    discovery.merge(&document(4, &[2, 3, 4], &[], &[]));
+    assert_eq!(addresses(&discovery), ["node-3-3", "node-4-5", "node-5-5"]);
+    assert_eq!(discovery.cluster.revision, 5);
+    discovery.merge(&document(6, &[4, 5], &[], &[2, 3]));
+    assert_eq!(addresses(&discovery), ["node-4-6", "node-5-6"]);
+    discovery.merge(&document(1, &[3], &[], &[]));
+    assert_eq!(addresses(&discovery), ["node-4-6", "node-5-6"]);
 }
 
 /// Who begins the meta group and who votes in it from now on, of nodes 3, 4 and 5, of
 /// which the last two should have, and those of `voted` have by its log.
 fn meta_group(ends: [Option<u64>; 3], voted: &[u64]) -> (Vec<u64>, Vec<u64>) {
-    let mut roll = Roll::default();
-    roll.take_in(&document(1, &[3, 4, 5], &[1, 2, 4, 5], &[]));
+    let mut discovery = Discovery::default();
+    discovery.merge(&document(1, &[3, 4, 5], &[1, 2, 4, 5], &[]));
     let end = |group: GroupId, last| GroupEnd {
         group: group.0,
         last,
@@ -65,16 +65,16 @@ fn meta_group(ends: [Option<u64>; 3], voted: &[u64]) -> (Vec<u64>, Vec<u64>) {
         (node, vec![end(GroupId(0), Some(log_id(7))), meta])
     };
     let ends = (3..).zip(ends).map(of_node).collect();
-    let plan = plan(&roll, &ends).expect("somebody has every group");
+    let plan = plan(&discovery, &ends).expect("somebody has every group");
     let of_meta = plan.iter().filter_map(|(node, groups)| {
         let meta = groups.iter().find(|group| group.group == META_GROUP.0)?;
         Some((*node, meta))
     });
-    let begins = of_meta.clone().filter(|(_, meta)| meta.begins);
-    let begins = begins.map(|(node, _)| node).collect();
+    let writes_membership = of_meta.clone().filter(|(_, meta)| meta.writes_membership);
+    let writes_membership = writes_membership.map(|(node, _)| node).collect();
     let (_, any) = of_meta.into_iter().next().expect("all have it");
     let voters = any.voters.iter().map(|(node, _)| *node).collect();
-    (begins, voters)
+    (writes_membership, voters)
 }
 
 #[test]
@@ -136,13 +136,13 @@ fn a_majority_is_lost_where_the_longest_log_says_so() {
 
 #[test]
 fn who_joined_before_all_stood_still_takes_part_the_next_time() {
-    let mut roll = Roll::default();
-    roll.take_in(&document(1, &[3, 4], &[], &[]));
+    let mut discovery = Discovery::default();
+    discovery.merge(&document(1, &[3, 4], &[], &[]));
     let ends = [3, 4].map(|id| (id, vec![end_at(7, &[1, 2, 3, 4])]));
     let ends = BTreeMap::from(ends);
-    assert_eq!(check_standstill(&roll, &ends, "b", &[], false), Ok(()));
-    roll.take_in(&document(2, &[3, 4, 5], &[], &[]));
-    let why = check_standstill(&roll, &ends, "b", &[], true).expect_err("node 5 is there, too");
+    assert_eq!(check_fenced(&discovery, &ends, "b", &[], false), Ok(()));
+    discovery.merge(&document(2, &[3, 4, 5], &[], &[]));
+    let why = check_fenced(&discovery, &ends, "b", &[], true).expect_err("node 5 is there, too");
     assert_eq!(why, "node 5 has joined meanwhile");
-    assert_eq!(check_standstill(&roll, &ends, "a", &[], false), Ok(()));
+    assert_eq!(check_fenced(&discovery, &ends, "a", &[], false), Ok(()));
 }

@@ -15,12 +15,12 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendRe
 use qiang_engine::codec;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Connection, answer, rpc_error, unreachable};
+use super::{Connection, response, rpc_error, unreachable};
 use crate::group::messages::Append;
-use crate::lease::contacts::Contacts;
+use crate::lease::follower_acks::FollowerAcks;
 use crate::log::types::TypeConfig;
-use crate::peer::rpc::{Kind, Scoped};
-use crate::peer::{Call, CallError, time_on_way};
+use crate::peer::rpc::{GroupMessage, MessageKind};
+use crate::peer::{Call, CallError, transfer_time};
 
 /// Appends on their way to one follower of one group. openraft's receiving side holds as many.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
@@ -35,15 +35,15 @@ const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
 impl Connection {
     pub(super) fn append(&self, request: &AppendEntriesRequest<TypeConfig>) -> SentAppend {
-        let payload = codec::encode(&Scoped {
+        let payload = codec::encode(&GroupMessage {
             group: self.group.0,
             what: &Append::of(request),
         });
-        let kind = Kind::Append as u8;
+        let kind = MessageKind::Append as u8;
         SentAppend {
             at: Instant::now(),
             to: self.target,
-            contacts: self.contacts.clone(),
+            follower_acks: self.follower_acks.clone(),
             bytes: payload.len(),
             call: self.peers.call(self.target, self.lane, kind, &payload),
         }
@@ -54,7 +54,7 @@ impl Connection {
 pub(super) struct SentAppend {
     at: Instant,
     to: u64,
-    contacts: Arc<Contacts>,
+    follower_acks: Arc<FollowerAcks>,
     pub(super) bytes: usize,
     call: Call,
 }
@@ -62,10 +62,10 @@ pub(super) struct SentAppend {
 impl SentAppend {
     /// Its answer. Whoever gives one that names no higher vote took this node for the
     /// leader when the append had come.
-    pub(super) async fn answer(
+    pub(super) async fn response(
         self,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let response: AppendEntriesResponse<TypeConfig> = answer(self.call.await)?;
+        let response: AppendEntriesResponse<TypeConfig> = response(self.call.await)?;
         // Whoever leads with a quorum behind it says so itself, and so do its followers. Alone, it
         // may be a node that has lost its log, and must not depose the one that is followed.
         if let AppendEntriesResponse::HigherVote(vote) = &response
@@ -77,22 +77,22 @@ impl SentAppend {
             )));
         }
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.contacts.answered(self.to, self.at);
+            self.follower_acks.record(self.to, self.at);
         }
         Ok(response)
     }
 }
 
 /// One of a stream of appends, and the answer openraft wants for it.
-pub(super) struct Appending {
+pub(super) struct StreamedAppend {
     pub(super) prev: Option<crate::log::types::LogId>,
     pub(super) last: Option<crate::log::types::LogId>,
     pub(super) sent: SentAppend,
 }
 
-impl Appending {
+impl StreamedAppend {
     async fn end(self) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let response = self.sent.answer().await?;
+        let response = self.sent.response().await?;
         Ok(match response {
             // What is in conflict with nothing before it says only that nothing matched.
             AppendEntriesResponse::Conflict if self.prev.is_none() => {
@@ -105,63 +105,63 @@ impl Appending {
     }
 }
 
-type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Appends on their way, in their order.
-pub(super) struct UnderWay<'a> {
-    answers: FuturesOrdered<BoxFuture<'a, Appended>>,
+pub(super) struct InFlight<'a> {
+    responses: FuturesOrdered<BoxFuture<'a, AppendResult>>,
     /// The bytes of each.
     bytes: VecDeque<usize>,
-    patience: Duration,
+    response_timeout: Duration,
     /// By when the next answer is due.
     until: Instant,
 }
 
-impl UnderWay<'_> {
-    pub(super) fn new(patience: Duration) -> Self {
-        UnderWay {
-            answers: FuturesOrdered::new(),
+impl InFlight<'_> {
+    pub(super) fn new(response_timeout: Duration) -> Self {
+        InFlight {
+            responses: FuturesOrdered::new(),
             bytes: VecDeque::new(),
-            patience,
+            response_timeout,
             until: Instant::now(),
         }
     }
 
-    pub(super) fn has_room(&self) -> bool {
-        self.answers.len() < APPENDS_IN_FLIGHT_MAX
+    pub(super) fn has_capacity(&self) -> bool {
+        self.responses.len() < APPENDS_IN_FLIGHT_MAX
             && self.bytes.iter().sum::<usize>() < APPEND_BYTES_IN_FLIGHT_MAX
     }
 
     /// The next answer is awaited from now on.
     fn begin_waiting(&mut self) {
         let bytes = self.bytes.front().copied().unwrap_or(0);
-        self.until = Instant::now() + self.patience + time_on_way(bytes);
+        self.until = Instant::now() + self.response_timeout + transfer_time(bytes);
     }
 
-    pub(super) fn add(&mut self, appending: Appending) {
-        self.bytes.push_back(appending.sent.bytes);
-        if self.answers.is_empty() {
+    pub(super) fn add(&mut self, append: StreamedAppend) {
+        self.bytes.push_back(append.sent.bytes);
+        if self.responses.is_empty() {
             self.begin_waiting();
         }
-        self.answers.push_back(Box::pin(appending.end()));
+        self.responses.push_back(Box::pin(append.end()));
     }
 
     /// The next answer; `None` if none is awaited.
-    pub(super) async fn next(&mut self) -> Option<Appended> {
-        let Ok(answer) = timeout_at(self.until, self.answers.next()).await else {
+    pub(super) async fn next(&mut self) -> Option<AppendResult> {
+        let Ok(response) = timeout_at(self.until, self.responses.next()).await else {
             return Some(Err(rpc_error(&CallError::TimedOut)));
         };
-        let answer = answer?;
+        let response = response?;
         self.bytes.pop_front();
         self.begin_waiting();
-        Some(answer)
+        Some(response)
     }
 }
 
 /// The requests of `input`, but one without entries only if none follows it within
 /// [`COMMIT_WAIT`]: the next one tells of the same commits or of more, and openraft takes an
 /// answer for what came before as well.
-pub(super) fn carrying_commits(
+pub(super) fn coalesce_commits(
     input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
     stream::unfold(input.fuse(), |mut input| async move {

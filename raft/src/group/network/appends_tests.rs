@@ -43,7 +43,7 @@ fn committed(request: &AppendEntriesRequest<TypeConfig>) -> (usize, u64) {
 #[tokio::test]
 async fn word_of_a_commit_goes_with_the_entries_that_follow_it_closely() {
     let (input, requests) = mpsc::unbounded();
-    let mut sent = Box::pin(carrying_commits(requests));
+    let mut sent = Box::pin(coalesce_commits(requests));
     for request in [
         request(1, 1, 0),
         request(2, 0, 1),
@@ -59,7 +59,7 @@ async fn word_of_a_commit_goes_with_the_entries_that_follow_it_closely() {
 #[tokio::test]
 async fn word_of_a_commit_goes_alone_when_nothing_follows() {
     let (input, requests) = mpsc::unbounded();
-    let mut sent = Box::pin(carrying_commits(requests));
+    let mut sent = Box::pin(coalesce_commits(requests));
     input.unbounded_send(request(2, 0, 1)).expect("open");
     assert_eq!(sent.next().await.as_ref().map(committed), Some((0, 1)));
     input.unbounded_send(request(2, 1, 2)).expect("open");

@@ -30,14 +30,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use self::appends::{Appending, UnderWay, carrying_commits};
+use self::appends::{InFlight, StreamedAppend, coalesce_commits};
 use crate::cluster::member::NodeInfo;
-use crate::lease::contacts::Contacts;
+use crate::lease::follower_acks::FollowerAcks;
 use crate::log::types::TypeConfig;
-use crate::peer::rpc::{self, Kind, Scoped};
+use crate::peer::rpc::{self, GroupMessage, MessageKind};
 use crate::peer::{Call, CallError, Lane, Peers};
+use crate::runtime::yield_to_others;
 use crate::snapshot::SnapshotFile;
-use crate::world::others_first;
 
 /// Bytes of an append after which others on this thread have their turn.
 const LARGE_APPEND_BYTES: usize = 256 << 10;
@@ -58,14 +58,14 @@ const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(1);
 pub struct Network {
     pub group: GroupId,
     pub peers: Peers,
-    pub contacts: Arc<Contacts>,
+    pub follower_acks: Arc<FollowerAcks>,
 }
 
 /// One group's connection to one peer, on one lane.
 pub struct Connection {
     group: GroupId,
     peers: Peers,
-    contacts: Arc<Contacts>,
+    follower_acks: Arc<FollowerAcks>,
     target: u64,
     lane: Lane,
 }
@@ -76,7 +76,7 @@ impl Network {
         Connection {
             group: self.group,
             peers: self.peers.clone(),
-            contacts: self.contacts.clone(),
+            follower_acks: self.follower_acks.clone(),
             target,
             lane,
         }
@@ -112,31 +112,35 @@ fn rpc_error(error: &CallError) -> RPCError<TypeConfig> {
 }
 
 /// Reads an answer: what was asked for, or why the other side could not.
-fn answer<T: DeserializeOwned>(
+fn response<T: DeserializeOwned>(
     received: Result<Bytes, CallError>,
 ) -> Result<T, RPCError<TypeConfig>> {
-    rpc::answer(received).map_err(|error| match error {
+    rpc::decode_response(received).map_err(|error| match error {
         rpc::Error::Call(error) => rpc_error(&error),
         rpc::Error::Refused(_) | rpc::Error::Malformed(_) => unreachable(&error),
     })
 }
 
 impl Connection {
-    fn call(&self, lane: Lane, kind: Kind, what: &impl Serialize) -> Call {
-        let payload = codec::encode(&Scoped {
+    fn call(&self, lane: Lane, kind: MessageKind, what: &impl Serialize) -> Call {
+        let payload = codec::encode(&GroupMessage {
             group: self.group.0,
             what,
         });
         self.peers.call(self.target, lane, kind as u8, &payload)
     }
 
-    async fn ask<T: DeserializeOwned>(
+    async fn request<T: DeserializeOwned>(
         &self,
-        kind: Kind,
+        kind: MessageKind,
         what: &impl Serialize,
-        patience: Duration,
+        response_timeout: Duration,
     ) -> Result<T, RPCError<TypeConfig>> {
-        answer(self.call(self.lane, kind, what).within(patience).await)
+        response(
+            self.call(self.lane, kind, what)
+                .with_timeout(response_timeout)
+                .await,
+        )
     }
 }
 
@@ -148,9 +152,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let answer = self.append(&request).answer();
-        let answer = timeout(option.soft_ttl(), answer).await;
-        answer.unwrap_or_else(|_| Err(rpc_error(&CallError::TimedOut)))
+        let response = self.append(&request).response();
+        let response = timeout(option.soft_ttl(), response).await;
+        response.unwrap_or_else(|_| Err(rpc_error(&CallError::TimedOut)))
     }
 
     fn stream_append<'s, S>(
@@ -168,42 +172,42 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         // A heartbeat is late after an interval; entries are not, as long as they come.
-        let patience = match self.lane {
+        let response_timeout = match self.lane {
             Lane::Log => APPEND_TIMEOUT,
             _ => option.soft_ttl(),
         };
-        let requests = Box::pin(carrying_commits(input).fuse());
-        let state = Some((&*self, requests, UnderWay::new(patience)));
-        let answers = stream::unfold(state, move |state| async move {
-            let (connection, mut input, mut under_way) = state?;
+        let requests = Box::pin(coalesce_commits(input).fuse());
+        let state = Some((&*self, requests, InFlight::new(response_timeout)));
+        let responses = stream::unfold(state, move |state| async move {
+            let (connection, mut input, mut in_flight) = state?;
             loop {
-                let answer = tokio::select! {
+                let response = tokio::select! {
                     biased;
-                    Some(answer) = under_way.next() => answer,
-                    request = input.next(), if under_way.has_room() => {
+                    Some(response) = in_flight.next() => response,
+                    request = input.next(), if in_flight.has_capacity() => {
                         let Some(request) = request else {
-                            let answer = under_way.next().await?;
-                            let ended = !matches!(answer, Ok(Ok(_)));
-                            return Some((answer, (!ended).then_some((connection, input, under_way))));
+                            let response = in_flight.next().await?;
+                            let ended = !matches!(response, Ok(Ok(_)));
+                            return Some((response, (!ended).then_some((connection, input, in_flight))));
                         };
-                        let appending = Appending {
+                        let append = StreamedAppend {
                             prev: request.prev_log_id,
                             last: request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id),
                             sent: connection.append(&request),
                         };
-                        let is_large = appending.sent.bytes >= LARGE_APPEND_BYTES;
-                        under_way.add(appending);
+                        let is_large = append.sent.bytes >= LARGE_APPEND_BYTES;
+                        in_flight.add(append);
                         if is_large {
-                            others_first().await;
+                            yield_to_others().await;
                         }
                         continue;
                     }
                 };
-                let ended = !matches!(answer, Ok(Ok(_)));
-                return Some((answer, (!ended).then_some((connection, input, under_way))));
+                let ended = !matches!(response, Ok(Ok(_)));
+                return Some((response, (!ended).then_some((connection, input, in_flight))));
             }
         });
-        Box::pin(async move { Ok(Box::pin(answers) as BoxStream<'s, _>) })
+        Box::pin(async move { Ok(Box::pin(responses) as BoxStream<'s, _>) })
     }
 
     async fn vote(
@@ -212,7 +216,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.lane = Lane::Control;
-        self.ask(Kind::Vote, &request, option.soft_ttl()).await
+        self.request(MessageKind::Vote, &request, option.soft_ttl())
+            .await
     }
 
     async fn pre_vote(
@@ -221,7 +226,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.lane = Lane::Control;
-        self.ask(Kind::PreVote, &request, option.soft_ttl()).await
+        self.request(MessageKind::PreVote, &request, option.soft_ttl())
+            .await
     }
 
     async fn transfer_leader(
@@ -230,7 +236,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.lane = Lane::Control;
-        self.ask(Kind::TransferLeader, &request, option.soft_ttl())
+        self.request(MessageKind::TransferLeader, &request, option.soft_ttl())
             .await
     }
 

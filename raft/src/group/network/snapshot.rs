@@ -15,9 +15,9 @@ use qiang_storage::SnapshotReader;
 use super::Connection;
 use crate::group::messages::{SnapshotChunk, SnapshotInstall};
 use crate::log::types::TypeConfig;
-use crate::peer::rpc::Kind;
+use crate::peer::rpc::MessageKind;
+use crate::runtime::{blocking, capacity};
 use crate::snapshot::SnapshotFile;
-use crate::world::{blocking, room};
 
 /// KiB of a snapshot sent at once; the next are sent when they have arrived.
 const SNAPSHOT_CHUNK_KIB: usize = 1024;
@@ -42,7 +42,7 @@ impl Connection {
         let (file, bytes) = opened.and_then(|opened| opened).map_err(broken)?;
         let file = Arc::new(file);
         let index = snapshot.snapshot.index;
-        let chunk_bytes = (room(SNAPSHOT_CHUNK_KIB) << 10) as u64;
+        let chunk_bytes = (capacity(SNAPSHOT_CHUNK_KIB) << 10) as u64;
         let mut offset = 0;
         loop {
             let chunk_bytes = (bytes - offset).min(chunk_bytes);
@@ -55,7 +55,9 @@ impl Connection {
             let bytes = match read.await.and_then(|read| read) {
                 Ok(bytes) => bytes,
                 Err(error) => {
-                    set_aside_if_bad(snapshot.snapshot).await.map_err(broken)?;
+                    quarantine_if_damaged(snapshot.snapshot)
+                        .await
+                        .map_err(broken)?;
                     return Err(broken(error));
                 }
             };
@@ -68,7 +70,7 @@ impl Connection {
                 offset,
                 bytes: bytes.into(),
             };
-            self.ask::<()>(Kind::SnapshotChunk, &chunk, SNAPSHOT_CHUNK_TIMEOUT)
+            self.request::<()>(MessageKind::SnapshotChunk, &chunk, SNAPSHOT_CHUNK_TIMEOUT)
                 .await
                 .map_err(streaming)?;
             offset += length;
@@ -79,18 +81,24 @@ impl Connection {
             index,
             bytes: offset,
         };
-        let installed = self.ask(Kind::SnapshotInstall, &install, SNAPSHOT_INSTALL_TIMEOUT);
+        let installed = self.request(
+            MessageKind::SnapshotInstall,
+            &install,
+            SNAPSHOT_INSTALL_TIMEOUT,
+        );
         let installed = installed.await;
         if installed.is_err() {
             // It may be the file that is wrong.
-            set_aside_if_bad(snapshot.snapshot).await.map_err(broken)?;
+            quarantine_if_damaged(snapshot.snapshot)
+                .await
+                .map_err(broken)?;
         }
         installed.map_err(streaming)
     }
 }
 
-async fn set_aside_if_bad(file: SnapshotFile) -> std::io::Result<()> {
-    blocking(move || file.set_aside_if_bad()).await?
+async fn quarantine_if_damaged(file: SnapshotFile) -> std::io::Result<()> {
+    blocking(move || file.quarantine_if_damaged()).await?
 }
 
 fn streaming(error: RPCError<TypeConfig>) -> StreamingError<TypeConfig> {

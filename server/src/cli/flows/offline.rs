@@ -10,7 +10,9 @@ use std::path::Path;
 
 use qiang_engine::promotion::Promotion;
 use qiang_engine::{PromotionId, Shard};
-use qiang_raft::offline::{Missing, Offline, OfflineError, Part, Rebuilt, Replayed, Source};
+use qiang_raft::offline::{
+    Missing, Offline, OfflineError, Rebuilt, ReplaySource, Replayed, ShardSet,
+};
 use serde_json::{Value, json};
 
 use super::super::Failure;
@@ -86,7 +88,7 @@ pub(crate) fn verify(dir: &Path, out: &mut Output) -> Result<(), Failure> {
     report::print(&reports, out)
 }
 
-fn verify_part(offline: &Offline, dir: &Path, part: Part) -> Result<Vec<ShardReport>, Failure> {
+fn verify_part(offline: &Offline, dir: &Path, part: ShardSet) -> Result<Vec<ShardReport>, Failure> {
     let fail = |error: OfflineError| unreadable(dir, &error);
     let is_whole = offline.is_whole(&part).map_err(fail)?;
     let begin = || {
@@ -98,7 +100,7 @@ fn verify_part(offline: &Offline, dir: &Path, part: Part) -> Result<Vec<ShardRep
     };
     let mut tallies: Vec<Tally> = offline.shards().map(|_| begin()).collect();
     let mut contradiction = None;
-    let replayed = offline.replay(part, Source::WhatThereIs, |shard, record| {
+    let replayed = offline.replay(part, ReplaySource::BestAvailable, |shard, record| {
         if contradiction.is_none() {
             let folded = tallies[usize::from(shard.0)].fold(Change::from_record(record));
             contradiction = folded.err().map(|error| (shard, error));
@@ -244,17 +246,17 @@ pub(crate) fn rebuild(args: &RebuildArgs, out: &mut Output) -> Result<(), Failur
 /// snapshot, because of damage, it begins with the snapshot instead.
 fn rebuild_part(
     offline: &Offline,
-    part: Part,
+    part: ShardSet,
     is_damaged: bool,
     ignore_snapshots: bool,
 ) -> Result<Replayed, OfflineError> {
     if ignore_snapshots {
-        return offline.replay(part, Source::FlowsWithoutSnapshots, |_, _| {});
+        return offline.replay(part, ReplaySource::FlowsWithoutSnapshots, |_, _| {});
     }
     let snapshot_index = offline.snapshot_index(part.0)?;
     let mut missing = Vec::new();
     if !is_damaged || snapshot_index.is_none() || offline.is_whole(&part)? {
-        match offline.replay(part.clone(), Source::Flows, |_, _| {}) {
+        match offline.replay(part.clone(), ReplaySource::Flows, |_, _| {}) {
             Ok(replayed)
                 if replayed.missing.is_empty() || snapshot_index <= Some(replayed.last_index) =>
             {
@@ -266,7 +268,7 @@ fn rebuild_part(
             Err(error) => return Err(error),
         }
     }
-    let replayed = offline.replay(part, Source::Snapshot, |_, _| {})?;
+    let replayed = offline.replay(part, ReplaySource::Snapshot, |_, _| {})?;
     missing.retain(|one| !replayed.missing.contains(one) && one.last.is_some());
     missing.extend(replayed.missing);
     Ok(Replayed {

@@ -125,7 +125,7 @@ async fn look_on(http: &Http) {
             && let Some(states) = http.service.node().promotion_states().await
         {
             let now = http.service.now();
-            let state_of = |id: &_| Some(http.service.board().get(id)?.state(now));
+            let state_of = |id: &_| Some(http.service.read_view().get(id)?.state(now));
             let (changes, past) = known.look(states, state_of);
             // Part by part, for whoever reads waits meanwhile.
             for part in changes.chunks(MESSAGES_MAX) {

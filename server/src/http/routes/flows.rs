@@ -92,7 +92,7 @@ fn problem_of(error: FlowError) -> Problem {
         FlowError::OtherHistory { ref history } => {
             Problem::other_history(error.to_string(), history.clone())
         }
-        FlowError::Unasked { .. } => Problem::unavailable_since(error.to_string()),
+        FlowError::NodeUnreachable { .. } => Problem::unavailable_since(error.to_string()),
         FlowError::Storage(detail) => {
             tracing::error!(detail, "reading flows for a caller failed");
             Problem::internal(format!("the flows cannot be read: {detail}"))

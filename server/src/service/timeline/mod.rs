@@ -20,7 +20,7 @@ use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use qiang_engine::promotion::{CloseReason, Promotion};
 use qiang_engine::{Command, Refusal, UnixMs, codec};
-use qiang_raft::Board;
+use qiang_raft::ReadView;
 use qiang_storage::node_number;
 use tokio::sync::Semaphore;
 
@@ -41,7 +41,7 @@ pub(super) struct Timeline {
     book: RwLock<Book>,
     busiest: Mutex<Vec<Busy>>,
     pictures: Semaphore,
-    board: Board,
+    read_view: ReadView,
     clock: Box<dyn Fn() -> UnixMs + Send + Sync>,
 }
 
@@ -67,7 +67,7 @@ impl Service {
             book: RwLock::default(),
             busiest: Mutex::default(),
             pictures: Semaphore::new(PICTURES_MAX),
-            board: self.board().clone(),
+            read_view: self.read_view().clone(),
             clock: self.node.clock(),
         }));
         self.timeline = Some(timeline);
@@ -97,7 +97,7 @@ impl Service {
         let mut parts = vec![own.ok().flatten().ok_or(Refusal::Unavailable)?];
         let mut missing_nodes = Vec::new();
         let asked = codec::encode(question).into();
-        for (node, answer) in self.node.ask_timelines(asked).await {
+        for (node, answer) in self.node.query_timelines(asked).await {
             match answer.and_then(|answer| codec::decode(&answer).ok()) {
                 Some(part) => parts.push(part),
                 None => missing_nodes.push(node_number(node)),
@@ -137,8 +137,8 @@ impl Timeline {
             shown.push((promotion.id.clone(), remaining));
         };
         match &question.promotion_id {
-            Some(id) => self.board.get(id).iter().for_each(show),
-            None => self.board.for_each(|promotion| match promotion.closed {
+            Some(id) => self.read_view.get(id).iter().for_each(show),
+            None => self.read_view.for_each(|promotion| match promotion.closed {
                 Some((CloseReason::Deleted, _)) => {}
                 Some((CloseReason::Ended, at)) if Some(at) < question.from => {}
                 _ => show(promotion),

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use qiang_engine::PromotionId;
 use qiang_engine::promotion::CloseReason;
 use qiang_engine::skim::skim;
-use qiang_raft::{Node, ROOM_FOR_THE_LOG, Stretch};
+use qiang_raft::{LOG_RESERVE_BYTES, LogChunk, Node};
 
 use super::Timeline;
 use super::file::{BookFile, block};
@@ -122,8 +122,8 @@ impl Recorder {
             self.timeline.book_mut().begin_history(history);
         }
         let index = self.timeline.book().read_index + 1;
-        let stretch = self.node.read_log(index);
-        if matches!(stretch, Err(_) | Ok(Stretch::Gap { may_fill: true, .. }))
+        let chunk = self.node.read_log(index);
+        if matches!(chunk, Err(_) | Ok(LogChunk::Gap { may_fill: true, .. }))
             && self.stuck_since.get_or_insert_with(Instant::now).elapsed() < GAP_PATIENCE
         {
             return false;
@@ -132,10 +132,10 @@ impl Recorder {
             tracing::warn!(index, %error, "the timeline passes over flows that cannot be read");
             self.timeline.book_mut().pass_over(next);
         };
-        match stretch {
-            Ok(Stretch::End) => return false,
-            Ok(Stretch::Gap { next, .. }) => self.timeline.book_mut().pass_over(next),
-            Ok(Stretch::Entries { batches, next }) => {
+        match chunk {
+            Ok(LogChunk::End) => return false,
+            Ok(LogChunk::Gap { next, .. }) => self.timeline.book_mut().pass_over(next),
+            Ok(LogChunk::Entries { batches, next }) => {
                 self.stuck_since = None;
                 let mut book = self.timeline.book_mut();
                 book.read_index = next - 1;
@@ -172,7 +172,7 @@ impl Recorder {
         }
         // Those that a rehearsal has deleted must not crowd out the sale that follows it.
         let is_there = |id: &PromotionId| {
-            let promotion = self.timeline.board.get(id);
+            let promotion = self.timeline.read_view.get(id);
             promotion.is_some_and(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))))
         };
         let now = second_of(self.node.now());
@@ -196,7 +196,7 @@ impl Recorder {
         let pause = SAVE_EVERY.max(Duration::from_secs(bytes / SAVE_BYTES_PER_SECOND));
         self.save_at = Instant::now() + pause;
         let saved = self.node.store().disk_free_bytes().and_then(|free| {
-            if free < bytes + ROOM_FOR_THE_LOG {
+            if free < bytes + LOG_RESERVE_BYTES {
                 return Err(io::Error::other("the log needs what is left of the disk"));
             }
             self.file.replace(&book)

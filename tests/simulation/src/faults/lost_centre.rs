@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_engine::routing::SHARDS;
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use qiang_raft::{ClusterChange, Duty, GroupStatus, WITNESS_DC};
 use rand::RngExt;
 use tokio::time::{Instant, sleep};

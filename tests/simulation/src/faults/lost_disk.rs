@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use qiang_raft::world::{Random, random_u64};
+use qiang_raft::runtime::{Random, random_u64};
 use qiang_storage::{new_node_id, node_number};
 use rand::RngExt;
 

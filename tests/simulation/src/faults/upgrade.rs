@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use qiang_engine::promotion::Terms;
 use qiang_engine::{Command, PromotionId, protocol};
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use qiang_storage::Bytes;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
@@ -89,7 +89,7 @@ impl Faults {
         if let Some(process) = stage.any_process() {
             // What came with the newer protocol, and nobody else here asks for.
             let node = process.node.clone();
-            let asking = async move { node.ask_timelines(Bytes::new()).await };
+            let asking = async move { node.query_timelines(Bytes::new()).await };
             process.life.spawn(asking);
         }
         let leaving = create_and_delete(stage.clone(), self.operators.len());

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::sleep;
 
@@ -28,7 +28,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
         // time, and then wait at random.
         let wait = Duration::from_millis(Random.random_range(100..300));
         for (follower, process) in &followers {
-            let late = process.timing.trust() + wait;
+            let late = process.timing.liveness_timeout() + wait;
             stage.net.hold_up(*follower, leader.id, late);
         }
         for order in ["second", "third"] {

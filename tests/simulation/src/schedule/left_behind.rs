@@ -46,7 +46,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
             leave(stage, *id).await?;
         }
         leave(stage, leader.id).await?;
-        leader.process.life.go_on();
+        leader.process.life.resume();
         let (mut judge, mut led) = (Judge::default(), false);
         let begun = Instant::now();
         while begun.elapsed() < WATCHED_FOR {

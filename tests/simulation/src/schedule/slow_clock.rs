@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_engine::PromotionId;
-use qiang_raft::world::Random;
+use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
@@ -42,7 +42,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
             stage.net.cut(leader.id, follower);
         }
         let timing = leader.process.timing;
-        let margin = timing.trust().saturating_sub(timing.lease());
+        let margin = timing.liveness_timeout().saturating_sub(timing.lease());
         let (mut vouched_for_at, mut tempted) = (Instant::now(), false);
         let mut judge = Judge::default();
         let look = |succeeded| {

@@ -9,7 +9,7 @@ use qiang_engine::order::OrderState;
 use qiang_engine::promotion::Terms;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, PromotionId, Refusal, UnixMs};
-use qiang_raft::JUMP_BELIEVED_AFTER;
+use qiang_raft::CLOCK_JUMP_ACCEPTED_AFTER;
 use tokio::time::{Instant, sleep};
 
 use super::{Leader, SOLD_WITHIN, decider, grab};
@@ -29,7 +29,7 @@ pub async fn play(seed: u64) -> Result<(), String> {
         let leader = Leader::of(stage, &today).await?;
         let days = if seed.is_multiple_of(4) { -4 } else { 4 };
         stage.set_clock(leader.id, days * DAY_MS.cast_signed());
-        sleep(JUMP_BELIEVED_AFTER + Duration::from_secs(1)).await;
+        sleep(CLOCK_JUMP_ACCEPTED_AFTER + Duration::from_secs(1)).await;
         goes_by_the_true_time(stage, &leader.process, [&today, &later], "before").await?;
 
         for id in stage.machines() {
@@ -108,6 +108,9 @@ async fn read_first(process: &Process, promotion: &PromotionId) -> Result<Answer
         lead: None,
     };
     let (node, shard) = (process.node.clone(), shard_of(promotion));
-    let asking = async move { node.ask(shard, read, Instant::now() + SOLD_WITHIN).await };
+    let asking = async move {
+        node.execute(shard, read, Instant::now() + SOLD_WITHIN)
+            .await
+    };
     process.life.spawn(asking).await.expect("it is not killed")
 }

@@ -16,7 +16,7 @@ mod view;
 mod view_tests;
 
 use qiang_engine::routing::SHARDS;
-use qiang_raft::{ClusterChange, MetaAnswer, Move, RecoverError};
+use qiang_raft::{ClusterChange, MetaResponse, Move, RecoverError};
 use qiang_storage::node_number;
 use serde::Serialize;
 
@@ -96,7 +96,7 @@ async fn show(http: &Http, query: Option<&str>) -> Outcome {
         });
         Survey::by_all(&cluster, node.node_id(), heard.collect())
     };
-    let known = known.with_second_life(node.second_life());
+    let known = known.with_second_life(node.split_brain());
     let known = known.with_clocks(node.clock_offsets_ms());
     let known = known.with_protocol(node.protocol());
     Ok(Reply::json(200, &known.shape()))
@@ -251,17 +251,19 @@ async fn change(http: &Http, change: ClusterChange) -> Outcome {
 /// The code of what a rule of the cluster refuses.
 const REFUSED: &str = "cluster_refused";
 
-fn changed(answer: Result<u64, MetaAnswer>) -> Outcome {
+fn changed(answer: Result<u64, MetaResponse>) -> Outcome {
     match answer {
-        Ok(revision) | Err(MetaAnswer::Done(revision)) => {
+        Ok(revision) | Err(MetaResponse::Done(revision)) => {
             Ok(Reply::json(200, &Changed { revision }))
         }
-        Err(MetaAnswer::Refused(why)) => {
+        Err(MetaResponse::Refused(why)) => {
             Err(Problem::new(409, REFUSED, "Refused by the cluster", why))
         }
         // Neither has done anything: nobody leads, or others changed the document all the while.
-        Err(MetaAnswer::Elsewhere { .. } | MetaAnswer::Conflict(_)) => Err(Problem::unavailable()),
-        Err(MetaAnswer::Unknown) => Err(Problem::outcome_unknown()),
+        Err(MetaResponse::NotLeader { .. } | MetaResponse::Conflict(_)) => {
+            Err(Problem::unavailable())
+        }
+        Err(MetaResponse::Unknown) => Err(Problem::outcome_unknown()),
     }
 }
 
@@ -270,23 +272,23 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn code(answer: MetaAnswer) -> (u16, &'static str) {
+    fn code(answer: MetaResponse) -> (u16, &'static str) {
         let problem = changed(Err(answer)).unwrap_err();
         (problem.status(), problem.code())
     }
 
     #[test]
     fn what_was_not_done_is_told_apart_from_what_may_have_been() {
-        let refused = MetaAnswer::Refused("node 3 is already a member".to_owned());
+        let refused = MetaResponse::Refused("node 3 is already a member".to_owned());
         let problem = changed(Err(refused)).unwrap_err();
         assert_eq!(problem.detail(), "node 3 is already a member");
         assert_eq!((problem.status(), problem.code()), (409, "cluster_refused"));
         assert_eq!(
-            code(MetaAnswer::Elsewhere { leader: None }),
+            code(MetaResponse::NotLeader { leader: None }),
             (503, "unavailable")
         );
-        assert_eq!(code(MetaAnswer::Conflict(3)), (503, "unavailable"));
-        assert_eq!(code(MetaAnswer::Unknown), (504, "outcome_unknown"));
+        assert_eq!(code(MetaResponse::Conflict(3)), (503, "unavailable"));
+        assert_eq!(code(MetaResponse::Unknown), (504, "outcome_unknown"));
         let done = changed(Ok(7)).unwrap();
         let body: Value = serde_json::from_slice(&done.body).unwrap();
         assert_eq!((done.status, body), (200, json!({"revision": 7})));

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{UnixMs, protocol};
-use qiang_raft::{Cluster, Duty, NodeInfo, NodeReport, SecondLife};
+use qiang_raft::{Cluster, Duty, NodeInfo, NodeReport, SplitBrain};
 use qiang_storage::node_number;
 use serde::Serialize;
 
@@ -48,7 +48,7 @@ pub(super) struct Survey {
     /// The node that tells it.
     told_by: u64,
     nodes: Nodes,
-    second_life: Option<SecondLife>,
+    second_life: Option<SplitBrain>,
     /// How far the nodes' clocks are ahead of the time that `told_by` decides by.
     clock_offsets_ms: BTreeMap<u64, i64>,
     protocol: u16,
@@ -113,7 +113,7 @@ impl Survey {
     }
 
     /// Beside it, where the cluster lives once more.
-    pub(super) fn with_second_life(self, second_life: Option<SecondLife>) -> Self {
+    pub(super) fn with_second_life(self, second_life: Option<SplitBrain>) -> Self {
         Survey {
             second_life,
             ..self

@@ -10,28 +10,28 @@ use std::sync::{Arc, PoisonError, RwLock};
 use qiang_engine::protocol;
 use qiang_storage::{Store, node_number};
 
-use super::{Hello, Identified, Out, PROTOCOLS, Welcome};
+use super::{Exclusion, HandshakeRequest, HandshakeResponse, PROTOCOLS, PeerIdentity};
 use crate::peer::Lane;
-use crate::world::blocking;
+use crate::runtime::blocking;
 
 /// What a node shows in handshakes, and whom it lets in. Clones share it.
 #[derive(Clone)]
 pub struct Credentials(Arc<Shared>);
 
 struct Shared {
-    state: RwLock<Standing>,
+    state: RwLock<CredentialsState>,
     /// Has it written down which incarnation outlives this node.
-    remember: Box<dyn Fn(u64) + Send + Sync>,
+    persist: Box<dyn Fn(u64) + Send + Sync>,
     /// Where it is written down which protocol the node speaks.
     store: Option<Store>,
 }
 
-struct Standing {
-    who: Identified,
+struct CredentialsState {
+    identity: PeerIdentity,
     /// The protocols that the node knows.
     protocols: RangeInclusive<u16>,
     /// The one that it speaks to others.
-    speaks: u16,
+    active: u16,
     /// The nodes of the cluster.
     members: Vec<u64>,
     /// Nodes that were removed: never spoken with again.
@@ -39,81 +39,81 @@ struct Standing {
     /// Nodes that were in the cluster, or about to be, when this process began.
     known: Vec<u64>,
     /// Why this node is fenced, if it is, and in a peer's words.
-    out: Option<(Out, String)>,
+    exclusion: Option<(Exclusion, String)>,
 }
 
 impl Credentials {
     /// The credentials of a node.
     pub fn new(cluster_id: &str, incarnation: u64, node_id: u64) -> Self {
-        Self::remembering(cluster_id, incarnation, node_id, Box::new(|_| {}), None)
+        Self::with_persistence(cluster_id, incarnation, node_id, Box::new(|_| {}), None)
     }
 
     /// Those of the node that a store belongs to; there it is written down which incarnation
     /// outlives it, and which protocol it speaks.
     pub fn of(store: &Store) -> Self {
         let (identity, written) = (store.identity(), store.clone());
-        let remember = move |by| {
+        let persist = move |by| {
             if let Err(error) = written.set_outlived_by(by) {
                 tracing::error!(%error, "that this node is outlived was not written down");
             }
         };
         let (incarnation, node_id) = (identity.incarnation, identity.node_id);
-        Self::remembering(
+        Self::with_persistence(
             &identity.cluster_id,
             incarnation,
             node_id,
-            Box::new(remember),
+            Box::new(persist),
             Some(store.clone()),
         )
     }
 
-    fn remembering(
+    fn with_persistence(
         cluster_id: &str,
         incarnation: u64,
         node_id: u64,
-        remember: Box<dyn Fn(u64) + Send + Sync>,
+        persist: Box<dyn Fn(u64) + Send + Sync>,
         store: Option<Store>,
     ) -> Self {
-        let who = Identified {
+        let identity = PeerIdentity {
             cluster_id: cluster_id.to_owned(),
             incarnation,
             node_id,
         };
-        let state = RwLock::new(Standing {
-            who,
+        let state = RwLock::new(CredentialsState {
+            identity,
             protocols: PROTOCOLS,
-            speaks: store.as_ref().map_or(protocol::OLDEST, protocol_of),
+            active: store.as_ref().map_or(protocol::OLDEST, protocol_of),
             members: Vec::new(),
             removed: Vec::new(),
             known: Vec::new(),
-            out: None,
+            exclusion: None,
         });
         Credentials(Arc::new(Shared {
             state,
-            remember,
+            persist,
             store,
         }))
     }
 
-    fn read<T>(&self, look: impl FnOnce(&Standing) -> T) -> T {
+    fn read<T>(&self, inspect: impl FnOnce(&CredentialsState) -> T) -> T {
         let state = self.0.state.read();
-        look(&state.unwrap_or_else(PoisonError::into_inner))
+        inspect(&state.unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn write<T>(&self, change: impl FnOnce(&mut Standing) -> T) -> T {
+    fn write<T>(&self, change: impl FnOnce(&mut CredentialsState) -> T) -> T {
         let state = self.0.state.write();
         change(&mut state.unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Who the node is.
-    pub fn who(&self) -> Identified {
-        self.read(|state| state.who.clone())
+    pub fn identity(&self) -> PeerIdentity {
+        self.read(|state| state.identity.clone())
     }
 
     /// Says which protocols the node knows; it speaks none before them.
     pub fn set_protocols(&self, protocols: RangeInclusive<u16>) {
         self.write(|state| {
-            state.speaks = state.speaks.max(*protocols.start());
+            state.active = state.active.max(*protocols.start());
             state.protocols = protocols;
         });
     }
@@ -124,15 +124,15 @@ impl Credentials {
     }
 
     /// The protocol that it speaks to others.
-    pub fn spoken_protocol(&self) -> u16 {
-        self.read(|state| state.speaks)
+    pub fn active_protocol(&self) -> u16 {
+        self.read(|state| state.active)
     }
 
     /// From now on this is spoken to others, if it is a newer one and known. The data directory
     /// says so first; where that cannot be written, the store takes no more writes.
-    pub async fn speak(&self, protocol: u16) -> io::Result<()> {
+    pub async fn upgrade_protocol(&self, protocol: u16) -> io::Result<()> {
         let protocol = protocol.min(self.newest_protocol());
-        if protocol <= self.spoken_protocol() {
+        if protocol <= self.active_protocol() {
             return Ok(());
         }
         if let Some(store) = self.0.store.clone() {
@@ -142,9 +142,9 @@ impl Credentials {
             };
             blocking(raise).await?.map_err(io::Error::other)?;
         }
-        let raise = |state: &mut Standing| {
-            let before = state.speaks;
-            state.speaks = before.max(protocol);
+        let raise = |state: &mut CredentialsState| {
+            let before = state.active;
+            state.active = before.max(protocol);
             before < protocol
         };
         if self.write(raise) {
@@ -158,19 +158,19 @@ impl Credentials {
 
     /// The same node, speaking the newest protocol that it knows.
     #[must_use]
-    pub fn ahead(&self) -> Self {
-        self.speaking_only(self.newest_protocol())
+    pub fn with_newest_protocol(&self) -> Self {
+        self.with_only_protocol(self.newest_protocol())
     }
 
     /// The same node, speaking the oldest protocol that it knows.
     #[must_use]
-    pub fn behind(&self) -> Self {
-        self.speaking_only(self.read(|state| *state.protocols.start()))
+    pub fn with_oldest_protocol(&self) -> Self {
+        self.with_only_protocol(self.read(|state| *state.protocols.start()))
     }
 
-    fn speaking_only(&self, protocol: u16) -> Self {
-        let who = self.who();
-        let same = Self::new(&who.cluster_id, who.incarnation, who.node_id);
+    fn with_only_protocol(&self, protocol: u16) -> Self {
+        let identity = self.identity();
+        let same = Self::new(&identity.cluster_id, identity.incarnation, identity.node_id);
         same.set_protocols(protocol..=protocol);
         same
     }
@@ -178,8 +178,8 @@ impl Credentials {
     /// Begins the cluster's next life here.
     pub fn set_incarnation(&self, incarnation: u64) {
         self.write(|state| {
-            state.who.incarnation = incarnation;
-            state.out = None;
+            state.identity.incarnation = incarnation;
+            state.exclusion = None;
         });
     }
 
@@ -208,22 +208,22 @@ impl Credentials {
 
     /// Why this node is out of the cluster, if it is, in a peer's words.
     pub fn fenced(&self) -> Option<String> {
-        self.read(|state| Some(state.out.as_ref()?.1.clone()))
+        self.read(|state| Some(state.exclusion.as_ref()?.1.clone()))
     }
 
     /// Why this node is out of the cluster, if it is.
-    pub fn out(&self) -> Option<Out> {
-        self.read(|state| Some(state.out.as_ref()?.0))
+    pub fn exclusion(&self) -> Option<Exclusion> {
+        self.read(|state| Some(state.exclusion.as_ref()?.0))
     }
 
-    pub(super) fn set_out(&self, out: Out, reason: &str) {
+    pub(super) fn set_exclusion(&self, exclusion: Exclusion, reason: &str) {
         let is_news = self.write(|state| {
             // It may have begun that life meanwhile.
-            let is_own = matches!(out, Out::OutlivedBy(by) if by <= state.who.incarnation);
-            let known = state.out.as_ref().map(|(known, _)| *known);
-            let is_news = !is_own && Some(out) > known;
+            let is_own = matches!(exclusion, Exclusion::SupersededBy(by) if by <= state.identity.incarnation);
+            let known = state.exclusion.as_ref().map(|(known, _)| *known);
+            let is_news = !is_own && Some(exclusion) > known;
             if is_news {
-                state.out = Some((out, reason.to_owned()));
+                state.exclusion = Some((exclusion, reason.to_owned()));
             }
             is_news
         });
@@ -232,29 +232,29 @@ impl Credentials {
                 reason,
                 "this node is fenced: the cluster goes on without it"
             );
-            if let Out::OutlivedBy(by) = out {
-                (self.0.remember)(by);
+            if let Exclusion::SupersededBy(by) = exclusion {
+                (self.0.persist)(by);
             }
         }
     }
 
     /// The answer to a hello of a node that `knows` this protocol at most.
-    pub(super) fn answer(&self, hello: &Hello, knows: u16) -> Welcome {
+    pub(super) fn respond_to(&self, request: &HandshakeRequest, knows: u16) -> HandshakeResponse {
         self.read(|state| {
-            let own = &state.who;
+            let own = &state.identity;
             let number = node_number(own.node_id);
-            let no = |reason: String, out: Option<Out>| Welcome::No { reason, out };
-            if !state.protocols.contains(&hello.protocol) {
+            let no = |reason: String, exclusion: Option<Exclusion>| HandshakeResponse::Rejected { reason, exclusion };
+            if !state.protocols.contains(&request.protocol) {
                 let newest = state.protocols.end();
                 return no(
                     format!(
                         "node {number} speaks protocol {newest}, not {}",
-                        hello.protocol
+                        request.protocol
                     ),
                     None,
                 );
             }
-            if let Some(to) = hello.to.filter(|to| *to != own.node_id) {
+            if let Some(to) = request.to.filter(|to| *to != own.node_id) {
                 return no(
                     if node_number(to) == number {
                         format!("this is another node {number}, with a data directory of its own")
@@ -264,44 +264,44 @@ impl Credentials {
                     None,
                 );
             }
-            if hello.who.cluster_id.is_empty() {
-                return Welcome::Yes(own.clone());
+            if request.identity.cluster_id.is_empty() {
+                return HandshakeResponse::Accepted(own.clone());
             }
-            if hello.who.cluster_id != own.cluster_id {
+            if request.identity.cluster_id != own.cluster_id {
                 return no(
                     format!(
                         "node {number} belongs to cluster {}, not {}",
-                        own.cluster_id, hello.who.cluster_id
+                        own.cluster_id, request.identity.cluster_id
                     ),
                     None,
                 );
             }
             let if_understood = || {
-                if !hello.is_of_a_link() || knows >= state.speaks {
-                    return Welcome::Yes(own.clone());
+                if !request.is_member_connection() || knows >= state.active {
+                    return HandshakeResponse::Accepted(own.clone());
                 }
-                let (spoken, other) = (state.speaks, node_number(hello.who.node_id));
+                let (active, other) = (state.active, node_number(request.identity.node_id));
                 let reason = format!(
-                    "the cluster speaks protocol {spoken}, and node {other} knows {knows} at most: run a newer program there"
+                    "the cluster speaks protocol {active}, and node {other} knows {knows} at most: run a newer program there"
                 );
                 no(reason, None)
             };
-            if hello.lane == Lane::Recovery {
+            if request.lane == Lane::Recovery {
                 return if_understood();
             }
-            if hello.who.incarnation != own.incarnation {
+            if request.identity.incarnation != own.incarnation {
                 return no(
                     format!(
                         "node {number} lives in incarnation {} of the cluster, not {}",
-                        own.incarnation, hello.who.incarnation
+                        own.incarnation, request.identity.incarnation
                     ),
-                    (hello.who.incarnation < own.incarnation)
-                        .then_some(Out::OutlivedBy(own.incarnation)),
+                    (request.identity.incarnation < own.incarnation)
+                        .then_some(Exclusion::SupersededBy(own.incarnation)),
                 );
             }
-            if state.removed.contains(&hello.who.node_id) {
-                let reason = removal_of(hello.who.node_id, &state.members);
-                return no(reason, Some(Out::Removed));
+            if state.removed.contains(&request.identity.node_id) {
+                let reason = removal_message(request.identity.node_id, &state.members);
+                return no(reason, Some(Exclusion::Removed));
             }
             if_understood()
         })
@@ -309,7 +309,7 @@ impl Credentials {
 }
 
 /// That a node was removed, in words that hold where one of the `members` has its number.
-pub(crate) fn removal_of<'a>(node: u64, members: impl IntoIterator<Item = &'a u64>) -> String {
+pub(crate) fn removal_message<'a>(node: u64, members: impl IntoIterator<Item = &'a u64>) -> String {
     let number = node_number(node);
     let succeeds = |other: &u64| *other != node && node_number(*other) == number;
     if members.into_iter().any(succeeds) {
@@ -338,19 +338,22 @@ mod tests {
     fn what_outlives_a_node_is_written_down_once_and_only_if_it_is_not_its_own_life() {
         let written = Arc::new(Mutex::new(Vec::new()));
         let write = written.clone();
-        let remember = move |by| write.lock().expect("one thread").push(by);
-        let node = Credentials::remembering("sale", 2, 1, Box::new(remember), None);
-        node.set_out(Out::OutlivedBy(2), "its own life");
-        assert_eq!(node.out(), None);
+        let persist = move |by| write.lock().expect("one thread").push(by);
+        let node = Credentials::with_persistence("sale", 2, 1, Box::new(persist), None);
+        node.set_exclusion(Exclusion::SupersededBy(2), "its own life");
+        assert_eq!(node.exclusion(), None);
         for by in [4, 4, 3] {
-            node.set_out(Out::OutlivedBy(by), "a later life");
+            node.set_exclusion(Exclusion::SupersededBy(by), "a later life");
         }
-        assert_eq!(node.out(), Some(Out::OutlivedBy(4)));
-        node.set_out(Out::Removed, "removed");
-        node.set_out(Out::OutlivedBy(9), "removed all the same");
+        assert_eq!(node.exclusion(), Some(Exclusion::SupersededBy(4)));
+        node.set_exclusion(Exclusion::Removed, "removed");
+        node.set_exclusion(Exclusion::SupersededBy(9), "removed all the same");
         assert_eq!(node.fenced().as_deref(), Some("removed"));
         node.set_incarnation(4);
-        node.set_out(Out::OutlivedBy(4), "late word of the life it has begun");
+        node.set_exclusion(
+            Exclusion::SupersededBy(4),
+            "late word of the life it has begun",
+        );
         assert_eq!(node.fenced(), None);
         assert_eq!(*written.lock().expect("one thread"), [4]);
     }
@@ -358,21 +361,27 @@ mod tests {
     #[test]
     fn who_has_another_data_directory_is_not_the_node_that_is_called() {
         let node = Credentials::new("sale", 1, new_node_id(2, 1).unwrap());
-        let calls = |to| Hello {
+        let calls = |to| HandshakeRequest {
             magic: MAGIC,
             protocol: *PROTOCOLS.end(),
-            who: Credentials::new("sale", 1, 1).who(),
+            identity: Credentials::new("sale", 1, 1).identity(),
             to: Some(to),
             lane: Lane::Control,
         };
         for former in [2, 3, new_node_id(2, 2).unwrap()] {
-            let answer = node.answer(&calls(former), protocol::NEWEST);
+            let answer = node.respond_to(&calls(former), protocol::NEWEST);
             assert!(
-                matches!(answer, Welcome::No { out: None, .. }),
+                matches!(
+                    answer,
+                    HandshakeResponse::Rejected {
+                        exclusion: None,
+                        ..
+                    }
+                ),
                 "{answer:?}"
             );
         }
-        let answer = node.answer(&calls(node.who().node_id), protocol::NEWEST);
-        assert_eq!(answer, Welcome::Yes(node.who()));
+        let answer = node.respond_to(&calls(node.identity().node_id), protocol::NEWEST);
+        assert_eq!(answer, HandshakeResponse::Accepted(node.identity()));
     }
 }

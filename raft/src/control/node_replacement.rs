@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use qiang_storage::node_number;
 
-use super::operate::REPORT_TIMEOUT;
-use crate::lease::liveness::Watch;
+use super::admin::REPORT_TIMEOUT;
+use crate::lease::liveness::LivenessReport;
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
-use crate::peer::rpc::Kind;
+use crate::peer::rpc::MessageKind;
 
 /// For how long nobody has heard a node that is gone.
 const GONE_AFTER: Duration = Duration::from_secs(10);
@@ -19,20 +19,21 @@ const GONE_AFTER: Duration = Duration::from_secs(10);
 impl Node {
     /// Why a newcomer cannot take the place of the node that has its number, if there is one and
     /// that may come back.
-    pub(super) async fn why_not_gone(&self, newcomer: u64) -> Option<String> {
+    pub(super) async fn replacement_blocker(&self, new_node: u64) -> Option<String> {
         let cluster = self.cluster();
-        let number = node_number(newcomer);
-        let former = cluster.find(number).ok().filter(|id| *id != newcomer)?;
+        let number = node_number(new_node);
+        let former = cluster.find(number).ok().filter(|id| *id != new_node)?;
         // One that cannot write says to nobody that it is there, but answers.
-        if self.ask_report(former).await.is_some() {
+        if self.fetch_report(former).await.is_some() {
             return Some(format!("node {number} still answers: stop it first"));
         }
         let others = self.other_nodes().into_iter().filter(|id| *id != former);
-        let request = ShardRequest::Watch { node: former };
-        let ask = |id| self.ask_node::<Watch>(id, Kind::Shard, &request, REPORT_TIMEOUT);
+        let request = ShardRequest::Liveness { node: former };
+        let ask =
+            |id| self.call_node::<LivenessReport>(id, MessageKind::Shard, &request, REPORT_TIMEOUT);
         let answers = join_all(others.map(ask)).await;
-        let own = self.groups().liveness.watch(former);
-        let left = left_to_wait(answers.into_iter().flatten().chain([own]))?;
+        let own = self.groups().liveness.report(former);
+        let left = remaining_wait(answers.into_iter().flatten().chain([own]))?;
         Some(format!(
             "node {number} may come back: another takes its place only after {} s without a word from it. If its data is lost, try again in {} s",
             GONE_AFTER.as_secs(),
@@ -42,11 +43,11 @@ impl Node {
 }
 
 /// How long it takes until a node is gone that these have watched, if it is not.
-fn left_to_wait(watches: impl Iterator<Item = Watch> + Clone) -> Option<Duration> {
+fn remaining_wait(reports: impl Iterator<Item = LivenessReport> + Clone) -> Option<Duration> {
     // Who has just been started cannot tell, but others may.
-    let listened = watches.clone().map(|watch| watch.listened).max()?;
-    let heard = watches.filter_map(|watch| watch.heard).min();
-    let silent = heard.map_or(listened, |heard| heard.min(listened));
+    let observed_for = reports.clone().map(|watch| watch.observed_for).max()?;
+    let last_seen = reports.filter_map(|watch| watch.last_seen).min();
+    let silent = last_seen.map_or(observed_for, |last_seen| last_seen.min(observed_for));
     GONE_AFTER
         .checked_sub(silent)
         .filter(|left| !left.is_zero())
@@ -58,12 +59,12 @@ mod tests {
 
     #[test]
     fn a_node_is_gone_once_somebody_has_long_listened_and_nobody_has_heard_it() {
-        let left = |watches: &[(u64, Option<u64>)]| {
-            let watch = |(listened, heard): &(u64, Option<u64>)| Watch {
-                listened: Duration::from_secs(*listened),
-                heard: heard.map(Duration::from_secs),
+        let left = |reports: &[(u64, Option<u64>)]| {
+            let watch = |(observed_for, last_seen): &(u64, Option<u64>)| LivenessReport {
+                observed_for: Duration::from_secs(*observed_for),
+                last_seen: last_seen.map(Duration::from_secs),
             };
-            left_to_wait(watches.iter().map(watch)).map(|left| left.as_secs())
+            remaining_wait(reports.iter().map(watch)).map(|left| left.as_secs())
         };
         assert_eq!(left(&[(900, Some(1))]), Some(9), "it is started anew");
         assert_eq!(

@@ -10,53 +10,53 @@ use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{Batch, ShardId};
 
-use crate::world::watch;
+use crate::runtime::watch;
 
 /// No entry.
 const NONE: u64 = u64::MAX;
 
 /// The news of all shards. The actor's task notes and tells; readers ask.
 #[derive(Default)]
-pub struct FlowNews([ShardNews; SHARDS as usize]);
+pub struct FlowNotifier([ShardState; SHARDS as usize]);
 
-struct ShardNews {
+struct ShardState {
     /// No applied entry after this one has flows of the shard.
     last: AtomicU64,
     /// The first entry that was noted and not told of yet.
-    untold: AtomicU64,
+    first_unnotified: AtomicU64,
     /// Whoever waits. It is used for one word, so that a late reader does not hear a later one.
     waiting: Mutex<Option<watch::Sender<u64>>>,
 }
 
-impl Default for ShardNews {
+impl Default for ShardState {
     fn default() -> Self {
-        ShardNews {
+        ShardState {
             last: AtomicU64::new(0),
-            untold: AtomicU64::new(NONE),
+            first_unnotified: AtomicU64::new(NONE),
             waiting: Mutex::default(),
         }
     }
 }
 
-impl FlowNews {
+impl FlowNotifier {
     /// Notes the encoded batch at `index`.
-    pub fn note_batch(&self, index: u64, bytes: &[u8]) {
+    pub fn record_batch(&self, index: u64, bytes: &[u8]) {
         let shards = Batch::places_in(bytes).filter_map(|place| self.0.get(place.index()));
-        shards.for_each(|shard| shard.note(index, index));
+        shards.for_each(|shard| shard.record(index, index));
     }
 
     /// Notes that any entry up to `index` may have flows of any shard: a snapshot has come.
-    pub fn note_all(&self, index: u64) {
-        self.0.iter().for_each(|shard| shard.note(0, index));
+    pub fn record_all(&self, index: u64) {
+        self.0.iter().for_each(|shard| shard.record(0, index));
     }
 
     /// Wakes the readers of the shards for which something was noted.
-    pub fn tell(&self) {
+    pub fn notify(&self) {
         for shard in &self.0 {
-            if shard.untold.load(Ordering::Relaxed) == NONE {
+            if shard.first_unnotified.load(Ordering::Relaxed) == NONE {
                 continue;
             }
-            let first = shard.untold.swap(NONE, Ordering::Relaxed);
+            let first = shard.first_unnotified.swap(NONE, Ordering::Relaxed);
             let waiting = shard.lock().take();
             // Its readers may have left.
             let _ = waiting.map(|waiting| waiting.send(first));
@@ -77,10 +77,10 @@ impl FlowNews {
     }
 }
 
-impl ShardNews {
-    fn note(&self, first: u64, last: u64) {
+impl ShardState {
+    fn record(&self, first: u64, last: u64) {
         self.last.fetch_max(last, Ordering::Release);
-        self.untold.fetch_min(first, Ordering::Relaxed);
+        self.first_unnotified.fetch_min(first, Ordering::Relaxed);
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<watch::Sender<u64>>> {

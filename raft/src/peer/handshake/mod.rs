@@ -25,7 +25,7 @@ use super::frame::{FrameWriter, read_frame};
 use super::{Lane, Stream};
 
 pub use credentials::Credentials;
-pub(crate) use credentials::{protocol_of, removal_of};
+pub(crate) use credentials::{protocol_of, removal_message};
 
 /// The protocols between nodes that this program speaks.
 pub const PROTOCOLS: RangeInclusive<u16> = protocol::OLDEST..=protocol::NEWEST;
@@ -37,11 +37,11 @@ const _: () = assert!(FORMAT_VERSION == protocol::NEWEST as u64);
 const MAGIC: [u8; 5] = *b"QIANG";
 
 /// Bytes of a handshake at most: names are short.
-pub(super) const HELLO_BYTES_MAX: usize = 4096;
+pub(super) const HANDSHAKE_BYTES_MAX: usize = 4096;
 
 /// Who a node is to its peers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identified {
+pub struct PeerIdentity {
     /// The cluster; empty for a node that asks to learn it.
     pub cluster_id: String,
     /// Which life of the cluster.
@@ -52,12 +52,12 @@ pub struct Identified {
 
 /// What the dialling side says first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hello {
+pub struct HandshakeRequest {
     magic: [u8; 5],
     /// The protocol that it speaks; once it is welcome, that of the connection.
     pub protocol: u16,
     /// Who it is.
-    pub who: Identified,
+    pub identity: PeerIdentity,
     /// Whom it wants; `None` for whoever is there.
     pub to: Option<u64>,
     /// What for.
@@ -66,59 +66,59 @@ pub struct Hello {
 
 /// What the accepting side says to that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Welcome {
+pub enum HandshakeResponse {
     /// Go on.
-    Yes(Identified),
+    Accepted(PeerIdentity),
     /// Not with you, for this reason.
-    No {
+    Rejected {
         /// Why, for people.
         reason: String,
         /// If this is for good, why.
-        out: Option<Out>,
+        exclusion: Option<Exclusion>,
     },
 }
 
 /// Why a node is out of the cluster for good.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Out {
+pub enum Exclusion {
     /// The cluster lives on in this incarnation, in which the node has no part.
-    OutlivedBy(u64),
+    SupersededBy(u64),
     /// It was removed.
     Removed,
 }
 
-impl Hello {
+impl HandshakeRequest {
     /// Whether a node of a cluster calls one that it knows. Others only ask who is there, and may
     /// do so in a protocol that nobody speaks yet.
-    pub(super) fn is_of_a_link(&self) -> bool {
-        self.to.is_some() && !self.who.cluster_id.is_empty()
+    pub(super) fn is_member_connection(&self) -> bool {
+        self.to.is_some() && !self.identity.cluster_id.is_empty()
     }
 }
 
 /// Introduces this node to whom it has dialled: who that is, and the protocol of the connection.
-pub async fn introduce(
+pub async fn send_handshake(
     stream: &mut dyn Stream,
     credentials: &Credentials,
     to: Option<u64>,
     lane: Lane,
-) -> io::Result<(Identified, u16)> {
-    let hello = Hello {
+) -> io::Result<(PeerIdentity, u16)> {
+    let request = HandshakeRequest {
         magic: MAGIC,
-        protocol: credentials.spoken_protocol(),
-        who: credentials.who(),
+        protocol: credentials.active_protocol(),
+        identity: credentials.identity(),
         to,
         lane,
     };
-    send(stream, &hello, credentials.newest_protocol()).await?;
+    send(stream, &request, credentials.newest_protocol()).await?;
     match receive(stream).await? {
-        Some((Welcome::Yes(who), agreed)) => {
-            let agreed = agreed.max(hello.protocol);
-            credentials.speak(agreed).await?;
-            Ok((who, agreed))
+        Some((HandshakeResponse::Accepted(identity), agreed)) => {
+            let agreed = agreed.max(request.protocol);
+            credentials.upgrade_protocol(agreed).await?;
+            Ok((identity, agreed))
         }
-        Some((Welcome::No { reason, out }, _)) => {
-            if let Some(out) = out {
-                credentials.set_out(out, &reason);
+        Some((HandshakeResponse::Rejected { reason, exclusion }, _)) => {
+            if let Some(exclusion) = exclusion {
+                credentials.set_exclusion(exclusion, &reason);
             }
             Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
         }
@@ -128,47 +128,50 @@ pub async fn introduce(
 
 /// Takes the introduction of whoever has dialled; `None` if it hung up without a
 /// word, as a probe of the port does.
-pub async fn receive_introduction(
+pub async fn receive_handshake(
     stream: &mut dyn Stream,
     credentials: &Credentials,
-) -> io::Result<Option<Hello>> {
-    let Some((mut hello, knows)) = receive::<Hello>(stream).await? else {
+) -> io::Result<Option<HandshakeRequest>> {
+    let Some((mut request, knows)) = receive::<HandshakeRequest>(stream).await? else {
         return Ok(None);
     };
-    if hello.magic != MAGIC {
+    if request.magic != MAGIC {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
             "what was said is no handshake",
         ));
     }
-    let knows = knows.max(hello.protocol);
-    let answer = credentials.answer(&hello, knows);
-    if hello.is_of_a_link() && matches!(answer, Welcome::Yes(_)) {
-        credentials.speak(hello.protocol).await?;
+    let knows = knows.max(request.protocol);
+    let answer = credentials.respond_to(&request, knows);
+    if request.is_member_connection() && matches!(answer, HandshakeResponse::Accepted(_)) {
+        credentials.upgrade_protocol(request.protocol).await?;
         // Where a later one has come to be spoken meanwhile, the connection is over at once.
-        hello.protocol = credentials.spoken_protocol().min(knows);
+        request.protocol = credentials.active_protocol().min(knows);
     }
-    let own = credentials.who();
-    if hello.who.cluster_id == own.cluster_id
-        && hello.who.incarnation > own.incarnation
-        && hello.lane != Lane::Recovery
+    let own = credentials.identity();
+    if request.identity.cluster_id == own.cluster_id
+        && request.identity.incarnation > own.incarnation
+        && request.lane != Lane::Recovery
     {
         let heard = format!(
             "node {} lives in incarnation {} of the cluster, this one in {}",
-            node_number(hello.who.node_id),
-            hello.who.incarnation,
+            node_number(request.identity.node_id),
+            request.identity.incarnation,
             own.incarnation
         );
-        credentials.set_out(Out::OutlivedBy(hello.who.incarnation), &heard);
+        credentials.set_exclusion(
+            Exclusion::SupersededBy(request.identity.incarnation),
+            &heard,
+        );
     }
-    send(stream, &answer, hello.protocol).await?;
+    send(stream, &answer, request.protocol).await?;
     match answer {
-        Welcome::Yes(_) => Ok(Some(hello)),
-        Welcome::No { reason, .. } => Err(io::Error::new(
+        HandshakeResponse::Accepted(_) => Ok(Some(request)),
+        HandshakeResponse::Rejected { reason, .. } => Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
             format!(
                 "node {} was turned away: {reason}",
-                node_number(hello.who.node_id)
+                node_number(request.identity.node_id)
             ),
         )),
     }
@@ -190,7 +193,7 @@ async fn receive<T: serde::de::DeserializeOwned>(
     mut stream: &mut dyn Stream,
 ) -> io::Result<Option<(T, u16)>> {
     let mut said = None;
-    let more = read_frame(&mut stream, HELLO_BYTES_MAX, |message| {
+    let more = read_frame(&mut stream, HANDSHAKE_BYTES_MAX, |message| {
         said = Some(message);
     })
     .await?;
@@ -199,7 +202,7 @@ async fn receive<T: serde::de::DeserializeOwned>(
     }
     let said =
         said.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "an empty handshake"))?;
-    let what = codec::decode_within::<HELLO_BYTES_MAX, T>(&said.payload).map_err(|error| {
+    let what = codec::decode_within::<HANDSHAKE_BYTES_MAX, T>(&said.payload).map_err(|error| {
         io::Error::new(
             io::ErrorKind::InvalidData,
             format!("what was said is no handshake: {error}"),

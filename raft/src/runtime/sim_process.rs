@@ -14,12 +14,12 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 
 tokio::task_local! {
-    static PRESENT: Life;
+    static CURRENT: SimProcess;
 }
 
 /// One simulated process. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Life(Arc<Inner>);
+pub struct SimProcess(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -29,10 +29,10 @@ struct Inner {
     /// Tasks that were to run while the process stood still.
     waiting: Mutex<Vec<Waker>>,
     /// When it last went on.
-    went_on: Mutex<Option<Instant>>,
+    resumed_at: Mutex<Option<Instant>>,
 }
 
-impl Life {
+impl SimProcess {
     /// Spawns the process's first task, or one that comes to it from outside.
     pub fn spawn<F>(&self, future: F) -> JoinHandle<F::Output>
     where
@@ -43,9 +43,9 @@ impl Life {
     }
 
     fn spawn_boxed<T: Send + 'static>(&self, future: Boxed<T>) -> JoinHandle<T> {
-        let lived = Lived {
-            life: self.clone(),
-            future: Box::pin(PRESENT.scope(self.clone(), future)),
+        let lived = ProcessTask {
+            process: self.clone(),
+            future: Box::pin(CURRENT.scope(self.clone(), future)),
         };
         let task = tokio::spawn(lived);
         if self.0.dead.load(Ordering::Acquire) {
@@ -66,7 +66,7 @@ impl Life {
         for task in lock(&self.0.tasks).drain(..) {
             task.abort();
         }
-        self.go_on();
+        self.resume();
     }
 
     /// Has every task stand still.
@@ -75,16 +75,16 @@ impl Life {
     }
 
     /// Ends a pause.
-    pub fn go_on(&self) {
+    pub fn resume(&self) {
         self.0.paused.store(false, Ordering::Release);
-        *lock(&self.0.went_on) = Some(Instant::now());
+        *lock(&self.0.resumed_at) = Some(Instant::now());
         let waiting = std::mem::take(&mut *lock(&self.0.waiting));
         waiting.into_iter().for_each(Waker::wake);
     }
 
     /// When its last pause ended, if it ever stood still.
-    pub(super) fn went_on_at(&self) -> Option<Instant> {
-        *lock(&self.0.went_on)
+    pub(super) fn last_resumed_at(&self) -> Option<Instant> {
+        *lock(&self.0.resumed_at)
     }
 
     /// Whether it was not killed.
@@ -98,8 +98,8 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 /// The process that this task belongs to, in a simulation.
-pub(super) fn present() -> Option<Life> {
-    PRESENT.try_with(Life::clone).ok()
+pub(super) fn current() -> Option<SimProcess> {
+    CURRENT.try_with(SimProcess::clone).ok()
 }
 
 /// A task as it is spawned. In a box, so that tokio's part is compiled once for each output and
@@ -113,24 +113,24 @@ where
     F::Output: Send + 'static,
 {
     let future: Boxed<F::Output> = Box::pin(future);
-    match PRESENT.try_with(Life::clone) {
-        Ok(life) => life.spawn_boxed(future),
+    match CURRENT.try_with(SimProcess::clone) {
+        Ok(process) => process.spawn_boxed(future),
         Err(_) => tokio::spawn(future),
     }
 }
 
 /// A task that runs only while its process does.
-struct Lived<T> {
-    life: Life,
+struct ProcessTask<T> {
+    process: SimProcess,
     future: Boxed<T>,
 }
 
-impl<T> Future for Lived<T> {
+impl<T> Future for ProcessTask<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        if self.life.0.paused.load(Ordering::Acquire) {
-            lock(&self.life.0.waiting).push(context.waker().clone());
+        if self.process.0.paused.load(Ordering::Acquire) {
+            lock(&self.process.0.waiting).push(context.waker().clone());
             return Poll::Pending;
         }
         self.future.as_mut().poll(context)

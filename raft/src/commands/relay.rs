@@ -12,79 +12,79 @@ use futures::stream::FuturesUnordered;
 use qiang_engine::{Command, codec};
 use tokio::time::Instant;
 
-use crate::commands::forward::{ForwardAnswer, Forwarded, PASS_ON};
+use crate::commands::forward::{ForwardResponse, Forwarded, RELAY_FLAG};
 use crate::group::groups::Groups;
 use crate::peer::Lane;
-use crate::peer::rpc::{self, Kind};
-use crate::world::spawn;
+use crate::peer::rpc::{self, MessageKind};
+use crate::runtime::spawn;
 
 /// How long it is believed that a node reaches the leader, or that none does.
-const BELIEVED_FOR: Duration = Duration::from_millis(500);
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a node may take to say whom it follows.
-const ANSWERS_WITHIN: Duration = Duration::from_millis(300);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Who else reaches the leader. Clones share it.
 #[derive(Clone, Default)]
-pub struct Detour(Arc<Search>);
+pub struct Relay(Arc<RelayState>);
 
 #[derive(Default)]
-struct Search {
+struct RelayState {
     /// A node that does; 0 for none.
-    through: AtomicU64,
-    looked_at: Mutex<Option<Instant>>,
+    node: AtomicU64,
+    probed_at: Mutex<Option<Instant>>,
 }
 
-impl Detour {
+impl Relay {
     /// A node that reaches the leader, if one was needed and found.
-    pub fn known(&self) -> Option<u64> {
-        let node = self.0.through.load(Ordering::Relaxed);
+    pub fn current(&self) -> Option<u64> {
+        let node = self.0.node.load(Ordering::Relaxed);
         (node != 0).then_some(node)
     }
 
     /// None is needed any more.
-    pub fn forget(&self) {
-        self.0.through.store(0, Ordering::Relaxed);
+    pub fn clear(&self) {
+        self.0.node.store(0, Ordering::Relaxed);
     }
 
     /// A node that reaches the leader, as far as is known. What is known is soon looked for anew.
-    pub fn through(&self, groups: &Arc<Groups>) -> Option<u64> {
-        let looked_at = self.0.looked_at.lock();
-        let mut looked_at = looked_at.unwrap_or_else(PoisonError::into_inner);
-        if looked_at.is_none_or(|at| at.elapsed() >= BELIEVED_FOR) {
-            *looked_at = Some(Instant::now());
+    pub fn find(&self, groups: &Arc<Groups>) -> Option<u64> {
+        let probed_at = self.0.probed_at.lock();
+        let mut probed_at = probed_at.unwrap_or_else(PoisonError::into_inner);
+        if probed_at.is_none_or(|at| at.elapsed() >= PROBE_INTERVAL) {
+            *probed_at = Some(Instant::now());
             let (known, groups) = (self.0.clone(), groups.clone());
             spawn(async move {
-                let found = look(&groups).await.unwrap_or(0);
-                known.through.store(found, Ordering::Relaxed);
+                let found = probe(&groups).await.unwrap_or(0);
+                known.node.store(found, Ordering::Relaxed);
             });
         }
-        self.known()
+        self.current()
     }
 }
 
 /// The first of the other nodes that says who leads. It is asked to pass on nothing.
-async fn look(groups: &Groups) -> Option<u64> {
+async fn probe(groups: &Groups) -> Option<u64> {
     let cluster = groups.meta_state.borrow().cluster.clone();
     let others = cluster.nodes.keys().copied();
     let others = others.filter(|id| *id != groups.node_id);
     let nothing: Forwarded<&[Command]> = Forwarded {
-        shard: PASS_ON,
+        shard: RELAY_FLAG,
         commands: &[],
     };
     let nothing = codec::encode(&nothing);
-    let asked = others.map(|id| {
-        let kind = Kind::Forward as u8;
+    let probes = others.map(|id| {
+        let kind = MessageKind::Forward as u8;
         let call = groups.peers.call(id, Lane::Forward, kind, &nothing);
         async move {
-            match rpc::answer(call.within(ANSWERS_WITHIN).await).ok()? {
-                ForwardAnswer::Elsewhere { leader: Some(_) } => Some(id),
+            match rpc::decode_response(call.with_timeout(PROBE_TIMEOUT).await).ok()? {
+                ForwardResponse::NotLeader { leader: Some(_) } => Some(id),
                 _ => None,
             }
         }
     });
-    let mut asked: FuturesUnordered<_> = asked.collect();
-    while let Some(answer) = asked.next().await {
+    let mut probes: FuturesUnordered<_> = probes.collect();
+    while let Some(answer) = probes.next().await {
         if answer.is_some() {
             return answer;
         }

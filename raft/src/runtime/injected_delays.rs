@@ -9,62 +9,62 @@ use std::time::Duration;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
-use super::life::{Life, present};
+use super::sim_process::{SimProcess, current};
 use super::{Random, is_simulated, random_below};
 
 /// Spells of lateness come after so many milliseconds at most, and last so
 /// many at most: a fifth of the time.
-const BETWEEN_SPELLS_MS_MAX: u64 = 800;
-const SPELL_MS_MAX: u64 = 200;
+const PERIOD_GAP_MS_MAX: u64 = 800;
+const PERIOD_MS_MAX: u64 = 200;
 
 /// How long the threads of a process that stood still come back one by one.
-const COMING_BACK: Duration = Duration::from_millis(100);
+const RESUME_WINDOW: Duration = Duration::from_millis(100);
 
 /// In a spell a thread is late once in so many times, and so late at most: long beside a commit.
-const LATE_ONE_IN: u32 = 3;
-const LATE_MAX: Duration = Duration::from_millis(60);
+const DELAY_ONE_IN: u32 = 3;
+const DELAY_MAX: Duration = Duration::from_millis(60);
 
 /// How long an actor is held up at most while its node leads without a lease: long
 /// enough for the lease to come back.
-const HELD_UP_MAX: Duration = Duration::from_millis(150);
+const STALL_MAX: Duration = Duration::from_millis(150);
 
 /// When one thread is late, in a simulation.
-pub(super) struct Lateness {
+pub(super) struct ThreadDelay {
     /// When it begins to be late, and when it no longer is.
-    spell: (Instant, Instant),
+    period: (Instant, Instant),
     /// Its process, if it is known.
-    life: Option<Life>,
+    process: Option<SimProcess>,
 }
 
-impl Lateness {
+impl ThreadDelay {
     /// That of a thread of this task's process; `None` outside a simulation.
     pub fn new() -> Option<Self> {
-        is_simulated().then(|| Lateness {
-            spell: spell_after(Instant::now()),
-            life: present(),
+        is_simulated().then(|| ThreadDelay {
+            period: period_after(Instant::now()),
+            process: current(),
         })
     }
 
     /// How late it is this time.
     pub fn draw(&mut self) -> Duration {
         let now = Instant::now();
-        if self.spell.1 <= now {
-            self.spell = spell_after(now);
+        if self.period.1 <= now {
+            self.period = period_after(now);
         }
-        let went_on = self.life.as_ref().and_then(Life::went_on_at);
-        let comes_back = went_on.is_some_and(|at| now < at + COMING_BACK);
-        let in_spell = self.spell.0 <= now || comes_back;
-        if in_spell && Random.random_range(0..LATE_ONE_IN) == 0 {
-            random_below(LATE_MAX)
+        let resumed_at = self.process.as_ref().and_then(SimProcess::last_resumed_at);
+        let comes_back = resumed_at.is_some_and(|at| now < at + RESUME_WINDOW);
+        let in_period = self.period.0 <= now || comes_back;
+        if in_period && Random.random_range(0..DELAY_ONE_IN) == 0 {
+            random_below(DELAY_MAX)
         } else {
             Duration::ZERO
         }
     }
 }
 
-fn spell_after(now: Instant) -> (Instant, Instant) {
-    let begins = now + Duration::from_millis(Random.random_range(0..BETWEEN_SPELLS_MS_MAX));
-    let lasts = Duration::from_millis(Random.random_range(0..SPELL_MS_MAX));
+fn period_after(now: Instant) -> (Instant, Instant) {
+    let begins = now + Duration::from_millis(Random.random_range(0..PERIOD_GAP_MS_MAX));
+    let lasts = Duration::from_millis(Random.random_range(0..PERIOD_MS_MAX));
     (begins, begins + lasts)
 }
 
@@ -72,17 +72,17 @@ fn spell_after(now: Instant) -> (Instant, Instant) {
 /// log and deciding and between deciding and acting; and before deciding every other
 /// time while its node leads without a lease, since a proposal may be refused then
 /// while the next is decided on top of it.
-pub(crate) struct HoldUps {
+pub(crate) struct InjectedDelays {
     /// Absent outside a simulation.
-    lateness: Option<Lateness>,
+    delay: Option<ThreadDelay>,
     /// How long the next hold-up before deciding lasts.
     next: Duration,
 }
 
-impl HoldUps {
+impl InjectedDelays {
     pub fn new() -> Self {
-        HoldUps {
-            lateness: Lateness::new(),
+        InjectedDelays {
+            delay: ThreadDelay::new(),
             next: Duration::ZERO,
         }
     }
@@ -91,11 +91,11 @@ impl HoldUps {
     /// decided together. Not where a hold-up is next: that thread was quick, and has heard before
     /// anybody took what it proposed.
     pub async fn end_round(&mut self, in_doubt: impl FnOnce() -> bool) {
-        if let Some(lateness) = &mut self.lateness {
+        if let Some(delay) = &mut self.delay {
             self.next = if in_doubt() && Random.random_range(0..2) == 0 {
-                random_below(HELD_UP_MAX)
+                random_below(STALL_MAX)
             } else {
-                lateness.draw()
+                delay.draw()
             };
         }
         if self.next.is_zero() {
@@ -105,18 +105,18 @@ impl HoldUps {
 
     /// Within a round, between hearing and deciding.
     pub async fn before_deciding(&mut self) {
-        pass(std::mem::take(&mut self.next)).await;
+        wait_for(std::mem::take(&mut self.next)).await;
     }
 
     /// Within a round, between deciding and saying what came of it.
     pub async fn before_acting(&mut self) {
-        if let Some(lateness) = &mut self.lateness {
-            pass(lateness.draw()).await;
+        if let Some(delay) = &mut self.delay {
+            wait_for(delay.draw()).await;
         }
     }
 }
 
-async fn pass(held_up: Duration) {
+async fn wait_for(held_up: Duration) {
     if !held_up.is_zero() {
         sleep(held_up).await;
     }

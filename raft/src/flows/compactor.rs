@@ -15,8 +15,8 @@ use qiang_storage::{GroupId, SnapshotDir, SnapshotInfo, Store};
 use tokio::time::Instant;
 
 use crate::clock::agreed_time::AgreedTime;
-use crate::clock::steady_time::Timekeeper;
-use crate::flows::retention::{Age, FlowRetention};
+use crate::clock::steady_time::SteadyTimeUpdater;
+use crate::flows::retention::{Cutoff, FlowRetention};
 use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
 use crate::lease::leadership::Leadership;
@@ -25,8 +25,8 @@ use crate::log::group_id::{GROUPS, SALES};
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, TypeConfig};
 use crate::options::PolicyCell;
+use crate::runtime::{blocking, spawn};
 use crate::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
-use crate::world::{blocking, spawn};
 
 /// How often the keeper looks at all groups.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -42,13 +42,13 @@ const SNAPSHOT_BYTES_PER_ENTRY: u64 = 512;
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// Bytes of the disk that stay free for the log while a snapshot is written, or received.
-pub const ROOM_FOR_THE_LOG: u64 = 64 << 20;
+pub const LOG_RESERVE_BYTES: u64 = 64 << 20;
 
 /// The pause between two looks whether a snapshot is made.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// When Raft is told once more of a snapshot that it has not taken over.
-const TELL_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RENOTIFY_AFTER: Duration = Duration::from_secs(1);
 
 /// How long Raft may take to hear of a snapshot before the keeper goes on to the next group.
 const SNAPSHOT_WAIT: Duration = Duration::from_mins(1);
@@ -57,15 +57,15 @@ const SNAPSHOT_WAIT: Duration = Duration::from_mins(1);
 const REPLAYS_MAX: u32 = 3;
 
 /// Why a group has no new snapshot.
-struct Failure {
+struct SnapshotFailure {
     at: Instant,
     /// Times in a row that its log did not give its state.
     replays: u32,
 }
 
-impl Failure {
+impl SnapshotFailure {
     fn after(replays: u32, error: &BuildError) -> Self {
-        Failure {
+        SnapshotFailure {
             at: Instant::now(),
             replays: match error {
                 BuildError::Replay(_) => replays + 1,
@@ -76,20 +76,21 @@ impl Failure {
 }
 
 /// Looks after a node's groups until the task is dropped.
-pub async fn run_keeper(
+pub async fn run_compactor(
     groups: Arc<Groups>,
     snapshot_entries: u64,
     policy: PolicyCell,
     clock: AgreedTime,
-    mut timekeeper: Timekeeper,
+    mut time_updater: SteadyTimeUpdater,
 ) {
-    let mut failures: BTreeMap<GroupId, Failure> = BTreeMap::new();
+    let mut failures: BTreeMap<GroupId, SnapshotFailure> = BTreeMap::new();
     let mut old: BTreeMap<GroupId, FlowRetention> = BTreeMap::new();
     loop {
-        timekeeper.look(clock.now()).await;
+        time_updater.update(clock.now()).await;
         tokio::time::sleep(ROUND_INTERVAL).await;
         for group in GROUPS {
-            let runs = |raft: &GroupRaft| raft.look(|metrics| metrics.running_state.is_ok());
+            let runs =
+                |raft: &GroupRaft| raft.with_metrics(|metrics| metrics.running_state.is_ok());
             let Some(raft) = groups.raft(group).filter(runs) else {
                 continue;
             };
@@ -98,13 +99,13 @@ pub async fn run_keeper(
                 let replays = before.map_or(0, |before| before.replays);
                 let mut made = snapshot_if_due(&groups, group, &raft, snapshot_entries).await;
                 if let Some(old) = old.get(&group).filter(|_| group == SALES && made.is_ok()) {
-                    made = let_go(&groups, &raft, old.end()).await;
+                    made = release_old_entries(&groups, &raft, old.end()).await;
                 }
                 match made {
                     Ok(()) => drop(failures.remove(&group)),
                     Err(error) => {
                         tracing::warn!(group = group.0, %error, "a snapshot was not made");
-                        let failure = Failure::after(replays, &error);
+                        let failure = SnapshotFailure::after(replays, &error);
                         if failure.replays == REPLAYS_MAX {
                             stop(&groups, group, &raft, &error.to_string()).await;
                         }
@@ -116,14 +117,14 @@ pub async fn run_keeper(
         for group in flow_groups(&groups.store) {
             let now = clock.now();
             let retention_ms = policy.get().flow_retention_ms;
-            let before = timekeeper.time().before(now, retention_ms);
-            let age = Age {
+            let before = time_updater.time().before(now, retention_ms);
+            let age = Cutoff {
                 retention_ms,
                 before,
                 now,
             };
             let known = old.remove(&group).unwrap_or_default();
-            let known = forget_flows(&groups, group, known, age).await;
+            let known = delete_expired_flows(&groups, group, known, age).await;
             old.insert(group, known);
         }
     }
@@ -139,11 +140,11 @@ async fn snapshot_if_due(
     let reached = |metrics: &openraft::RaftMetrics<TypeConfig>| {
         (index(metrics.last_applied), index(metrics.snapshot))
     };
-    let (applied, snapshot) = raft.look(reached);
-    let grown = grown(groups, group);
+    let (applied, snapshot) = raft.with_metrics(reached);
+    let grown = bytes_since_snapshot(groups, group);
     let newest = newest(&groups.store.snapshots(group));
     let newest_bytes = newest.as_ref().map_or(0, |newest| newest.bytes);
-    let due = Due::after(newest_bytes, snapshot_entries);
+    let due = SnapshotThreshold::after(newest_bytes, snapshot_entries);
     // The one that Raft counts on was damaged, and is set aside.
     let is_lost = newest.map_or(0, |newest| newest.index) < snapshot;
     let is_due = applied >= snapshot + due.entries
@@ -158,7 +159,11 @@ async fn snapshot_if_due(
 
 /// Does what it takes for the old entries of the sales, those before `end`, to be deleted: two
 /// snapshots must hold them, and Raft must have purged them.
-async fn let_go(groups: &Groups, raft: &GroupRaft, end: u64) -> Result<(), BuildError> {
+async fn release_old_entries(
+    groups: &Groups,
+    raft: &GroupRaft,
+    end: u64,
+) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
     // What went while there was a single snapshot still asks for a second.
     let end = end.max(groups.shards.deleted().end());
@@ -167,13 +172,14 @@ async fn let_go(groups: &Groups, raft: &GroupRaft, end: u64) -> Result<(), Build
     };
     let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
     let (applied, snapshot, purged) = raft
-        .look(|metrics| [metrics.last_applied, metrics.snapshot, metrics.purged].map(index))
+        .with_metrics(|metrics| [metrics.last_applied, metrics.snapshot, metrics.purged].map(index))
         .into();
     let kept = groups.store.snapshots(SALES).list();
     let kept = kept.map_err(|error| fail(error.to_string()))?;
     let is_held = matches!(&kept[..], [oldest, _, ..] if oldest.index.min(snapshot) >= last_old);
     if !is_held && applied > snapshot.max(last_old) {
-        let bytes = kept.last().map_or(0, |newest| newest.bytes) + grown(groups, SALES);
+        let bytes =
+            kept.last().map_or(0, |newest| newest.bytes) + bytes_since_snapshot(groups, SALES);
         if snapshot < last_old {
             let log = groups.store.log(SALES);
             let log = LogStore::new(log.map_err(|error| fail(error.to_string()))?);
@@ -186,7 +192,7 @@ async fn let_go(groups: &Groups, raft: &GroupRaft, end: u64) -> Result<(), Build
         }
         make_snapshot(groups, SALES, raft, bytes).await?;
     } else if !is_held {
-        go_on(groups, raft);
+        write_blank_if_idle(groups, raft);
         // The last entry is old itself, so the leader goes on, whoever that is.
         if applied <= last_old {
             return Ok(());
@@ -201,13 +207,13 @@ async fn let_go(groups: &Groups, raft: &GroupRaft, end: u64) -> Result<(), Build
 
 /// Has a leader whose log stands still write a blank entry: two snapshots need two entries to end
 /// at, on every node.
-fn go_on(groups: &Groups, raft: &GroupRaft) {
-    let stands_still = raft.look(|metrics| {
+fn write_blank_if_idle(groups: &Groups, raft: &GroupRaft) {
+    let is_idle = raft.with_metrics(|metrics| {
         metrics.last_log_index == metrics.last_applied.map(|applied| applied.index)
     });
     let is_paused = groups.shards.paused.load(Ordering::Acquire);
-    let leads = raft.look(|metrics| Leadership(metrics).is_caught_up());
-    if stands_still && leads && !is_paused {
+    let leads = raft.with_metrics(|metrics| Leadership(metrics).is_caught_up());
+    if is_idle && leads && !is_paused {
         let raft = raft.clone();
         spawn(async move {
             if let Err(error) = raft.write_blank().await {
@@ -218,8 +224,8 @@ fn go_on(groups: &Groups, raft: &GroupRaft) {
 }
 
 /// Bytes of log since a group's last snapshot.
-fn grown(groups: &Groups, group: GroupId) -> u64 {
-    groups.shards_of(group).map_or(0, |shards| {
+fn bytes_since_snapshot(groups: &Groups, group: GroupId) -> u64 {
+    groups.shard_group(group).map_or(0, |shards| {
         let log_bytes = shards.log_bytes.load(Ordering::Relaxed);
         log_bytes.saturating_sub(shards.snapshot_bytes.load(Ordering::Relaxed))
     })
@@ -243,7 +249,7 @@ async fn write_snapshot(
 ) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
     // It must not take from the log what that needs to go on.
-    let needed = bytes + ROOM_FOR_THE_LOG;
+    let needed = bytes + LOG_RESERVE_BYTES;
     let free = groups.store.disk_free_bytes().unwrap_or(u64::MAX);
     if free < needed {
         return Err(fail(format!(
@@ -272,24 +278,24 @@ pub async fn make_snapshot(
     bytes: u64,
 ) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
-    let shards = groups.shards_of(group);
+    let shards = groups.shard_group(group);
     let log_bytes = shards.map_or(0, |shards| shards.log_bytes.load(Ordering::Relaxed));
-    let applied = raft.look(|metrics| metrics.last_applied);
+    let applied = raft.with_metrics(|metrics| metrics.last_applied);
     write_snapshot(groups, group, applied, bytes).await?;
     let told = raft.trigger().snapshot().await;
     told.map_err(|error| fail(error.to_string()))?;
     let mut told_at = Instant::now();
     let until = told_at + SNAPSHOT_WAIT;
-    while raft.look(|metrics| metrics.snapshot < applied) {
+    while raft.with_metrics(|metrics| metrics.snapshot < applied) {
         if let Some(fault) = raft.fault() {
             return Err(fail(fault));
         }
         if Instant::now() >= until {
             return Err(fail(format!("it took longer than {SNAPSHOT_WAIT:?}")));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         // Raft does not listen while it takes over the one before.
-        if told_at.elapsed() > TELL_AGAIN_AFTER {
+        if told_at.elapsed() > RENOTIFY_AFTER {
             told_at = Instant::now();
             let told = raft.trigger().snapshot().await;
             told.map_err(|error| fail(error.to_string()))?;
@@ -304,11 +310,11 @@ pub async fn make_snapshot(
 /// Stops a group on this node, loudly: its log does not give the state that it has in memory, and
 /// would give none after a restart.
 async fn stop(groups: &Groups, group: GroupId, raft: &GroupRaft, why: &str) {
-    if raft.look(|metrics| metrics.running_state.is_err()) {
+    if raft.with_metrics(|metrics| metrics.running_state.is_err()) {
         return;
     }
     tracing::error!(group = group.0, why, "a group stopped: its log is damaged");
-    if let Some(shard) = groups.shards_of(group) {
+    if let Some(shard) = groups.shard_group(group) {
         shard.set_stopped(Some(why.to_owned()));
     }
     // It may have stopped meanwhile, for a fault.
@@ -317,18 +323,18 @@ async fn stop(groups: &Groups, group: GroupId, raft: &GroupRaft, why: &str) {
 
 /// What a log has to grow by before its next snapshot is due, whichever comes first.
 #[derive(Debug, PartialEq, Eq)]
-struct Due {
+struct SnapshotThreshold {
     bytes: u64,
     entries: u64,
 }
 
-impl Due {
+impl SnapshotThreshold {
     /// After a snapshot of so many bytes. As many bytes again, so that snapshots at most
     /// double what is written, and a start replays at most about as much as it loads; and as
     /// many entries as are replayed while that is loaded, so that few small ones do not have a
     /// large state written over and over.
     fn after(snapshot_bytes: u64, snapshot_entries: u64) -> Self {
-        Due {
+        SnapshotThreshold {
             bytes: snapshot_bytes.max(SNAPSHOT_LOG_BYTES_MIN),
             entries: snapshot_entries.max(snapshot_bytes / SNAPSHOT_BYTES_PER_ENTRY),
         }
@@ -341,15 +347,15 @@ fn newest(snapshots: &SnapshotDir) -> Option<SnapshotInfo> {
 }
 
 /// Deletes what is old in a group's log and may go.
-async fn forget_flows(
+async fn delete_expired_flows(
     groups: &Arc<Groups>,
     id: GroupId,
     mut retention: FlowRetention,
-    age: Age,
+    age: Cutoff,
 ) -> FlowRetention {
     let groups = groups.clone();
     let forget = move || {
-        if let Err(error) = retention.forget_old(&groups, id, age) {
+        if let Err(error) = retention.delete_expired(&groups, id, age) {
             tracing::warn!(%error, "flows past their retention could not be deleted");
         }
         retention
@@ -367,14 +373,14 @@ mod tests {
     #[test]
     fn the_next_snapshot_is_due_when_the_log_has_grown_by_as_much_as_the_last_one_has() {
         let mib = 1 << 20;
-        let due = |bytes, entries| Due { bytes, entries };
-        assert_eq!(Due::after(0, 1_000), due(256 * mib, 1_000));
+        let due = |bytes, entries| SnapshotThreshold { bytes, entries };
+        assert_eq!(SnapshotThreshold::after(0, 1_000), due(256 * mib, 1_000));
         assert_eq!(
-            Due::after(300 * mib, 1_000),
+            SnapshotThreshold::after(300 * mib, 1_000),
             due(300 * mib, 300 * mib / 512)
         );
         assert_eq!(
-            Due::after(mib, 1_000_000),
+            SnapshotThreshold::after(mib, 1_000_000),
             due(256 * mib, 1_000_000),
             "a small state does not make them come sooner"
         );

@@ -18,33 +18,35 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::commands::forward::ForwardAnswer;
-use crate::flows::keeper::ROOM_FOR_THE_LOG;
+use crate::commands::forward::ForwardResponse;
+use crate::flows::compactor::LOG_RESERVE_BYTES;
 use crate::group::messages::{Append, SnapshotChunk, SnapshotInstall};
-use crate::lease::liveness::Beat;
+use crate::lease::liveness::NodeHeartbeat;
 use crate::log::types::TypeConfig;
 use crate::node::Node;
-use crate::node::messages::{Introduction, MetaAnswer, MetaRequest, RecoverRequest, ShardRequest};
-use crate::peer::rpc::{Kind, Scoped, encode_answer};
+use crate::node::messages::{
+    Introduction, MetaRequest, MetaResponse, RecoverRequest, ShardRequest,
+};
+use crate::peer::rpc::{GroupMessage, MessageKind, encode_response};
 use crate::peer::{Handler, Incoming, Lane, Responder};
+use crate::runtime::{blocking, random_u64};
 use crate::snapshot::SnapshotFile;
-use crate::world::{blocking, random_u64};
 
 /// Where snapshots lie until they are whole, in the data directory.
 pub const INCOMING: &str = "incoming";
 
 /// Snapshots that are being received, by sender and group.
-type Transfers = Arc<Mutex<BTreeMap<(u64, u16), Arc<Receiving>>>>;
+type Transfers = Arc<Mutex<BTreeMap<(u64, u16), Arc<IncomingSnapshot>>>>;
 
 /// A snapshot file that is being received. It has a name of its own: should the sender begin again
 /// while it is still being taken in, that goes on undisturbed.
-struct Receiving {
+struct IncomingSnapshot {
     path: PathBuf,
     index: u64,
     written: Mutex<(File, u64)>,
 }
 
-impl Drop for Receiving {
+impl Drop for IncomingSnapshot {
     fn drop(&mut self) {
         // What was taken in has been moved away.
         let _ = std::fs::remove_file(&self.path);
@@ -52,33 +54,33 @@ impl Drop for Receiving {
 }
 
 /// Answers peers for a node.
-pub struct Answers {
+pub struct PeerHandler {
     node: Node,
     transfers: Transfers,
 }
 
-impl Answers {
+impl PeerHandler {
     pub fn new(node: Node) -> Self {
-        Answers {
+        PeerHandler {
             node,
             transfers: Transfers::default(),
         }
     }
 }
 
-impl Handler for Answers {
+impl Handler for PeerHandler {
     fn handle(&self, from: Incoming, kind: u8, payload: Bytes, to: Responder) {
-        let Some(kind) = Kind::from_u8(kind) else {
+        let Some(kind) = MessageKind::from_u8(kind) else {
             tracing::warn!(
                 from = node_number(from.from),
                 kind,
                 "a message of an unknown kind"
             );
-            return to.hang_up();
+            return to.close();
         };
         let allowed = match kind {
-            Kind::Introduce | Kind::Number => true,
-            Kind::Recover => from.is_member && from.lane == Lane::Recovery,
+            MessageKind::Introduce | MessageKind::Number => true,
+            MessageKind::Recover => from.is_member && from.lane == Lane::Recovery,
             _ => from.is_member && from.lane != Lane::Recovery,
         };
         if !allowed {
@@ -87,66 +89,74 @@ impl Handler for Answers {
                 ?kind,
                 "a message that its sender may not send"
             );
-            return to.hang_up();
+            return to.close();
         }
         let (node, transfers) = (self.node.clone(), self.transfers.clone());
         let from = from.from;
         match kind {
-            Kind::Forward => forwarded(&node, from, &payload, to),
-            Kind::Report => to.answer(&reply(&Ok(node.report()))),
-            Kind::Introduce => to.answer(&reply::<Introduction>(&Ok(node.introduction()))),
-            Kind::Number => to.answer_with(async move { reply(&number(&node, &payload).await) }),
-            Kind::Beat => to.answer(&reply(&beat(&node, from, &payload))),
-            Kind::Clock => to.answer(&reply(&Ok(node.inner.clock.wall()))),
-            Kind::Append => to.answer_with(async move { reply(&append(&node, &payload).await) }),
-            Kind::Vote => to.answer_with(async move { reply(&vote(&node, &payload, false).await) }),
-            Kind::PreVote => {
-                to.answer_with(async move { reply(&vote(&node, &payload, true).await) });
+            MessageKind::Forward => forwarded(&node, from, &payload, to),
+            MessageKind::Report => to.respond(&reply(&Ok(node.report()))),
+            MessageKind::Introduce => to.respond(&reply::<Introduction>(&Ok(node.introduction()))),
+            MessageKind::Number => {
+                to.respond_with(async move { reply(&number(&node, &payload).await) });
             }
-            Kind::TransferLeader => {
-                to.answer_with(async move { reply(&transfer_leader(&node, &payload).await) });
+            MessageKind::NodeHeartbeat => to.respond(&reply(&heartbeat(&node, from, &payload))),
+            MessageKind::Clock => to.respond(&reply(&Ok(node.inner.clock.wall()))),
+            MessageKind::Append => {
+                to.respond_with(async move { reply(&append(&node, &payload).await) });
             }
-            Kind::SnapshotChunk => to.answer_with(async move {
+            MessageKind::Vote => {
+                to.respond_with(async move { reply(&vote(&node, &payload, false).await) });
+            }
+            MessageKind::PreVote => {
+                to.respond_with(async move { reply(&vote(&node, &payload, true).await) });
+            }
+            MessageKind::TransferLeader => {
+                to.respond_with(async move { reply(&transfer_leader(&node, &payload).await) });
+            }
+            MessageKind::SnapshotChunk => to.respond_with(async move {
                 reply(&receive_chunk(&node, transfers, from, &payload).await)
             }),
-            Kind::SnapshotInstall => {
-                to.answer_with(
+            MessageKind::SnapshotInstall => {
+                to.respond_with(
                     async move { reply(&install(&node, &transfers, from, &payload).await) },
                 );
             }
-            Kind::Meta => to.answer_with(async move { reply(&meta(&node, from, &payload).await) }),
-            Kind::Shard => to.answer_with(async move { shard(&node, &payload).await }),
-            Kind::Recover => to.answer_with(async move { recover(&node, &payload).await }),
+            MessageKind::Meta => {
+                to.respond_with(async move { reply(&meta(&node, from, &payload).await) });
+            }
+            MessageKind::Shard => to.respond_with(async move { shard(&node, &payload).await }),
+            MessageKind::Recover => to.respond_with(async move { recover(&node, &payload).await }),
         }
     }
 }
 
 fn reply<T: Serialize>(answer: &Result<T, String>) -> Bytes {
-    encode_answer(answer)
+    encode_response(answer)
 }
 
 fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, String> {
     codec::decode(payload).map_err(|error| format!("the question cannot be read: {error}"))
 }
 
-fn text(error: impl std::fmt::Display) -> String {
+fn error_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
 async fn append(node: &Node, payload: &[u8]) -> Result<AppendEntriesResponse<TypeConfig>, String> {
-    let Scoped { group, what } = decode::<Scoped<Append>>(payload)?;
-    let request = what.into_request().map_err(text)?;
+    let GroupMessage { group, what } = decode::<GroupMessage<Append>>(payload)?;
+    let request = what.into_request().map_err(error_text)?;
     let (groups, id) = (node.groups(), GroupId(group));
-    let is_called = groups.raft(id).is_none();
+    let is_first_contact = groups.raft(id).is_none();
     // Only a group that runs knows who votes in it, by which a leader is judged.
-    let raft = groups.called(id).await.map_err(text)?;
+    let raft = groups.get_or_start(id).await.map_err(error_text)?;
     groups.check_append(id, &request)?;
-    let appended = raft.append_entries(request).await.map_err(text)?;
+    let appended = raft.append_entries(request).await.map_err(error_text)?;
     if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
-        groups.note_heard(id);
+        groups.record_leader_contact(id);
     }
-    if is_called {
-        groups.remember_history().await.map_err(text)?;
+    if is_first_contact {
+        groups.mark_initialized().await.map_err(error_text)?;
     }
     Ok(appended)
 }
@@ -156,17 +166,19 @@ async fn vote(
     payload: &[u8],
     pre: bool,
 ) -> Result<openraft::raft::VoteResponse<TypeConfig>, String> {
-    let Scoped { group, what } = decode::<Scoped<VoteRequest<TypeConfig>>>(payload)?;
+    let GroupMessage { group, what } = decode::<GroupMessage<VoteRequest<TypeConfig>>>(payload)?;
     let raft = node
         .groups()
         .raft(GroupId(group))
         .ok_or("the group does not run here")?;
     // A leader that hands over waits for no promise.
-    if !what.leadership_transfer && node.groups().may_be_promised(GroupId(group)) {
+    if !what.leadership_transfer && node.groups().lease_may_be_active(GroupId(group)) {
         return Err("the group has just begun here, and a leader may count on this node".into());
     }
-    let outlives = node.groups().outlives(GroupId(group), what.last_log_id);
-    if outlives.map_err(text)? {
+    let had_longer_log = node
+        .groups()
+        .had_longer_log(GroupId(group), what.last_log_id);
+    if had_longer_log.map_err(error_text)? {
         return Err("the group has gone on since this node was a part of it".to_owned());
     }
     node.groups().check_vote(GroupId(group), &what)?;
@@ -175,19 +187,20 @@ async fn vote(
     } else {
         raft.vote(what).await
     };
-    voted.map_err(text)
+    voted.map_err(error_text)
 }
 
 async fn transfer_leader(
     node: &Node,
     payload: &[u8],
 ) -> Result<openraft::raft::TransferLeaderResponse<TypeConfig>, String> {
-    let Scoped { group, what } = decode::<Scoped<TransferLeaderRequest<TypeConfig>>>(payload)?;
+    let GroupMessage { group, what } =
+        decode::<GroupMessage<TransferLeaderRequest<TypeConfig>>>(payload)?;
     let raft = node
         .groups()
         .raft(GroupId(group))
         .ok_or("the group does not run here")?;
-    raft.handle_transfer_leader(what).await.map_err(text)
+    raft.handle_transfer_leader(what).await.map_err(error_text)
 }
 
 async fn receive_chunk(
@@ -196,22 +209,25 @@ async fn receive_chunk(
     from: u64,
     payload: &[u8],
 ) -> Result<(), String> {
-    let Scoped { group, what } = decode::<Scoped<SnapshotChunk>>(payload)?;
+    let GroupMessage { group, what } = decode::<GroupMessage<SnapshotChunk>>(payload)?;
     let store = node.groups().store.clone();
     let take = move || {
         // It must not take from the log what that needs to go on.
-        if store.disk_free_bytes()? < ROOM_FOR_THE_LOG {
+        if store.disk_free_bytes()? < LOG_RESERVE_BYTES {
             let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
             transfers.remove(&(from, group));
             return Err(io::Error::other("no space for a snapshot"));
         }
         let dir = store.dir().join(INCOMING);
-        take_chunk(&dir, &transfers, (from, group), &what)
+        write_chunk(&dir, &transfers, (from, group), &what)
     };
-    blocking(take).await.and_then(|taken| taken).map_err(text)
+    blocking(take)
+        .await
+        .and_then(|taken| taken)
+        .map_err(error_text)
 }
 
-fn take_chunk(
+fn write_chunk(
     dir: &Path,
     transfers: &Transfers,
     key: (u64, u16),
@@ -224,18 +240,18 @@ fn take_chunk(
         let written = Mutex::new((File::create(&path)?, 0));
         lock().insert(
             key,
-            Arc::new(Receiving {
+            Arc::new(IncomingSnapshot {
                 path,
                 index: chunk.index,
                 written,
             }),
         );
     }
-    let receiving = lock().get(&key).cloned();
-    let receiving = receiving
-        .filter(|receiving| receiving.index == chunk.index)
+    let transfer = lock().get(&key).cloned();
+    let transfer = transfer
+        .filter(|transfer| transfer.index == chunk.index)
         .ok_or_else(|| io::Error::other("no such snapshot is being received"))?;
-    let mut written = receiving
+    let mut written = transfer
         .written
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
@@ -260,23 +276,27 @@ async fn install(
     from: u64,
     payload: &[u8],
 ) -> Result<openraft::raft::SnapshotResponse<TypeConfig>, String> {
-    let Scoped { group, what } = decode::<Scoped<SnapshotInstall>>(payload)?;
+    let GroupMessage { group, what } = decode::<GroupMessage<SnapshotInstall>>(payload)?;
     let received = {
         let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
         transfers.remove(&(from, group))
     };
-    let complete = |receiving: &Arc<Receiving>| {
-        let written = receiving
+    let complete = |transfer: &Arc<IncomingSnapshot>| {
+        let written = transfer
             .written
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        receiving.index == what.index && written.1 == what.bytes
+        transfer.index == what.index && written.1 == what.bytes
     };
     let received = received
         .filter(complete)
         .ok_or("the snapshot was not received whole")?;
     let last = what.meta.last_log_id;
-    let raft = node.groups().called(GroupId(group)).await.map_err(text)?;
+    let raft = node
+        .groups()
+        .get_or_start(GroupId(group))
+        .await
+        .map_err(error_text)?;
     node.groups()
         .check_snapshot(GroupId(group), &what.vote, last)?;
     // Raft would stop the group for a damaged one.
@@ -285,7 +305,7 @@ async fn install(
         received.path.clone(),
     );
     let verified = blocking(move || snapshots.verify(&path).map(drop)).await;
-    verified.map_err(text)?.map_err(text)?;
+    verified.map_err(error_text)?.map_err(error_text)?;
     let snapshot = SnapshotFile {
         index: what.index,
         path: received.path.clone(),
@@ -298,9 +318,9 @@ async fn install(
     let installed = raft
         .install_full_snapshot(what.vote, snapshot)
         .await
-        .map_err(text)?;
+        .map_err(error_text)?;
     if installed.vote == leader {
-        node.groups().note_heard(GroupId(group));
+        node.groups().record_leader_contact(GroupId(group));
         // What leaders before this one had begun to send nobody will end.
         let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
         transfers.retain(|(_, other), _| *other != group);
@@ -308,13 +328,13 @@ async fn install(
     Ok(installed)
 }
 
-fn beat(node: &Node, from: u64, payload: &[u8]) -> Result<Beat, String> {
-    let beat: Beat = decode(payload)?;
+fn heartbeat(node: &Node, from: u64, payload: &[u8]) -> Result<NodeHeartbeat, String> {
+    let heartbeat: NodeHeartbeat = decode(payload)?;
     let groups = node.groups();
-    groups.liveness.note(from, &beat, Instant::now());
+    groups.liveness.record(from, &heartbeat, Instant::now());
     match node.store().fault() {
         Some(fault) => Err(fault),
-        None => Ok(groups.liveness.own_beat()),
+        None => Ok(groups.liveness.own_heartbeat()),
     }
 }
 
@@ -323,19 +343,19 @@ fn beat(node: &Node, from: u64, payload: &[u8]) -> Result<Beat, String> {
 fn forwarded(node: &Node, from: u64, payload: &[u8], to: Responder) {
     match decode(payload) {
         Ok(_) if !node.has_member(from) => {
-            to.answer(&reply(&Ok(ForwardAnswer::Elsewhere { leader: None })));
+            to.respond(&reply(&Ok(ForwardResponse::NotLeader { leader: None })));
         }
-        Ok(forwarded) => node.router().answer_forwarded(forwarded, to),
-        Err(error) => to.answer(&reply::<ForwardAnswer>(&Err(error))),
+        Ok(forwarded) => node.router().handle_forwarded(forwarded, to),
+        Err(error) => to.respond(&reply::<ForwardResponse>(&Err(error))),
     }
 }
 
-async fn meta(node: &Node, from: u64, payload: &[u8]) -> Result<MetaAnswer, String> {
+async fn meta(node: &Node, from: u64, payload: &[u8]) -> Result<MetaResponse, String> {
     let request: MetaRequest = decode(payload)?;
     if !node.has_member(from) {
-        return Ok(MetaAnswer::Elsewhere { leader: None });
+        return Ok(MetaResponse::NotLeader { leader: None });
     }
-    Ok(node.answer_meta_of(from, request).await)
+    Ok(node.handle_meta_from(from, request).await)
 }
 
 async fn number(node: &Node, payload: &[u8]) -> Result<u64, String> {
@@ -349,15 +369,17 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
     };
     match request {
         ShardRequest::Members { group } => reply(&node.members(GroupId(group))),
-        ShardRequest::Flows { query } => reply(&Ok(node.flows_here(query).await)),
-        ShardRequest::Holdings { group } => reply(&node.holdings(GroupId(group)).await),
+        ShardRequest::Flows { query } => reply(&Ok(node.local_flows(query).await)),
+        ShardRequest::LogRanges { group } => reply(&node.log_ranges(GroupId(group)).await),
         ShardRequest::Entries { group, range } => {
-            reply(&node.entries_here(GroupId(group), range).await)
+            reply(&node.local_entries(GroupId(group), range).await)
         }
-        ShardRequest::Stale { promotion_id } => reply(&Ok(node.stale_here(&promotion_id))),
-        ShardRequest::States => reply(&Ok(node.states_here().await)),
-        ShardRequest::Timeline { question } => reply(&Ok(node.timeline_here(question).await)),
-        ShardRequest::Watch { node: other } => reply(&Ok(node.groups().liveness.watch(other))),
+        ShardRequest::StaleRead { promotion_id } => {
+            reply(&Ok(node.local_stale_read(&promotion_id)))
+        }
+        ShardRequest::States => reply(&Ok(node.local_states().await)),
+        ShardRequest::Timeline { request } => reply(&Ok(node.local_timeline(request).await)),
+        ShardRequest::Liveness { node: other } => reply(&Ok(node.groups().liveness.report(other))),
     }
 }
 

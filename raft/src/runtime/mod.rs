@@ -4,12 +4,12 @@
 //! simulation of a whole cluster in one thread, under tokio's paused time, is a function of its
 //! seed. Outside a simulation each call is the system's own.
 
-mod beat;
+mod capacity;
 mod channel;
-mod home;
-mod lateness;
-mod life;
-mod scarcity;
+mod injected_delays;
+mod node_runtime;
+mod sim_process;
+mod tick;
 pub mod watch;
 
 use std::cell::RefCell;
@@ -30,11 +30,11 @@ use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng, TryRng};
 use tokio::time::Instant;
 
-pub(crate) use beat::BEAT;
-pub(crate) use home::Home;
-pub(crate) use lateness::HoldUps;
-pub use life::{Life, spawn};
-pub(crate) use scarcity::room;
+pub(crate) use capacity::capacity;
+pub(crate) use injected_delays::InjectedDelays;
+pub(crate) use node_runtime::NodeRuntime;
+pub use sim_process::{SimProcess, spawn};
+pub(crate) use tick::TICK;
 
 thread_local! {
     /// The generator of a simulation's only thread.
@@ -109,16 +109,16 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 /// Lets everybody who is ready go first, so that what they say can be sent together.
-pub(crate) async fn others_first() {
+pub(crate) async fn yield_to_others() {
     tokio::task::yield_now().await;
 }
 
 /// Waits for `duration`, and outside a simulation for the next of the process's beats.
-pub(crate) async fn sleep_to_beat(duration: Duration) {
+pub(crate) async fn sleep_to_tick(duration: Duration) {
     let wait = if is_simulated() {
         duration
     } else {
-        beat::on_beat(duration)
+        tick::align_to_tick(duration)
     };
     tokio::time::sleep(wait).await;
 }
@@ -185,7 +185,7 @@ impl AsyncRuntime for Runtime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> =
         <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = Random;
-    type Mpsc = channel::LateMpsc;
+    type Mpsc = channel::DelayedMpsc;
     type Watch = watch::OrderedWatch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
@@ -207,7 +207,7 @@ impl AsyncRuntime for Runtime {
             return Either::Right(TokioRuntime::sleep_until(deadline));
         }
         let wait = deadline.saturating_duration_since(Self::Instant::now());
-        match beat::on_beat(wait) {
+        match tick::align_to_tick(wait) {
             Duration::ZERO => Either::Left(ready(())),
             wait => Either::Right(TokioRuntime::sleep(wait)),
         }

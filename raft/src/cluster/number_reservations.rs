@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 
 use qiang_storage::node_number;
 
-use crate::cluster::document::{Cluster, NODES_MAX};
+use crate::cluster::desired_state::{Cluster, NODES_MAX};
 
 /// Peer addresses with their numbers, the oldest first; as many at most as a cluster has nodes.
 #[derive(Debug, Default)]
-pub struct Newcomers(VecDeque<(String, u64)>);
+pub struct NumberReservations(VecDeque<(String, u64)>);
 
-impl Newcomers {
+impl NumberReservations {
     /// The number for the node at `address`, which asks the node of id `asked`. Whoever had that
     /// address has lost its disk, or asks again; anybody else gets the lowest that is free.
     pub fn number_for(&mut self, address: &str, cluster: &Cluster, asked: u64) -> u64 {
@@ -63,32 +63,36 @@ mod tests {
 
     #[test]
     fn each_address_gets_the_lowest_free_number_and_keeps_it() {
-        let (mut newcomers, cluster) = (Newcomers::default(), cluster_of(&[2, 4]));
+        let (mut number_reservations, cluster) =
+            (NumberReservations::default(), cluster_of(&[2, 4]));
         let asking = ["a", "b", "a", "member-4", "c"];
-        let given = asking.map(|address| newcomers.number_for(address, &cluster, 2));
+        let given = asking.map(|address| number_reservations.number_for(address, &cluster, 2));
         assert_eq!(given, [1, 3, 1, 4, 5]);
     }
 
     #[test]
     fn a_number_that_somebody_else_was_added_with_is_not_given_again() {
-        let mut newcomers = Newcomers::default();
-        assert_eq!(newcomers.number_for("a", &cluster_of(&[1]), 1), 2);
-        assert_eq!(newcomers.number_for("a", &cluster_of(&[1, 2]), 1), 3);
+        let mut number_reservations = NumberReservations::default();
+        assert_eq!(number_reservations.number_for("a", &cluster_of(&[1]), 1), 2);
+        assert_eq!(
+            number_reservations.number_for("a", &cluster_of(&[1, 2]), 1),
+            3
+        );
     }
 
     #[test]
     fn a_node_that_knows_no_cluster_does_not_give_its_own_number_away() {
-        let given = Newcomers::default().number_for("a", &Cluster::default(), 1);
+        let given = NumberReservations::default().number_for("a", &Cluster::default(), 1);
         assert_eq!(given, 2);
     }
 
     #[test]
     fn the_oldest_of_too_many_is_forgotten() {
-        let (mut newcomers, cluster) = (Newcomers::default(), cluster_of(&[1]));
+        let (mut number_reservations, cluster) = (NumberReservations::default(), cluster_of(&[1]));
         for address in 0..=NODES_MAX {
-            newcomers.number_for(&address.to_string(), &cluster, 1);
+            number_reservations.number_for(&address.to_string(), &cluster, 1);
         }
-        assert_eq!(newcomers.number_for("late", &cluster, 1), 2);
-        assert_eq!(newcomers.0.len(), NODES_MAX);
+        assert_eq!(number_reservations.number_for("late", &cluster, 1), 2);
+        assert_eq!(number_reservations.0.len(), NODES_MAX);
     }
 }

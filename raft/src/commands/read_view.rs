@@ -19,7 +19,7 @@ type ByClosing = BTreeMap<(UnixMs, PromotionId), Arc<PublishedPromotion>>;
 
 /// The committed counters of all promotions of this node's shards.
 #[derive(Debug, Clone, Default)]
-pub struct Board {
+pub struct ReadView {
     promotions: Arc<ById>,
     /// Those of them that are not closed.
     open: Arc<ById>,
@@ -27,7 +27,7 @@ pub struct Board {
     closed_last: Arc<Mutex<ByClosing>>,
 }
 
-impl Board {
+impl ReadView {
     /// Shows what was committed.
     pub fn publish(&self, change: Change) {
         change.publish(|shown, showing| match showing {
@@ -55,36 +55,38 @@ impl Board {
 
     /// A promotion as it was last committed.
     pub fn get(&self, promotion_id: &PromotionId) -> Option<Promotion> {
-        self.look(promotion_id, PublishedPromotion::promotion)
+        self.with_promotion(promotion_id, PublishedPromotion::promotion)
     }
 
     /// Looks at a promotion as it was last committed. Nothing takes its place meanwhile.
-    pub fn look<T>(
+    pub fn with_promotion<T>(
         &self,
         promotion_id: &PromotionId,
-        look: impl FnOnce(&PublishedPromotion) -> T,
+        inspect: impl FnOnce(&PublishedPromotion) -> T,
     ) -> Option<T> {
         let shown = self.promotions.get(promotion_id)?;
-        Some(look(&shown))
+        Some(inspect(&shown))
     }
 
     /// Looks at every promotion, in no particular order.
-    pub fn for_each(&self, mut look: impl FnMut(&Promotion)) {
+    pub fn for_each(&self, mut inspect: impl FnMut(&Promotion)) {
         self.promotions
             .iter()
-            .for_each(|shown| look(&shown.promotion()));
+            .for_each(|shown| inspect(&shown.promotion()));
     }
 
     /// Looks at those that are not closed, however many others there are.
-    pub fn for_each_open(&self, mut look: impl FnMut(&Promotion)) {
-        self.open.iter().for_each(|shown| look(&shown.promotion()));
+    pub fn for_each_open(&self, mut inspect: impl FnMut(&Promotion)) {
+        self.open
+            .iter()
+            .for_each(|shown| inspect(&shown.promotion()));
     }
 
     /// Looks at those that were closed last, the earliest first.
-    pub(crate) fn for_each_closed_last(&self, mut look: impl FnMut(&Promotion)) {
+    pub(crate) fn for_each_closed_last(&self, mut inspect: impl FnMut(&Promotion)) {
         let last: Vec<_> = self.closed_last().values().cloned().collect();
         for shown in last {
-            look(&shown.promotion());
+            inspect(&shown.promotion());
         }
     }
 

@@ -24,7 +24,7 @@ const IDENTITY: &str = "identity.json";
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// The directory while it is made; dropped before its end, what was made of it is removed again.
-pub(super) struct Place {
+pub(super) struct StagingDir {
     dir: PathBuf,
     /// Directories that did not exist before, the innermost first.
     made: Vec<PathBuf>,
@@ -33,11 +33,11 @@ pub(super) struct Place {
     finished: bool,
 }
 
-impl Place {
+impl StagingDir {
     /// Begins the directory `dir`, absent or empty.
     pub(super) fn make(dir: &Path) -> Result<Self, RestoreError> {
         let absent = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
-        let mut place = Place {
+        let mut staging = StagingDir {
             dir: dir.to_owned(),
             made: dir
                 .ancestors()
@@ -48,17 +48,17 @@ impl Place {
             finished: false,
         };
         fs::create_dir_all(dir).map_err(system("create", dir))?;
-        let unfinished = place.unfinished();
+        let unfinished = staging.unfinished();
         // Not of the directory's parents alone: whoever else restores here has
         // made it already, and it is theirs.
         let made = check_empty(dir)
             .and_then(|()| fs::create_dir(&unfinished).map_err(system("create", &unfinished)));
         if let Err(error) = made {
-            place.finished = true;
-            remove_empty(&place.made);
+            staging.finished = true;
+            remove_empty(&staging.made);
             return Err(error);
         }
-        Ok(place)
+        Ok(staging)
     }
 
     /// Where the data is to be made.
@@ -128,7 +128,7 @@ fn remove_empty(dirs: &[PathBuf]) {
     }
 }
 
-impl Drop for Place {
+impl Drop for StagingDir {
     fn drop(&mut self) {
         if self.finished {
             return;

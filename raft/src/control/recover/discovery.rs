@@ -9,15 +9,15 @@ use std::io::ErrorKind;
 use futures::future::join_all;
 
 use super::ALIVE_TIMEOUT;
-use crate::cluster::document::Cluster;
+use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::NodeInfo;
 use crate::node::Node;
 use crate::node::messages::{RecoverRequest, SurvivorState};
-use crate::peer::rpc::{self, Kind};
+use crate::peer::rpc::{self, MessageKind};
 
 /// Who may be in the cluster, and what each answers.
 #[derive(Default)]
-pub(super) struct Roll {
+pub(super) struct Discovery {
     /// The newest document.
     pub(super) cluster: Cluster,
     /// The nodes that any document names.
@@ -26,32 +26,35 @@ pub(super) struct Roll {
     pub(super) removed: BTreeSet<u64>,
     pub(super) answers: BTreeMap<u64, Result<SurvivorState, rpc::Error>>,
     /// Those who answer, but not to this node, and why.
-    pub(super) talk_otherwise: BTreeMap<u64, String>,
+    pub(super) incompatible: BTreeMap<u64, String>,
 }
 
-impl Roll {
+impl Discovery {
     /// The latest life of the cluster that anybody who answers lives in or has heard of.
-    pub(super) fn newest_known(&self) -> u64 {
+    pub(super) fn newest_incarnation(&self) -> u64 {
         let states = self.answers.values().flatten();
-        states.map(SurvivorState::newest_known).max().unwrap_or(0)
+        states
+            .map(SurvivorState::newest_incarnation)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Whether the flows of these nodes belong to the same history. They do not where an attempt
     /// that began another one did not come to all.
-    pub(super) fn is_of_one_history(&self, nodes: &BTreeSet<u64>) -> bool {
+    pub(super) fn share_history(&self, nodes: &BTreeSet<u64>) -> bool {
         let states = nodes.iter().filter_map(|id| self.answers[id].as_ref().ok());
         let histories: BTreeSet<&str> = states.map(|state| state.history.as_str()).collect();
         histories.len() <= 1
     }
 
     /// Whether no node but those of data centre `dc` is there.
-    pub(super) fn is_silent_outside(&self, dc: &str) -> bool {
+    pub(super) fn only_dc_responds(&self, dc: &str) -> bool {
         let mut outside = self.nodes.iter().filter(|(_, info)| info.dc != dc);
         outside.all(|(id, _)| !is_present(&self.answers[id]))
     }
 
     /// Takes in what a document says.
-    pub(super) fn take_in(&mut self, cluster: &Cluster) {
+    pub(super) fn merge(&mut self, cluster: &Cluster) {
         let is_newest = cluster.revision >= self.cluster.revision;
         for (id, member) in &cluster.nodes {
             if is_newest || !self.nodes.contains_key(id) {
@@ -70,39 +73,42 @@ impl Node {
     /// Asks all nodes of the cluster for their state, beginning with this one: those
     /// that it knows, and those that whoever answers knows. Who was away when a node
     /// joined may not have heard of it.
-    pub(super) async fn call_roll(&self) -> Roll {
+    pub(super) async fn discover_nodes(&self) -> Discovery {
         let (groups, own) = (self.groups(), self.node_id());
-        let mut roll = Roll::default();
-        roll.nodes.insert(own, groups.info.clone());
+        let mut discovery = Discovery::default();
+        discovery.nodes.insert(own, groups.info.clone());
         loop {
-            let is_new = |id: &u64| !roll.answers.contains_key(id);
-            let new: Vec<u64> = roll.nodes.keys().copied().filter(is_new).collect();
+            let is_new = |id: &u64| !discovery.answers.contains_key(id);
+            let new: Vec<u64> = discovery.nodes.keys().copied().filter(is_new).collect();
             if new.is_empty() {
-                return roll;
+                return discovery;
             }
             for id in &new {
-                let address = &roll.nodes[id].peer_address;
+                let address = &discovery.nodes[id].peer_address;
                 groups.peers.set_address(*id, address);
             }
-            let asked = new.into_iter().map(|id| {
-                let address = roll.nodes[&id].peer_address.clone();
+            let response = new.into_iter().map(|id| {
+                let address = discovery.nodes[&id].peer_address.clone();
                 async move {
                     let state = RecoverRequest::State;
-                    let answer = self.ask_survivor(id, &state, ALIVE_TIMEOUT).await;
+                    let answer = self.call_survivor(id, &state, ALIVE_TIMEOUT).await;
                     let otherwise = match answer {
-                        Err(rpc::Error::Call(_)) => self.talks_otherwise(id, &address).await,
+                        Err(rpc::Error::Call(_)) => self.incompatibility(id, &address).await,
                         _ => None,
                     };
                     (id, answer, otherwise)
                 }
             });
-            let answers: Vec<(u64, Result<SurvivorState, rpc::Error>, _)> = join_all(asked).await;
+            let answers: Vec<(u64, Result<SurvivorState, rpc::Error>, _)> =
+                join_all(response).await;
             for (id, answer, otherwise) in answers {
                 if let Ok(state) = &answer {
-                    roll.take_in(&state.cluster);
+                    discovery.merge(&state.cluster);
                 }
-                roll.talk_otherwise.extend(otherwise.map(|why| (id, why)));
-                roll.answers.insert(id, answer);
+                discovery
+                    .incompatible
+                    .extend(otherwise.map(|why| (id, why)));
+                discovery.answers.insert(id, answer);
             }
         }
     }
@@ -110,10 +116,11 @@ impl Node {
     /// Why a node that answers does not talk with this one, if so: another protocol, TLS on one
     /// side alone, or a certificate of another authority. Who is gone says nothing, and an empty
     /// disk in its place is another node.
-    async fn talks_otherwise(&self, node: u64, address: &str) -> Option<String> {
+    async fn incompatibility(&self, node: u64, address: &str) -> Option<String> {
         let peers = &self.groups().peers;
-        let asked = peers.ask_stranger(address, Kind::Introduce as u8, &[], ALIVE_TIMEOUT);
-        match asked.await {
+        let response =
+            peers.call_address(address, MessageKind::Introduce as u8, &[], ALIVE_TIMEOUT);
+        match response.await {
             Ok((who, _)) => (who.node_id == node).then(|| "it was late".to_owned()),
             Err(error) => {
                 let is_said = matches!(

@@ -200,7 +200,7 @@ impl Cluster {
                 info,
                 learner,
             } => {
-                if let Some(former) = self.check_newcomer(*node_id, info, alive)? {
+                if let Some(former) = self.check_new_node(*node_id, info, alive)? {
                     next.nodes.remove(&former);
                     next.removed.insert(former);
                 }
@@ -236,10 +236,10 @@ impl Cluster {
                     return Err(ClusterRefusal::LastNode(*node_id));
                 }
                 next.replan();
-                for newcomer in next.voters().to_vec() {
+                for new_node in next.voters().to_vec() {
                     // Another takes its place, if there is one.
-                    if !self.voters().contains(&newcomer) && !alive.contains(&newcomer) {
-                        let _ = next.replace(newcomer, alive);
+                    if !self.voters().contains(&new_node) && !alive.contains(&new_node) {
+                        let _ = next.replace(new_node, alive);
                     }
                 }
                 // Those of today have to agree to it, and those of then to go on.
@@ -337,7 +337,7 @@ impl Cluster {
 
     /// Makes sure that a node can join. It takes the place of the one that has its number, if that
     /// is silent: whoever comes back without its data is another node.
-    fn check_newcomer(
+    fn check_new_node(
         &self,
         node_id: u64,
         info: &NodeInfo,
@@ -413,12 +413,12 @@ impl Cluster {
     /// Has a node vote in the place of `lost`: one that lives and only listens, of its data centre.
     fn replace(&mut self, lost: u64, alive: &BTreeSet<u64>) -> Result<(), ClusterRefusal> {
         let dc = self.member(lost)?.info.dc.clone();
-        let takes_over = |id: &u64| {
+        let can_take_over = |id: &u64| {
             let member = &self.nodes[id];
             let is_free = member.info.dc == dc && member.duty == Duty::Serves;
             is_free && alive.contains(id) && !self.voters().contains(id)
         };
-        let next = self.nodes.keys().copied().find(takes_over);
+        let next = self.nodes.keys().copied().find(can_take_over);
         let voters = &mut self.placement.voters;
         let place = voters.iter_mut().find(|voter| **voter == lost);
         match (place, next) {
@@ -433,5 +433,5 @@ impl Cluster {
 }
 
 #[cfg(test)]
-#[path = "document_tests.rs"]
+#[path = "desired_state_tests.rs"]
 mod tests;

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::document::{ClusterChange, ClusterRefusal};
+use crate::cluster::desired_state::{ClusterChange, ClusterRefusal};
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::{ConfigRefusal, ConfigVersion, EntryOutcome, MetaCommand};
 use crate::group::raft::GroupRaft;
@@ -26,10 +26,10 @@ use crate::lease::leadership::Leadership;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES};
 use crate::log::types::Payload;
 use crate::node::Node;
-use crate::node::messages::{Introduction, MetaAnswer, MetaRequest, NodeReport, ShardRequest};
+use crate::node::messages::{Introduction, MetaRequest, MetaResponse, NodeReport, ShardRequest};
 use crate::peer::Lane;
-use crate::peer::rpc::{self, Kind};
-use crate::world::random_u64;
+use crate::peer::rpc::{self, MessageKind};
+use crate::runtime::random_u64;
 
 /// How long a node is asked for its state before it counts as unreachable.
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_millis(700);
@@ -38,14 +38,14 @@ pub(super) const REPORT_TIMEOUT: Duration = Duration::from_millis(700);
 const META_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a node that is to join may take to answer.
-const NEWCOMER_TIMEOUT: Duration = Duration::from_secs(3);
+const NEW_NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause before the leader of the meta group is looked for again.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What a promotion's replica knows, and how far behind it may be.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stale {
+pub struct StaleRead {
     /// The promotion as of the last entry applied here; `None` if it is not known here.
     pub promotion: Option<Promotion>,
     /// The last entry applied.
@@ -73,18 +73,18 @@ impl Node {
             expected,
             next: next.clone(),
         };
-        match self.ask_meta(request).await {
-            MetaAnswer::Done(version) => Ok(ConfigVersion { version, ..next }),
-            MetaAnswer::Conflict(current) => Err(ConfigRefusal::Conflict { current }),
-            MetaAnswer::Refused(_) | MetaAnswer::Elsewhere { .. } => {
+        match self.call_meta_leader(request).await {
+            MetaResponse::Done(version) => Ok(ConfigVersion { version, ..next }),
+            MetaResponse::Conflict(current) => Err(ConfigRefusal::Conflict { current }),
+            MetaResponse::Refused(_) | MetaResponse::NotLeader { .. } => {
                 Err(ConfigRefusal::Unavailable)
             }
-            MetaAnswer::Unknown => Err(ConfigRefusal::OutcomeUnknown),
+            MetaResponse::Unknown => Err(ConfigRefusal::OutcomeUnknown),
         }
     }
 
     /// Changes the cluster; the revision that did.
-    pub async fn change_cluster(&self, change: ClusterChange) -> Result<u64, MetaAnswer> {
+    pub async fn change_cluster(&self, change: ClusterChange) -> Result<u64, MetaResponse> {
         self.change_cluster_in(self.incarnation(), change).await
     }
 
@@ -92,10 +92,10 @@ impl Node {
         &self,
         incarnation: u64,
         change: ClusterChange,
-    ) -> Result<u64, MetaAnswer> {
+    ) -> Result<u64, MetaResponse> {
         let request = MetaRequest::Change(change);
-        match self.ask_meta_in(incarnation, request).await {
-            MetaAnswer::Done(revision) => Ok(revision),
+        match self.call_meta_leader_in(incarnation, request).await {
+            MetaResponse::Done(revision) => Ok(revision),
             answer => Err(answer),
         }
     }
@@ -108,8 +108,8 @@ impl Node {
         address: &str,
         dc: &str,
         learner: bool,
-    ) -> Result<u64, MetaAnswer> {
-        let refused = |why: String| Err(MetaAnswer::Refused(why));
+    ) -> Result<u64, MetaResponse> {
+        let refused = |why: String| Err(MetaResponse::Refused(why));
         let info = NodeInfo {
             peer_address: address.to_owned(),
             dc: dc.to_owned(),
@@ -131,10 +131,10 @@ impl Node {
             return refused(refusal.to_string());
         }
         let peers = &self.groups().peers;
-        let asked = peers
-            .ask_stranger(address, Kind::Introduce as u8, &[], NEWCOMER_TIMEOUT)
+        let response = peers
+            .call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT)
             .await;
-        let (who, introduction) = match asked {
+        let (who, introduction) = match response {
             Ok(answer) => answer,
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                 return refused(format!(
@@ -147,7 +147,7 @@ impl Node {
                 ));
             }
         };
-        let introduction: Introduction = match rpc::answer(Ok(introduction)) {
+        let introduction: Introduction = match rpc::decode_response(Ok(introduction)) {
             Ok(introduction) => introduction,
             Err(error) => return refused(format!("what answers at {address} is no node: {error}")),
         };
@@ -158,7 +158,7 @@ impl Node {
                 node_number(node_id)
             ));
         }
-        let own = peers.credentials().who();
+        let own = peers.credentials().identity();
         if who.cluster_id != own.cluster_id {
             return refused(format!(
                 "node {number} belongs to another cluster, {}",
@@ -172,7 +172,7 @@ impl Node {
             ));
         }
         let own = &introduction.info.peer_address;
-        if own != address && !self.answers_at(node_id, own).await {
+        if own != address && !self.is_reachable_at(node_id, own).await {
             return refused(format!(
                 "node {number} has others look for it at {own}, where it does not answer: correct its peer.advertise or peer.listen"
             ));
@@ -196,11 +196,12 @@ impl Node {
     }
 
     /// Whether a node that is not known yet answers at an address.
-    async fn answers_at(&self, node_id: u64, address: &str) -> bool {
+    async fn is_reachable_at(&self, node_id: u64, address: &str) -> bool {
         let peers = &self.groups().peers;
-        let asked = peers.ask_stranger(address, Kind::Introduce as u8, &[], NEWCOMER_TIMEOUT);
-        let introduction = match asked.await {
-            Ok((_, answer)) => rpc::answer::<Introduction>(Ok(answer)).ok(),
+        let response =
+            peers.call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT);
+        let introduction = match response.await {
+            Ok((_, answer)) => rpc::decode_response::<Introduction>(Ok(answer)).ok(),
             Err(_) => None,
         };
         introduction.is_some_and(|introduction| introduction.node_id == node_id)
@@ -218,15 +219,15 @@ impl Node {
         known
             .entry(self.node_id())
             .or_insert_with(|| self.groups().info.clone());
-        let asked = known.into_iter().map(|(id, info)| async move {
+        let response = known.into_iter().map(|(id, info)| async move {
             let report = if id == self.node_id() {
                 Some(self.report())
             } else {
-                self.ask_report(id).await
+                self.fetch_report(id).await
             };
             (id, (info, report))
         });
-        join_all(asked).await.into_iter().collect()
+        join_all(response).await.into_iter().collect()
     }
 
     /// The nodes that can commit. One that stands still, as with a full disk, answers, too.
@@ -238,116 +239,117 @@ impl Node {
     }
 
     /// What another node says of itself; `None` if it does not answer.
-    pub(crate) async fn ask_report(&self, node: u64) -> Option<NodeReport> {
-        let asked = self.ask_node(node, Kind::Report, &(), REPORT_TIMEOUT);
-        asked.await.ok()
+    pub(crate) async fn fetch_report(&self, node: u64) -> Option<NodeReport> {
+        let response = self.call_node(node, MessageKind::Report, &(), REPORT_TIMEOUT);
+        response.await.ok()
     }
 
-    pub(crate) async fn ask_node<T: DeserializeOwned>(
+    pub(crate) async fn call_node<T: DeserializeOwned>(
         &self,
         node: u64,
-        kind: Kind,
+        kind: MessageKind,
         what: &impl Serialize,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, rpc::Error> {
         let payload = codec::encode(what);
         let call = self
             .groups()
             .peers
             .call(node, Lane::Control, kind as u8, &payload);
-        rpc::answer(call.within(patience).await)
+        rpc::decode_response(call.with_timeout(timeout).await)
     }
 
     /// Has the leader of the meta group answer, wherever it is.
-    pub(super) async fn ask_meta(&self, request: MetaRequest) -> MetaAnswer {
-        self.ask_meta_in(self.incarnation(), request).await
+    pub(super) async fn call_meta_leader(&self, request: MetaRequest) -> MetaResponse {
+        self.call_meta_leader_in(self.incarnation(), request).await
     }
 
     /// The same, for as long as the cluster lives in this incarnation.
-    async fn ask_meta_in(&self, incarnation: u64, request: MetaRequest) -> MetaAnswer {
+    async fn call_meta_leader_in(&self, incarnation: u64, request: MetaRequest) -> MetaResponse {
         let until = Instant::now() + META_TIMEOUT;
         let mut hint = None;
         loop {
             if self.incarnation() != incarnation {
-                return MetaAnswer::Elsewhere { leader: None };
+                return MetaResponse::NotLeader { leader: None };
             }
             let known = || {
                 self.groups()
                     .raft(META_GROUP)?
-                    .look(|metrics| metrics.current_leader)
+                    .with_metrics(|metrics| metrics.current_leader)
             };
             let answer = match hint.take().or_else(known) {
-                Some(leader) if leader == self.node_id() => self.answer_meta(request.clone()).await,
+                Some(leader) if leader == self.node_id() => self.handle_meta(request.clone()).await,
                 Some(leader) => match self
-                    .ask_node(leader, Kind::Meta, &request, META_TIMEOUT)
+                    .call_node(leader, MessageKind::Meta, &request, META_TIMEOUT)
                     .await
                 {
                     Ok(answer) => answer,
                     Err(rpc::Error::Call(crate::peer::CallError::NotSent(_))) => {
-                        MetaAnswer::Elsewhere { leader: None }
+                        MetaResponse::NotLeader { leader: None }
                     }
-                    Err(_) => MetaAnswer::Unknown,
+                    Err(_) => MetaResponse::Unknown,
                 },
-                None => MetaAnswer::Elsewhere { leader: None },
+                None => MetaResponse::NotLeader { leader: None },
             };
-            let MetaAnswer::Elsewhere { leader } = answer else {
+            let MetaResponse::NotLeader { leader } = answer else {
                 return answer;
             };
-            if Instant::now() + LOOK_AGAIN >= until {
+            if Instant::now() + RETRY_INTERVAL >= until {
                 return answer;
             }
             hint = leader;
-            sleep(LOOK_AGAIN).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// The answer to a question that node `from` has for the leader of the meta group. What it says
     /// of its own address is passed on: neither may look for the other where that is now.
-    pub(crate) async fn answer_meta_of(&self, from: u64, request: MetaRequest) -> MetaAnswer {
+    pub(crate) async fn handle_meta_from(&self, from: u64, request: MetaRequest) -> MetaResponse {
         let is_own = matches!(
             &request,
             MetaRequest::Change(ClusterChange::Readdress { node_id, .. }) if *node_id == from
         );
-        if is_own && self.meta_is_elsewhere().is_some() {
-            self.ask_meta(request).await
+        if is_own && self.meta_redirect().is_some() {
+            self.call_meta_leader(request).await
         } else {
-            self.answer_meta(request).await
+            self.handle_meta(request).await
         }
     }
 
     /// Has the cluster know this node's address, with the help of whoever it can reach.
-    pub(crate) async fn tell_address(&self, info: NodeInfo) -> MetaAnswer {
+    pub(crate) async fn announce_address(&self, info: NodeInfo) -> MetaResponse {
         let change = ClusterChange::Readdress {
             node_id: self.node_id(),
             info,
         };
         let request = MetaRequest::Change(change);
-        let is_told =
-            |told: &MetaAnswer| matches!(told, MetaAnswer::Done(_) | MetaAnswer::Refused(_));
-        let told = self.answer_meta(request.clone()).await;
-        if is_told(&told) {
-            return told;
+        let is_final = |response: &MetaResponse| {
+            matches!(response, MetaResponse::Done(_) | MetaResponse::Refused(_))
+        };
+        let response = self.handle_meta(request.clone()).await;
+        if is_final(&response) {
+            return response;
         }
-        let ask = |node| self.ask_node(node, Kind::Meta, &request, META_TIMEOUT);
+        let ask = |node| self.call_node(node, MessageKind::Meta, &request, META_TIMEOUT);
         let mut answers: FuturesUnordered<_> = self.other_nodes().into_iter().map(ask).collect();
         while let Some(answer) = answers.next().await {
-            if let Some(told) = answer.ok().filter(is_told) {
-                return told;
+            if let Some(response) = answer.ok().filter(is_final) {
+                return response;
             }
         }
-        MetaAnswer::Unknown
+        MetaResponse::Unknown
     }
 
     /// The answer to a question for the leader of the meta group.
-    pub(crate) async fn answer_meta(&self, request: MetaRequest) -> MetaAnswer {
+    pub(crate) async fn handle_meta(&self, request: MetaRequest) -> MetaResponse {
         match request {
             MetaRequest::PutConfig { expected, next } => {
                 self.propose_meta(&MetaCommand::PutConfig { expected, next })
                     .await
             }
             MetaRequest::Number(address) => self
-                .meta_is_elsewhere()
-                .unwrap_or_else(|| MetaAnswer::Done(self.number_here(&address))),
+                .meta_redirect()
+                .unwrap_or_else(|| MetaResponse::Done(self.assign_number_locally(&address))),
             MetaRequest::Change(change) => {
                 let incarnation = self.incarnation();
                 let alive = match &change {
@@ -357,31 +359,31 @@ impl Node {
                     _ => BTreeSet::new(),
                 };
                 loop {
-                    if let Some(elsewhere) = self.meta_is_elsewhere() {
+                    if let Some(elsewhere) = self.meta_redirect() {
                         return elsewhere;
                     }
                     let next = match self.cluster().decide(&change, &alive) {
                         Ok(next) => next,
                         Err(ClusterRefusal::NotFounded) => {
-                            return MetaAnswer::Elsewhere { leader: None };
+                            return MetaResponse::NotLeader { leader: None };
                         }
                         // Others may have made what this one lacks.
-                        Err(_) if !self.leads_meta_surely() => {
-                            return MetaAnswer::Elsewhere { leader: None };
+                        Err(_) if !self.is_confirmed_meta_leader() => {
+                            return MetaResponse::NotLeader { leader: None };
                         }
-                        Err(refusal) => return MetaAnswer::Refused(refusal.to_string()),
+                        Err(refusal) => return MetaResponse::Refused(refusal.to_string()),
                     };
                     if let ClusterChange::Add { node_id, .. } = &change
-                        && let Some(why) = self.why_not_gone(*node_id).await
+                        && let Some(why) = self.replacement_blocker(*node_id).await
                     {
-                        return MetaAnswer::Refused(why);
+                        return MetaResponse::Refused(why);
                     }
                     if self.incarnation() != incarnation {
-                        return MetaAnswer::Elsewhere { leader: None };
+                        return MetaResponse::NotLeader { leader: None };
                     }
                     match self.propose_meta(&MetaCommand::PutCluster { next }).await {
                         // Another change came first: what it has done is looked at anew.
-                        MetaAnswer::Conflict(_) => sleep(LOOK_AGAIN).await,
+                        MetaResponse::Conflict(_) => sleep(RETRY_INTERVAL).await,
                         answer => return answer,
                     }
                 }
@@ -390,65 +392,68 @@ impl Node {
     }
 
     fn incarnation(&self) -> u64 {
-        self.groups().peers.credentials().who().incarnation
+        self.groups().peers.credentials().identity().incarnation
     }
 
     /// Whether a quorum agrees that this node leads the meta group.
-    pub(super) fn leads_meta_surely(&self) -> bool {
+    pub(super) fn is_confirmed_meta_leader(&self) -> bool {
         let lease = self.timing().lease();
-        let leads = |raft: &GroupRaft| raft.look(|metrics| Leadership(metrics).hears_quorum(lease));
+        let leads = |raft: &GroupRaft| {
+            raft.with_metrics(|metrics| Leadership(metrics).has_recent_quorum(lease))
+        };
         self.groups().raft(META_GROUP).as_ref().is_some_and(leads)
     }
 
     /// Where the meta group is led, if not here with everything applied.
-    fn meta_is_elsewhere(&self) -> Option<MetaAnswer> {
+    fn meta_redirect(&self) -> Option<MetaResponse> {
         let Some(raft) = self.groups().raft(META_GROUP) else {
-            return Some(MetaAnswer::Elsewhere { leader: None });
+            return Some(MetaResponse::NotLeader { leader: None });
         };
-        let leads = raft.is_leader() && raft.look(|metrics| Leadership(metrics).is_caught_up());
+        let leads =
+            raft.is_leader() && raft.with_metrics(|metrics| Leadership(metrics).is_caught_up());
         let leader = || {
             self.groups()
                 .raft(META_GROUP)?
-                .look(|metrics| metrics.current_leader)
+                .with_metrics(|metrics| metrics.current_leader)
         };
-        (!leads).then(|| MetaAnswer::Elsewhere {
+        (!leads).then(|| MetaResponse::NotLeader {
             leader: leader().filter(|leader| *leader != self.node_id()),
         })
     }
 
-    pub(super) async fn propose_meta(&self, command: &MetaCommand) -> MetaAnswer {
+    pub(super) async fn propose_meta(&self, command: &MetaCommand) -> MetaResponse {
         let Some(raft) = self.groups().raft(META_GROUP) else {
-            return MetaAnswer::Elsewhere { leader: None };
+            return MetaResponse::NotLeader { leader: None };
         };
         // Without a quorum there is no answer until there is one again.
         match timeout(META_TIMEOUT, raft.client_write(Payload(command.encode()))).await {
-            Err(_) => MetaAnswer::Unknown,
+            Err(_) => MetaResponse::Unknown,
             Ok(Ok(written)) => match written.data {
-                EntryOutcome::Done(number) => MetaAnswer::Done(number),
-                EntryOutcome::Conflict(current) => MetaAnswer::Conflict(current),
+                EntryOutcome::Done(number) => MetaResponse::Done(number),
+                EntryOutcome::Conflict(current) => MetaResponse::Conflict(current),
             },
             Ok(Err(error)) => match error.forward_to_leader() {
-                Some(forward) => MetaAnswer::Elsewhere {
+                Some(forward) => MetaResponse::NotLeader {
                     leader: forward.leader_id,
                 },
-                None => MetaAnswer::Unknown,
+                None => MetaResponse::Unknown,
             },
         }
     }
 
     /// The first node of a new cluster writes the cluster's first
     /// revision, once all its groups run.
-    pub(crate) async fn found_if_alone(&self) {
+    pub(crate) async fn bootstrap_if_alone(&self) {
         let own = self.node_id();
-        if !self.groups().votes_alone(META_GROUP)
-            || self.meta_is_elsewhere().is_some()
+        if !self.groups().is_sole_voter(META_GROUP)
+            || self.meta_redirect().is_some()
             || self.cluster().revision > 0
         {
             return;
         }
         for group in GROUPS {
             let begun = match self.groups().start(group).await {
-                Ok(_) => self.groups().lead_alone(group, true).await,
+                Ok(_) => self.groups().lead_as_sole_voter(group, true).await,
                 Err(error) => Err(error),
             };
             if let Err(error) = begun {
@@ -468,17 +473,17 @@ impl Node {
     }
 
     /// A promotion as some replica has it: this node's, or, where it has none, another's.
-    pub async fn stale_promotion(&self, promotion_id: &PromotionId) -> Option<Stale> {
+    pub async fn stale_promotion(&self, promotion_id: &PromotionId) -> Option<StaleRead> {
         if self.groups().shards.is_alive() {
-            return self.stale_here(promotion_id);
+            return self.local_stale_read(promotion_id);
         }
         let voters = self.cluster().voters().to_vec();
         for node in voters {
-            let request = ShardRequest::Stale {
+            let request = ShardRequest::StaleRead {
                 promotion_id: promotion_id.clone(),
             };
             if let Ok(Some(stale)) = self
-                .ask_node(node, Kind::Shard, &request, REPORT_TIMEOUT)
+                .call_node(node, MessageKind::Shard, &request, REPORT_TIMEOUT)
                 .await
             {
                 return Some(stale);
@@ -488,22 +493,26 @@ impl Node {
     }
 
     /// A promotion as this node's replica has it; `None` where it has none.
-    pub(crate) fn stale_here(&self, promotion_id: &PromotionId) -> Option<Stale> {
+    pub(crate) fn local_stale_read(&self, promotion_id: &PromotionId) -> Option<StaleRead> {
         let group = &self.groups().shards;
         let raft = group.raft().filter(|_| group.is_alive())?;
         let applied_index = *group.applied.borrow();
-        let committed = raft.look(|metrics| {
+        let committed = raft.with_metrics(|metrics| {
             metrics
                 .local_committed
                 .map_or(0, |committed| committed.index)
         });
-        let heard = self.groups().heard(SALES).filter(|_| !raft.is_leader());
-        let heard = heard.map(|heard| u64::try_from(heard.as_millis()).unwrap_or(u64::MAX));
-        Some(Stale {
-            promotion: self.board().get(promotion_id),
+        let since_contact = self
+            .groups()
+            .since_leader_contact(SALES)
+            .filter(|_| !raft.is_leader());
+        let since_contact = since_contact
+            .map(|since_contact| u64::try_from(since_contact.as_millis()).unwrap_or(u64::MAX));
+        Some(StaleRead {
+            promotion: self.read_view().get(promotion_id),
             applied_index,
             lag_entries: committed.saturating_sub(applied_index),
-            leader_heard_ms: heard,
+            leader_heard_ms: since_contact,
         })
     }
 }

@@ -9,14 +9,14 @@ use std::iter::zip;
 use qiang_engine::{Command, Refusal};
 use smallvec::smallvec;
 
-use crate::mailbox::question::{Each, Outcome};
+use crate::mailbox::command_batch::{CommandResult, PerCommand};
 
 /// What asking one node came to.
-pub enum Tried {
+pub enum AttemptResult {
     /// An answer to each command.
-    Answered(Each<Outcome>),
+    Completed(PerCommand<CommandResult>),
     /// Nothing was done; somebody else may lead.
-    NotDone {
+    NotLeader {
         leader: Option<u64>,
     },
     /// Nothing was done: it cannot be reached.
@@ -24,29 +24,38 @@ pub enum Tried {
     Unknown,
 }
 
-impl Tried {
+impl AttemptResult {
     /// What pieces of so many commands each came to together.
-    pub fn of_all(mut pieces: Vec<(usize, Tried)>) -> Tried {
-        let is_undone = |tried: &Tried| matches!(tried, Tried::NotDone { .. } | Tried::NotSent);
-        if pieces.iter().all(|(_, tried)| is_undone(tried)) {
-            return pieces.pop().map_or(Tried::NotSent, |(_, tried)| tried);
+    pub fn merge(mut chunks: Vec<(usize, AttemptResult)>) -> AttemptResult {
+        let is_undone = |result: &AttemptResult| {
+            matches!(
+                result,
+                AttemptResult::NotLeader { .. } | AttemptResult::NotSent
+            )
+        };
+        if chunks.iter().all(|(_, result)| is_undone(result)) {
+            return chunks
+                .pop()
+                .map_or(AttemptResult::NotSent, |(_, result)| result);
         }
-        let outcomes = pieces.into_iter().flat_map(|(count, tried)| match tried {
-            Tried::Answered(outcomes) => outcomes,
-            Tried::NotDone { .. } | Tried::NotSent => smallvec![Err(Refusal::Unavailable); count],
-            Tried::Unknown => smallvec![Err(Refusal::OutcomeUnknown); count],
+        let outcomes = chunks.into_iter().flat_map(|(count, result)| match result {
+            AttemptResult::Completed(outcomes) => outcomes,
+            AttemptResult::NotLeader { .. } | AttemptResult::NotSent => {
+                smallvec![Err(Refusal::Unavailable); count]
+            }
+            AttemptResult::Unknown => smallvec![Err(Refusal::OutcomeUnknown); count],
         });
-        Tried::Answered(outcomes.collect())
+        AttemptResult::Completed(outcomes.collect())
     }
 }
 
 /// Whether none of the commands is to be tried again.
-pub fn are_final(commands: &[Command], outcomes: &[Outcome]) -> bool {
+pub fn are_final(commands: &[Command], outcomes: &[CommandResult]) -> bool {
     zip(commands, outcomes).all(|(command, outcome)| is_final(command, outcome))
 }
 
 /// Whether `outcome` is what the caller of `command` is to be told: it is not to be tried again.
-fn is_final(command: &Command, outcome: &Outcome) -> bool {
+fn is_final(command: &Command, outcome: &CommandResult) -> bool {
     match outcome {
         Err(Refusal::Unavailable) => false,
         Err(Refusal::OutcomeUnknown) => !command.may_repeat(),
@@ -55,16 +64,16 @@ fn is_final(command: &Command, outcome: &Outcome) -> bool {
 }
 
 /// Commands that a first attempt did not bring to their end, and what they came to so far.
-pub struct Journey<'a> {
+pub struct RetryState<'a> {
     commands: &'a [Command],
-    outcomes: Each<Option<Outcome>>,
+    outcomes: PerCommand<Option<CommandResult>>,
     /// Whether an attempt may have taken effect, by command.
-    unknown: Each<bool>,
+    unknown: PerCommand<bool>,
 }
 
-impl<'a> Journey<'a> {
-    pub fn of(commands: &'a [Command]) -> Self {
-        Journey {
+impl<'a> RetryState<'a> {
+    pub fn new(commands: &'a [Command]) -> Self {
+        RetryState {
             commands,
             outcomes: smallvec![None; commands.len()],
             unknown: smallvec![false; commands.len()],
@@ -72,7 +81,7 @@ impl<'a> Journey<'a> {
     }
 
     /// Positions of commands without an outcome, ascending.
-    pub fn open(&self) -> Each<usize> {
+    pub fn unresolved(&self) -> PerCommand<usize> {
         let positions = 0..self.commands.len();
         positions
             .filter(|position| self.outcomes[*position].is_none())
@@ -81,22 +90,26 @@ impl<'a> Journey<'a> {
 
     /// Takes what an attempt at the commands at `open` came to; who
     /// leads instead, if that was learnt.
-    pub fn take_all(&mut self, open: Each<usize>, tried: Tried) -> Option<u64> {
-        let outcomes = match tried {
-            Tried::Answered(outcomes) => outcomes,
-            Tried::NotDone { leader } => return leader,
-            Tried::NotSent => return None,
-            Tried::Unknown => smallvec![Err(Refusal::OutcomeUnknown); open.len()],
+    pub fn record_attempt(
+        &mut self,
+        unresolved: PerCommand<usize>,
+        result: AttemptResult,
+    ) -> Option<u64> {
+        let outcomes = match result {
+            AttemptResult::Completed(outcomes) => outcomes,
+            AttemptResult::NotLeader { leader } => return leader,
+            AttemptResult::NotSent => return None,
+            AttemptResult::Unknown => smallvec![Err(Refusal::OutcomeUnknown); unresolved.len()],
         };
-        for (position, outcome) in open.into_iter().zip(outcomes) {
-            self.take(position, outcome);
+        for (position, outcome) in unresolved.into_iter().zip(outcomes) {
+            self.record(position, outcome);
         }
         None
     }
 
     /// Takes what the attempt at the command at `position` came to; it stays
     /// open if it is to be tried again.
-    fn take(&mut self, position: usize, outcome: Outcome) {
+    fn record(&mut self, position: usize, outcome: CommandResult) {
         if is_final(&self.commands[position], &outcome) {
             // The attempt before may still take effect where this one did not.
             let in_doubt = outcome.is_err() && self.may_have_happened(position);
@@ -115,8 +128,8 @@ impl<'a> Journey<'a> {
     }
 
     /// The time is over: what is still open ends with what is known of it.
-    pub fn end(mut self) -> Each<Outcome> {
-        for position in self.open() {
+    pub fn finish(mut self) -> PerCommand<CommandResult> {
+        for position in self.unresolved() {
             self.outcomes[position] = Some(Err(if self.may_have_happened(position) {
                 Refusal::OutcomeUnknown
             } else {
@@ -133,7 +146,7 @@ mod tests {
     use qiang_engine::{Answer, PromotionId, Rejection};
 
     use super::*;
-    use crate::mailbox::question::only_outcome;
+    use crate::mailbox::command_batch::only_result;
 
     fn promotion() -> PromotionId {
         PromotionId::new("A").expect("an id")
@@ -157,24 +170,30 @@ mod tests {
     }
 
     /// What `command` comes to whose attempts come to these; the time is over after them.
-    fn told(command: Command, attempts: impl IntoIterator<Item = Outcome>) -> Outcome {
+    fn final_result(
+        command: Command,
+        attempts: impl IntoIterator<Item = CommandResult>,
+    ) -> CommandResult {
         let commands = [command];
-        let mut journey = Journey::of(&commands);
+        let mut retry = RetryState::new(&commands);
         for outcome in attempts {
-            journey.take_all(journey.open(), Tried::Answered(smallvec![outcome]));
+            retry.record_attempt(
+                retry.unresolved(),
+                AttemptResult::Completed(smallvec![outcome]),
+            );
         }
-        only_outcome(journey.end())
+        only_result(retry.finish())
     }
 
     #[test]
     fn whatever_refuses_a_repeat_says_nothing_of_the_attempt_before() {
         for refusal in [not_found(), Refusal::Overloaded, Refusal::Unavailable] {
-            let outcome = told(
+            let outcome = final_result(
                 delete(),
                 [Err(Refusal::OutcomeUnknown), Err(refusal.clone())],
             );
             assert_eq!(outcome, Err(Refusal::OutcomeUnknown), "{refusal:?}");
-            let outcome = told(delete(), [Err(Refusal::Unavailable), Err(refusal.clone())]);
+            let outcome = final_result(delete(), [Err(Refusal::Unavailable), Err(refusal.clone())]);
             assert_eq!(outcome, Err(refusal), "nothing had been done before");
         }
     }
@@ -182,7 +201,8 @@ mod tests {
     #[test]
     fn a_read_without_an_answer_has_done_nothing() {
         for refusal in [not_found(), Refusal::Overloaded, Refusal::Unavailable] {
-            let outcome = told(read(), [Err(Refusal::OutcomeUnknown), Err(refusal.clone())]);
+            let outcome =
+                final_result(read(), [Err(Refusal::OutcomeUnknown), Err(refusal.clone())]);
             assert_eq!(outcome, Err(refusal));
         }
     }
@@ -194,17 +214,24 @@ mod tests {
             stopped: true,
         };
         let attempts = [Err(Refusal::OutcomeUnknown), Ok(Answer::Done)];
-        assert_eq!(told(stop, attempts), Err(Refusal::OutcomeUnknown));
+        assert_eq!(final_result(stop, attempts), Err(Refusal::OutcomeUnknown));
     }
 
     #[test]
     fn of_pieces_nothing_was_done_only_if_that_is_so_of_each() {
-        let elsewhere = || Tried::NotDone { leader: Some(2) };
-        let undone = Tried::of_all(vec![(2, Tried::NotSent), (1, elsewhere())]);
-        assert!(matches!(undone, Tried::NotDone { leader: Some(2) }));
-        let done = Tried::Answered(smallvec![Ok(Answer::Done)]);
-        let mixed = Tried::of_all(vec![(1, done), (2, Tried::Unknown), (1, elsewhere())]);
-        let Tried::Answered(outcomes) = mixed else {
+        let elsewhere = || AttemptResult::NotLeader { leader: Some(2) };
+        let undone = AttemptResult::merge(vec![(2, AttemptResult::NotSent), (1, elsewhere())]);
+        assert!(matches!(
+            undone,
+            AttemptResult::NotLeader { leader: Some(2) }
+        ));
+        let done = AttemptResult::Completed(smallvec![Ok(Answer::Done)]);
+        let mixed = AttemptResult::merge(vec![
+            (1, done),
+            (2, AttemptResult::Unknown),
+            (1, elsewhere()),
+        ]);
+        let AttemptResult::Completed(outcomes) = mixed else {
             panic!("some were answered");
         };
         let unknown = Err(Refusal::OutcomeUnknown);
@@ -217,7 +244,7 @@ mod tests {
 
     #[test]
     fn an_answer_ends_the_doubt() {
-        let answered = told(delete(), [Err(Refusal::OutcomeUnknown), Ok(Answer::Done)]);
+        let answered = final_result(delete(), [Err(Refusal::OutcomeUnknown), Ok(Answer::Done)]);
         assert_eq!(answered, Ok(Answer::Done));
     }
 }

@@ -52,29 +52,33 @@ impl Groups {
         group: GroupId,
         request: &VoteRequest<TypeConfig>,
     ) -> Result<(), String> {
-        let log = self.history(group)?;
-        if self.votes_alone(group) {
-            let (last, vote) = (log.last().map_err(text)?, log.vote().map_err(text)?);
+        let log = self.log_store(group)?;
+        if self.is_sole_voter(group) {
+            let (last, vote) = (
+                log.last().map_err(error_text)?,
+                log.vote().map_err(error_text)?,
+            );
             // What it had sent before a crash, and had not on disk itself, others may have. That
             // is over once it has begun to lead again.
             let leads = last.map(|last| last.leader_id) == vote.map(|vote| vote.leader_id);
             return Err(if leads && request.last_log_id > last {
-                self.stop_for_good(&name(group), request.vote.leader_id.node_id)
+                self.stop_permanently(&name(group), request.vote.leader_id.node_id)
             } else {
                 "nobody but this node votes by the log that is here".to_owned()
             });
         }
-        let Some(committed) = log.committed().map_err(text)? else {
+        let Some(committed) = log.committed().map_err(error_text)? else {
             return Ok(());
         };
-        let has_all = |last: LogId| last.index >= committed.index && in_one_log(&last, &committed);
+        let has_all =
+            |last: LogId| last.index >= committed.index && can_share_log(&last, &committed);
         if request.last_log_id.is_some_and(has_all) {
             return Ok(());
         }
         // One that is only behind has no entries of later terms.
         let is_later = |last: LogId| last.leader_id.term > committed.leader_id.term;
         if request.last_log_id.is_some_and(is_later) {
-            self.tell_stranger(&name(group), request.vote.leader_id.node_id);
+            self.log_divergence(&name(group), request.vote.leader_id.node_id);
         }
         Err("the candidate lacks entries that are committed".to_owned())
     }
@@ -86,20 +90,22 @@ impl Groups {
         commit: Option<LogId>,
         mut theirs: impl Iterator<Item = LogId>,
     ) -> Result<(), String> {
-        let log = self.history(group)?;
+        let log = self.log_store(group)?;
         let (name, node) = (name(group), leader.leader_id.node_id);
-        if self.votes_alone(group) && log.lacks(leader, commit).map_err(text)? {
-            return Err(self.stop_for_good(&name, node));
+        if self.is_sole_voter(group)
+            && log.is_missing_entries(leader, commit).map_err(error_text)?
+        {
+            return Err(self.stop_permanently(&name, node));
         }
-        let Some(committed) = log.committed().map_err(text)? else {
+        let Some(committed) = log.committed().map_err(error_text)? else {
             return Ok(());
         };
-        let agrees = theirs.all(|it| log.may_hold(&it, &committed));
-        let vote = log.vote().map_err(text)?;
+        let agrees = theirs.all(|it| log.is_compatible(&it, &committed));
+        let vote = log.vote().map_err(error_text)?;
         if agrees || vote.is_some_and(|vote| *leader < vote) {
             return Ok(());
         }
-        self.tell_stranger(&name, node);
+        self.log_divergence(&name, node);
         Err(format!(
             "what node {} says of group {name} contradicts what is committed here",
             node_number(node)
@@ -107,8 +113,8 @@ impl Groups {
     }
 
     /// Says once of each leader or candidate that it is not heard, and what to do.
-    fn tell_stranger(&self, group: &str, node: u64) {
-        if self.strangers.is_new(group, node) {
+    fn log_divergence(&self, group: &str, node: u64) {
+        if self.diverged_peers.is_new(group, node) {
             let is_recovered = self.store.identity().incarnation > FIRST_INCARNATION;
             let advice = advice(node_number(node), node_number(self.node_id), is_recovered);
             tracing::error!(
@@ -120,16 +126,17 @@ impl Groups {
     }
 
     /// Whether nobody else votes in a group, by the log that is here.
-    pub fn votes_alone(&self, group: GroupId) -> bool {
+    pub fn is_sole_voter(&self, group: GroupId) -> bool {
         let alone = |metrics: &RaftMetrics<TypeConfig>| {
             metrics.membership_config.voter_ids().eq([self.node_id])
         };
-        self.raft(group).is_some_and(|raft| raft.look(alone))
+        self.raft(group)
+            .is_some_and(|raft| raft.with_metrics(alone))
     }
 
     /// A node that votes alone has everything. If it has not, its log is not what it was: it must
     /// answer nobody from it.
-    fn stop_for_good(&self, group: &str, other: u64) -> String {
+    fn stop_permanently(&self, group: &str, other: u64) -> String {
         let why = format!(
             "node {} has more of group {group}, in which nobody but this node votes by the log that is here: \
              that is an old copy, or has lost its end. Replace this node",
@@ -139,8 +146,8 @@ impl Groups {
         why
     }
 
-    fn history(&self, group: GroupId) -> Result<LogStore, String> {
-        Ok(LogStore::new(self.store.log(group).map_err(text)?))
+    fn log_store(&self, group: GroupId) -> Result<LogStore, String> {
+        Ok(LogStore::new(self.store.log(group).map_err(error_text)?))
     }
 }
 
@@ -148,31 +155,35 @@ impl LogStore {
     /// Whether something is missing here that the only voter must have: nobody else was elected
     /// since its last entry, and nothing is committed without it. Entries alone prove nothing: a
     /// deposed leader may send some that nobody else ever had.
-    fn lacks(&self, leader: &VoteOf<TypeConfig>, commit: Option<LogId>) -> io::Result<bool> {
+    fn is_missing_entries(
+        &self,
+        leader: &VoteOf<TypeConfig>,
+        commit: Option<LogId>,
+    ) -> io::Result<bool> {
         let Some(last) = self.last()? else {
             return Ok(true);
         };
-        let has = |commit: LogId| commit.index <= last.index && self.may_hold(&commit, &last);
+        let has = |commit: LogId| commit.index <= last.index && self.is_compatible(&commit, &last);
         Ok(leader.leader_id > last.leader_id || !commit.is_none_or(has))
     }
 
     /// Whether an entry can be in one log with what is `committed` here. An own one that cannot be
     /// read proves nothing: a leader that begins asks for any, and again until it is answered.
-    fn may_hold(&self, it: &LogId, committed: &LogId) -> bool {
+    fn is_compatible(&self, it: &LogId, committed: &LogId) -> bool {
         let is_below = it.index < committed.index;
         let own = is_below.then(|| self.id_at(it.index).ok().flatten());
         match own.flatten() {
             Some(own) => own == *it,
-            None => in_one_log(it, committed),
+            None => can_share_log(it, committed),
         }
     }
 }
 
 /// Leaders that are not heard, and have been named in the log.
 #[derive(Default)]
-pub struct Strangers(Mutex<BTreeSet<(String, u64)>>);
+pub struct DivergedPeers(Mutex<BTreeSet<(String, u64)>>);
 
-impl Strangers {
+impl DivergedPeers {
     fn is_new(&self, group: &str, leader: u64) -> bool {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.insert((group.to_owned(), leader))
@@ -194,12 +205,12 @@ fn advice(leader: u64, own: u64, is_recovered: bool) -> String {
     }
 }
 
-fn text(error: impl std::fmt::Display) -> String {
+fn error_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
 /// Whether two entries can stand in one log.
-fn in_one_log(a: &LogId, b: &LogId) -> bool {
+fn can_share_log(a: &LogId, b: &LogId) -> bool {
     match a.index.cmp(&b.index) {
         Ordering::Less => a.leader_id <= b.leader_id,
         Ordering::Equal => a.leader_id == b.leader_id,
@@ -229,10 +240,10 @@ mod tests {
     fn entries_of_one_log_are_ordered_by_term_and_index_alike() {
         let committed = id(2, 100);
         for in_one in [id(1, 7), id(2, 99), id(2, 100), id(2, 101), id(3, 101)] {
-            assert!(in_one_log(&in_one, &committed), "{in_one}");
+            assert!(can_share_log(&in_one, &committed), "{in_one}");
         }
         for begun_anew in [id(3, 7), id(3, 100), id(1, 100), id(1, 101)] {
-            assert!(!in_one_log(&begun_anew, &committed), "{begun_anew}");
+            assert!(!can_share_log(&begun_anew, &committed), "{begun_anew}");
         }
     }
 }

@@ -18,17 +18,17 @@ use smallvec::{SmallVec, smallvec};
 use tokio::time::{Instant, timeout_at};
 
 /// What a command came to.
-pub type Outcome = Result<Answer, Refusal>;
+pub type CommandResult = Result<Answer, Refusal>;
 
 /// One of each command that a caller hands over together, which is most often
 /// one: that takes no allocation.
-pub type Each<T> = SmallVec<[T; 1]>;
+pub type PerCommand<T> = SmallVec<[T; 1]>;
 
 /// The outcome of the only command.
 ///
 /// # Panics
 /// If there is none.
-pub fn only_outcome(outcomes: Each<Outcome>) -> Outcome {
+pub fn only_result(outcomes: PerCommand<CommandResult>) -> CommandResult {
     let outcome = outcomes.into_iter().next();
     outcome.expect("one command has one outcome")
 }
@@ -49,41 +49,44 @@ pub fn own_shard(command: &Command) -> ShardId {
 
 /// Commands that a caller hands over together, independent of each other, and
 /// their answers. It is asked once.
-pub struct Question {
-    commands: Each<Command>,
-    gathered: Mutex<Gathered>,
-    lacking: AtomicUsize,
+pub struct CommandBatch {
+    commands: PerCommand<Command>,
+    results: Mutex<Results>,
+    remaining: AtomicUsize,
     waiter: AtomicWaker,
 }
 
-struct Gathered {
+struct Results {
     /// `outcome_unknown` until it is there.
-    answers: Each<Outcome>,
+    outcomes: PerCommand<CommandResult>,
     /// Who takes all answers, if nobody waits for them.
-    taker: Option<Taker>,
+    on_complete: Option<OnComplete>,
 }
 
-type Taker = Box<dyn FnOnce(&[Command], Each<Outcome>) + Send>;
+type OnComplete = Box<dyn FnOnce(&[Command], PerCommand<CommandResult>) + Send>;
 
-impl Question {
+impl CommandBatch {
     /// A question whose answers are waited for.
-    pub fn new(commands: impl Into<Each<Command>>) -> Arc<Self> {
+    pub fn new(commands: impl Into<PerCommand<Command>>) -> Arc<Self> {
         Self::with(commands.into(), None)
     }
 
     /// A question whose answers `taker` is given when all are there, with what was asked.
-    pub fn for_taker(
-        commands: Each<Command>,
-        taker: impl FnOnce(&[Command], Each<Outcome>) + Send + 'static,
+    pub fn with_callback(
+        commands: PerCommand<Command>,
+        on_complete: impl FnOnce(&[Command], PerCommand<CommandResult>) + Send + 'static,
     ) -> Arc<Self> {
-        Self::with(commands, Some(Box::new(taker)))
+        Self::with(commands, Some(Box::new(on_complete)))
     }
 
-    fn with(commands: Each<Command>, taker: Option<Taker>) -> Arc<Self> {
-        let answers = smallvec![Err(Refusal::OutcomeUnknown); commands.len()];
-        Arc::new(Question {
-            gathered: Mutex::new(Gathered { answers, taker }),
-            lacking: AtomicUsize::new(commands.len()),
+    fn with(commands: PerCommand<Command>, on_complete: Option<OnComplete>) -> Arc<Self> {
+        let outcomes = smallvec![Err(Refusal::OutcomeUnknown); commands.len()];
+        Arc::new(CommandBatch {
+            results: Mutex::new(Results {
+                outcomes,
+                on_complete,
+            }),
+            remaining: AtomicUsize::new(commands.len()),
             waiter: AtomicWaker::new(),
             commands,
         })
@@ -96,17 +99,17 @@ impl Question {
 
     /// The answers that there are by `deadline`, in the order of the commands, and
     /// `outcome_unknown` for those that there are not.
-    pub async fn answers(&self, deadline: Instant) -> Each<Outcome> {
+    pub async fn results(&self, deadline: Instant) -> PerCommand<CommandResult> {
         // Whether all are there or the time is over, what is there is told.
         let _ = timeout_at(deadline, self.complete()).await;
-        self.told()
+        self.take_results()
     }
 
     async fn complete(&self) {
         poll_fn(|context| {
             // First be known, then look: an answer that comes in between wakes.
             self.waiter.register(context.waker());
-            match self.lacking.load(Ordering::Acquire) {
+            match self.remaining.load(Ordering::Acquire) {
                 0 => Poll::Ready(()),
                 _ => Poll::Pending,
             }
@@ -114,80 +117,82 @@ impl Question {
         .await;
     }
 
-    fn told(&self) -> Each<Outcome> {
-        std::mem::take(&mut self.lock().answers)
+    fn take_results(&self) -> PerCommand<CommandResult> {
+        std::mem::take(&mut self.lock().outcomes)
     }
 
-    fn answer(&self, position: usize, outcome: Outcome) {
+    fn set_result(&self, position: usize, outcome: CommandResult) {
         // A caller that stopped waiting learns the outcome when it repeats the order id.
-        if let Some(answer) = self.lock().answers.get_mut(position) {
+        if let Some(answer) = self.lock().outcomes.get_mut(position) {
             *answer = outcome;
         }
-        if self.lacking.fetch_sub(1, Ordering::AcqRel) > 1 {
+        if self.remaining.fetch_sub(1, Ordering::AcqRel) > 1 {
             return;
         }
-        let taker = self.lock().taker.take();
-        match taker {
-            Some(taker) => taker(&self.commands, self.told()),
+        let on_complete = self.lock().on_complete.take();
+        match on_complete {
+            Some(on_complete) => on_complete(&self.commands, self.take_results()),
             None => self.waiter.wake(),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Gathered> {
-        self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Results> {
+        self.results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The reply to one command of a question.
-pub struct Reply(Option<(Arc<Question>, usize)>);
+pub struct ReplySender(Option<(Arc<CommandBatch>, usize)>);
 
-impl Reply {
+impl ReplySender {
     /// A reply that nobody waits for.
     #[cfg(test)]
-    pub fn to_nobody() -> Self {
-        Reply(None)
+    pub fn detached() -> Self {
+        ReplySender(None)
     }
 
     /// Answers.
-    pub fn send(mut self, outcome: Outcome) {
+    pub fn send(mut self, outcome: CommandResult) {
         self.fill(outcome);
     }
 
-    fn fill(&mut self, outcome: Outcome) {
-        if let Some((question, position)) = self.0.take() {
-            question.answer(position, outcome);
+    fn fill(&mut self, outcome: CommandResult) {
+        if let Some((batch, position)) = self.0.take() {
+            batch.set_result(position, outcome);
         }
     }
 }
 
-impl Drop for Reply {
+impl Drop for ReplySender {
     fn drop(&mut self) {
         self.fill(Err(Refusal::OutcomeUnknown));
     }
 }
 
 /// Some of a question's commands on their way to the shard at a place.
-pub struct Asked {
+pub struct CommandSlice {
     /// Absent where each goes to [its own](own_shard).
     place: Option<Place>,
-    question: Arc<Question>,
+    batch: Arc<CommandBatch>,
     /// Positions of those that were not taken.
     positions: Range<usize>,
 }
 
-impl Asked {
+impl CommandSlice {
     /// All commands of `question`, so many at a time.
     pub fn all(
         place: impl Into<Option<Place>>,
-        question: &Arc<Question>,
-        at_a_time: usize,
-    ) -> impl Iterator<Item = Asked> {
-        let (place, count) = (place.into(), question.commands.len());
-        (0..count).step_by(at_a_time).map(move |first| Asked {
-            place,
-            question: question.clone(),
-            positions: first..count.min(first + at_a_time),
-        })
+        batch: &Arc<CommandBatch>,
+        slice_len: usize,
+    ) -> impl Iterator<Item = CommandSlice> {
+        let (place, count) = (place.into(), batch.commands.len());
+        (0..count)
+            .step_by(slice_len)
+            .map(move |first| CommandSlice {
+                place,
+                batch: batch.clone(),
+                positions: first..count.min(first + slice_len),
+            })
     }
 
     /// How many they are.
@@ -197,7 +202,7 @@ impl Asked {
 
     /// The shard and the commands.
     pub fn commands(&self) -> impl Iterator<Item = (Place, &Command)> {
-        let commands = &self.question.commands[self.positions.clone()];
+        let commands = &self.batch.commands[self.positions.clone()];
         let commands = commands.iter();
         commands.map(|command| (place_of(self.place, command), command))
     }
@@ -205,12 +210,12 @@ impl Asked {
     /// Has `decide` answer each of the commands, until it fails.
     pub fn decide<E>(
         mut self,
-        mut decide: impl FnMut(Place, &Command, Reply) -> Result<(), E>,
+        mut decide: impl FnMut(Place, &Command, ReplySender) -> Result<(), E>,
     ) -> Result<(), E> {
-        let question = self.question.clone();
+        let batch = self.batch.clone();
         for position in self.positions.by_ref() {
-            let reply = Reply(Some((question.clone(), position)));
-            let command = &question.commands[position];
+            let reply = ReplySender(Some((batch.clone(), position)));
+            let command = &batch.commands[position];
             decide(place_of(self.place, command), command, reply)?;
         }
         Ok(())
@@ -223,22 +228,22 @@ impl Asked {
 
     fn end(&mut self, refusal: &Refusal) {
         for position in std::mem::take(&mut self.positions) {
-            self.question.answer(position, Err(refusal.clone()));
+            self.batch.set_result(position, Err(refusal.clone()));
         }
     }
 }
 
-impl Drop for Asked {
+impl Drop for CommandSlice {
     fn drop(&mut self) {
         self.end(&Refusal::OutcomeUnknown);
     }
 }
 
 /// Where a command goes that was asked of this place, or of none.
-pub fn place_of(asked_of: Option<Place>, command: &Command) -> Place {
-    asked_of.unwrap_or_else(|| own_shard(command).place())
+pub fn place_of(requested: Option<Place>, command: &Command) -> Place {
+    requested.unwrap_or_else(|| own_shard(command).place())
 }
 
 #[cfg(test)]
-#[path = "question_tests.rs"]
+#[path = "command_batch_tests.rs"]
 mod tests;

@@ -14,28 +14,28 @@ use tokio::time::Instant;
 
 /// The last such time of each follower of one group.
 #[derive(Debug, Default)]
-pub struct Contacts(Mutex<BTreeMap<u64, Instant>>);
+pub struct FollowerAcks(Mutex<BTreeMap<u64, Instant>>);
 
-impl Contacts {
+impl FollowerAcks {
     /// Notes that `node` has answered what was sent at `sent`.
-    pub fn answered(&self, node: u64, sent: Instant) {
-        let mut contacts = self.lock();
-        let last = contacts.entry(node).or_insert(sent);
+    pub fn record(&self, node: u64, sent: Instant) {
+        let mut follower_acks = self.lock();
+        let last = follower_acks.entry(node).or_insert(sent);
         *last = sent.max(*last);
     }
 
     /// Whether with `own` a majority of each of these sets of voters has answered what was sent
     /// less than `lease` before `now`.
-    pub fn vouch(
+    pub fn has_quorum_since(
         &self,
         own: u64,
         configs: &[BTreeSet<u64>],
         now: Instant,
         lease: Duration,
     ) -> bool {
-        let contacts = self.lock();
+        let follower_acks = self.lock();
         let answered = |id: &&u64| {
-            let sent = contacts.get(*id);
+            let sent = follower_acks.get(*id);
             **id == own || sent.is_some_and(|sent| now.duration_since(*sent) < lease)
         };
         configs
@@ -54,40 +54,48 @@ mod tests {
 
     const LEASE: Duration = Duration::from_mins(1);
 
-    fn vouch(contacts: &Contacts, configs: &[&[u64]], now: Instant) -> bool {
+    fn has_quorum_since(follower_acks: &FollowerAcks, configs: &[&[u64]], now: Instant) -> bool {
         let sets: Vec<BTreeSet<u64>> = configs
             .iter()
             .map(|voters| voters.iter().copied().collect())
             .collect();
-        contacts.vouch(1, &sets, now, LEASE)
+        follower_acks.has_quorum_since(1, &sets, now, LEASE)
     }
 
     #[test]
     fn a_majority_of_every_set_of_voters_must_have_answered() {
-        let contacts = Contacts::default();
+        let follower_acks = FollowerAcks::default();
         let now = Instant::now();
-        let vouch = |configs: &[&[u64]]| vouch(&contacts, configs, now);
-        assert!(vouch(&[&[1]]));
-        assert!(!vouch(&[&[1, 2, 3, 4]]));
-        contacts.answered(2, now);
-        assert!(!vouch(&[&[1, 2, 3, 4]]), "two of four");
-        contacts.answered(5, now);
-        assert!(!vouch(&[&[1, 2, 3, 4]]), "5 does not vote");
-        contacts.answered(3, now);
-        assert!(vouch(&[&[1, 2, 3, 4]]));
-        assert!(!vouch(&[&[1, 2, 3, 4], &[1, 4, 6]]));
+        let confirmed = |configs: &[&[u64]]| has_quorum_since(&follower_acks, configs, now);
+        assert!(confirmed(&[&[1]]));
+        assert!(!confirmed(&[&[1, 2, 3, 4]]));
+        follower_acks.record(2, now);
+        assert!(!confirmed(&[&[1, 2, 3, 4]]), "two of four");
+        follower_acks.record(5, now);
+        assert!(!confirmed(&[&[1, 2, 3, 4]]), "5 does not vote");
+        follower_acks.record(3, now);
+        assert!(confirmed(&[&[1, 2, 3, 4]]));
+        assert!(!confirmed(&[&[1, 2, 3, 4], &[1, 4, 6]]));
     }
 
     #[test]
     fn an_answer_vouches_from_when_its_question_was_sent_however_late_it_comes() {
-        let contacts = Contacts::default();
+        let follower_acks = FollowerAcks::default();
         let (sent, just) = (Instant::now(), Duration::from_millis(1));
-        contacts.answered(2, sent);
-        assert!(vouch(&contacts, &[&[1, 2, 3]], sent + LEASE - just));
-        assert!(!vouch(&contacts, &[&[1, 2, 3]], sent + LEASE));
-        contacts.answered(2, sent + just);
-        contacts.answered(2, sent);
-        let later = vouch(&contacts, &[&[1, 2, 3]], sent + LEASE);
+        follower_acks.record(2, sent);
+        assert!(has_quorum_since(
+            &follower_acks,
+            &[&[1, 2, 3]],
+            sent + LEASE - just
+        ));
+        assert!(!has_quorum_since(
+            &follower_acks,
+            &[&[1, 2, 3]],
+            sent + LEASE
+        ));
+        follower_acks.record(2, sent + just);
+        follower_acks.record(2, sent);
+        let later = has_quorum_since(&follower_acks, &[&[1, 2, 3]], sent + LEASE);
         assert!(later, "the last that was sent counts");
     }
 }

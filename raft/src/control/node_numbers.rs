@@ -8,13 +8,13 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::timeout;
 
 use crate::node::Node;
-use crate::node::messages::{MetaAnswer, MetaRequest};
+use crate::node::messages::{MetaRequest, MetaResponse};
 
 /// How long the leader is waited for: several elections, and less than the newcomer waits.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a node that has just been started may take to know that it is a member.
-const MEMBER_WITHIN: Duration = Duration::from_millis(1500);
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The protocol from which on the leader knows the question.
 const SINCE_PROTOCOL: u16 = 13;
@@ -26,26 +26,26 @@ impl Node {
         // Any other node would give away the number of a member that it does not know.
         let mut state = self.meta_state();
         let is_member = state.wait_until(|state| state.cluster.nodes.contains_key(&self.node_id()));
-        let is_member = timeout(MEMBER_WITHIN, is_member).await.is_ok();
-        if !is_member || self.groups().peers.credentials().out().is_some() {
+        let is_member = timeout(MEMBERSHIP_TIMEOUT, is_member).await.is_ok();
+        if !is_member || self.groups().peers.credentials().exclusion().is_some() {
             return Err(
                 "it is no member of its cluster: join by one, or give --node-id".to_owned(),
             );
         }
         if self.protocol() >= SINCE_PROTOCOL {
-            let asked = self.ask_meta(MetaRequest::Number(address.clone()));
-            if let Ok(MetaAnswer::Done(number)) = timeout(LEADER_TIMEOUT, asked).await {
+            let response = self.call_meta_leader(MetaRequest::Number(address.clone()));
+            if let Ok(MetaResponse::Done(number)) = timeout(LEADER_TIMEOUT, response).await {
                 return Ok(number);
             }
         }
-        Ok(self.number_here(&address))
+        Ok(self.assign_number_locally(&address))
     }
 
     /// The same by what this node knows.
-    pub(super) fn number_here(&self, address: &str) -> u64 {
+    pub(super) fn assign_number_locally(&self, address: &str) -> u64 {
         let cluster = self.cluster();
-        let newcomers = self.inner.newcomers.lock();
-        let mut newcomers = newcomers.unwrap_or_else(PoisonError::into_inner);
-        newcomers.number_for(address, &cluster, self.node_id())
+        let number_reservations = self.inner.number_reservations.lock();
+        let mut number_reservations = number_reservations.unwrap_or_else(PoisonError::into_inner);
+        number_reservations.number_for(address, &cluster, self.node_id())
     }
 }

@@ -13,10 +13,10 @@ use openraft::async_runtime::{
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::lateness::Lateness;
+use super::injected_delays::ThreadDelay;
 
 /// The channel.
-pub struct LateMpsc;
+pub struct DelayedMpsc;
 
 /// Sends.
 pub struct Sender<T>(mpsc::Sender<T>);
@@ -35,7 +35,7 @@ pub struct Receiver<T> {
 struct HeldBack<T> {
     /// The message that is next, and when it comes.
     next: Option<(T, Instant)>,
-    lateness: Lateness,
+    delay: ThreadDelay,
 }
 
 impl<T> Clone for Sender<T> {
@@ -50,24 +50,19 @@ impl<T> Clone for WeakSender<T> {
     }
 }
 
-impl Mpsc for LateMpsc {
+impl Mpsc for DelayedMpsc {
     type Sender<T: OptionalSend> = Sender<T>;
     type Receiver<T: OptionalSend> = Receiver<T>;
     type WeakSender<T: OptionalSend> = WeakSender<T>;
 
     fn channel<T: OptionalSend>(buffer: usize) -> (Sender<T>, Receiver<T>) {
         let (sender, inner) = mpsc::channel(buffer);
-        let held_back = Lateness::new().map(|lateness| {
-            Box::new(HeldBack {
-                next: None,
-                lateness,
-            })
-        });
+        let held_back = ThreadDelay::new().map(|delay| Box::new(HeldBack { next: None, delay }));
         (Sender(sender), Receiver { inner, held_back })
     }
 }
 
-impl<T: OptionalSend> MpscSender<LateMpsc, T> for Sender<T> {
+impl<T: OptionalSend> MpscSender<DelayedMpsc, T> for Sender<T> {
     fn send(&self, message: T) -> impl Future<Output = Result<(), SendError<T>>> + OptionalSend {
         self.0.send(message).map_err(|error| SendError(error.0))
     }
@@ -77,7 +72,7 @@ impl<T: OptionalSend> MpscSender<LateMpsc, T> for Sender<T> {
     }
 }
 
-impl<T: OptionalSend> MpscWeakSender<LateMpsc, T> for WeakSender<T> {
+impl<T: OptionalSend> MpscWeakSender<DelayedMpsc, T> for WeakSender<T> {
     fn upgrade(&self) -> Option<Sender<T>> {
         self.0.upgrade().map(Sender)
     }
@@ -101,10 +96,10 @@ impl<T: OptionalSend> MpscReceiver<T> for Receiver<T> {
 
     fn try_recv(&mut self) -> Result<T, TryRecvError> {
         let Some(held_back) = &mut self.held_back else {
-            return self.inner.try_recv().map_err(said);
+            return self.inner.try_recv().map_err(to_recv_error);
         };
         if held_back.next.is_none() {
-            let message = self.inner.try_recv().map_err(said)?;
+            let message = self.inner.try_recv().map_err(to_recv_error)?;
             held_back.hold_back(message);
         }
         let now = Instant::now();
@@ -115,11 +110,11 @@ impl<T: OptionalSend> MpscReceiver<T> for Receiver<T> {
 
 impl<T> HeldBack<T> {
     fn hold_back(&mut self, message: T) {
-        self.next = Some((message, Instant::now() + self.lateness.draw()));
+        self.next = Some((message, Instant::now() + self.delay.draw()));
     }
 }
 
-fn said(error: mpsc::error::TryRecvError) -> TryRecvError {
+fn to_recv_error(error: mpsc::error::TryRecvError) -> TryRecvError {
     match error {
         mpsc::error::TryRecvError::Empty => TryRecvError::Empty,
         mpsc::error::TryRecvError::Disconnected => TryRecvError::Disconnected,
