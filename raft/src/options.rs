@@ -13,7 +13,7 @@ use qiang_storage::{OpenError, Store};
 
 use crate::cluster::member::NodeInfo;
 use crate::peer::{Dial, Tcp, Tls};
-use crate::runtime::{TICK, Clock};
+use crate::runtime::{Clock, TICK};
 
 /// How a node is started.
 #[derive(Debug, Clone)]

@@ -1,4 +1,4 @@
-//! Backups of the simulated cluster, read as whoever restores one would.
+//! A workload that takes backups during faults, reads them as a restore would, and checks them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,26 +15,26 @@ use crate::partners;
 use crate::restored::Kept;
 use crate::story::Stage;
 
-/// How often a backup is asked for once all is well.
+/// Attempts to back up a healthy cluster.
 const TRIES: u32 = 50;
 
-/// The pause between two of them.
+/// The pause between those attempts.
 const TRY_EVERY: Duration = Duration::from_millis(100);
 
-/// The longest pause between two backups of an operator, in milliseconds.
+/// The maximum pause between two backups.
 const TAKEN_EVERY_MS: u64 = 3_000;
 
-/// How long an operator waits for one.
+/// The timeout for one backup.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// What a backup has of the shards, in their order.
+/// The decoded contents of a backup. The shards are in order.
 pub struct Saved {
     pub shards: Vec<Shard>,
-    /// The last log index of which it has what came of it.
+    /// The last log index that the backup includes.
     pub end: u64,
 }
 
-/// An operator who takes a backup from any node now and then, until the stage is quiet.
+/// Takes backups from random nodes until the workloads stop.
 pub async fn run(stage: Arc<Stage>) {
     while !stage.is_quiet() {
         sleep(Duration::from_millis(
@@ -65,7 +65,7 @@ pub async fn run(stage: Arc<Stage>) {
     }
 }
 
-/// A backup of a cluster in which all is well.
+/// Takes and decodes a backup of a healthy cluster.
 pub async fn of_settled(stage: &Arc<Stage>) -> Result<Saved, String> {
     let mut why = String::new();
     for _ in 0..TRIES {
@@ -80,7 +80,7 @@ pub async fn of_settled(stage: &Arc<Stage>) -> Result<Saved, String> {
     Err(format!("no backup is made though all is well: {why}"))
 }
 
-/// The backup that a node takes now.
+/// Takes a backup on one node.
 async fn take(process: &Process) -> Result<Vec<u8>, String> {
     let node = process.node.clone();
     let taking = process.life.spawn(async move {
@@ -90,12 +90,11 @@ async fn take(process: &Process) -> Result<Vec<u8>, String> {
         backup.write(&mut file).map_err(|error| error.to_string())?;
         Ok(file)
     });
-    // What the error says numbers tasks over all runs of this process, and
-    // a trace is the same each time.
+    // Discard the join error. It contains a process-wide task id, which would make traces differ.
     taking.await.map_err(|_| "the node is gone".to_owned())?
 }
 
-/// Reads a backup.
+/// Decodes a backup file.
 fn read(file: &[u8]) -> Result<Saved, String> {
     let wrong = |error: &dyn std::fmt::Display| format!("the backup cannot be read: {error}");
     let mut reader = Reader::begin(file).map_err(|error| wrong(&error))?;

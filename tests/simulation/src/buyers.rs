@@ -1,6 +1,6 @@
-//! Buyers: they grab single orders and carts, repeat what they got no answer to,
-//! pay, cancel and look. Each notes what it was told; whatever they were told must
-//! stay true, and be true in the end.
+//! The main workload. Buyers grab single orders and carts, retry requests without a response,
+//! confirm, cancel and read orders. They record every response. Later responses and the final state
+//! must be consistent with those records.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -20,93 +20,94 @@ use crate::crowd::crowd;
 use crate::stock::End;
 use crate::story::{Offer, Stage};
 
-/// How long a buyer waits for an answer: longer than a node takes.
+/// The client timeout. It is longer than the node's request timeout.
 const PATIENCE: Duration = Duration::from_secs(6);
 
-/// New orders that a buyer puts into one batch at most.
+/// The maximum number of new orders in one batch.
 const BATCH_NEW_MAX: u32 = 4;
 
-/// How often an order without an answer is repeated while faults go on.
+/// The maximum number of retries of an unresolved grab while faults are injected.
 const REPEATS_MAX: u32 = 3;
 
-/// One of so many who give an order back does so also if it was paid.
+/// One in this many cancels is a refund, which also releases a paid order.
 const REFUND_ONE_IN: u32 = 3;
 
-/// One of so many who come to a promotion takes something else, too.
+/// One in this many grabs of another workload's promotion adds a second item.
 const CART_ONE_IN: u32 = 3;
 
-/// One of so many who paid gives the order back after a while, in milliseconds at most.
+/// One in this many paid orders is refunded, after a delay of at most `REFUND_WITHIN_MS`.
 const REGRETS_ONE_IN: u32 = 3;
 const REGRETS_WITHIN_MS: u64 = 3_000;
 
-/// One of so many who ask about an order do not say what it is of, and as many name any of its
-/// promotions; the others name the first.
+/// One in this many requests about an order has no routing hint, and as many use a random one of
+/// its promotions. The rest use its first promotion.
 const HINTS_OTHERWISE_ONE_IN: u32 = 6;
 
-/// The longest pause between two looks of somebody who only looks, in milliseconds.
+/// The maximum pause between two reads of the watcher.
 const LOOKS_EVERY_MS: u64 = 50;
 
-/// What a buyer was told of one order.
+/// What clients have observed about one order.
 #[derive(Debug, Clone, Default)]
 pub struct Told {
     pub items: Vec<(PromotionId, u32)>,
-    /// Whose it is; all others share a pin and an address.
+    /// The buyer from the `purchase_limits` workload, if any. All other orders share one pin and
+    /// one IP address.
     pub patron: Option<u8>,
-    /// It expires soon unless it is paid.
+    /// Whether the order expires soon unless it is paid.
     pub expires: bool,
     pub granted: Option<Granted>,
-    /// Some grab of it got no definite answer.
+    /// Whether some grab of it had an unknown outcome.
     pub in_doubt: bool,
     pub cancel: Asked,
-    /// Cancels that hold though it was paid.
+    /// Cancels that also apply to a paid order.
     pub refund: Asked,
     pub confirm: Asked,
-    /// Changes after which it has one unit of its only item.
+    /// Changes that reduce its only item to one unit.
     pub keep_one: Asked,
 }
 
 impl Told {
-    /// Somebody was told that it was given back.
+    /// Whether a cancel or refund was acknowledged.
     pub fn is_given_back(&self) -> bool {
         self.cancel.is_done() || self.refund.is_done()
     }
 
-    /// It was given back by a buyer, or may be at any time.
+    /// Whether a cancel or refund took effect, or still may.
     pub fn may_be_given_back(&self) -> bool {
         self.cancel.may_be_done() || self.refund.may_be_done()
     }
 
-    /// It returned by itself, or was given back, or may be at any time.
+    /// Whether the order may have expired or been cancelled.
     pub fn may_be_returned(&self) -> bool {
         self.expires && !self.confirm.is_done() || self.may_be_given_back()
     }
 }
 
-/// What was asked of an order, maybe several times, and what is known of it.
+/// What is known about an operation that may have been sent several times.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Asked {
     done: bool,
-    /// Questions under way, and those without a definite answer: each may take effect at any time.
+    /// Requests that are in flight or had an unknown outcome. Each may take effect at any time.
     open: u32,
 }
 
 impl Asked {
-    /// Somebody was told that it was done.
+    /// Whether the operation was acknowledged.
     pub fn is_done(self) -> bool {
         self.done
     }
 
-    /// It was done, or may be at any time.
+    /// Whether the operation took effect, or still may.
     pub fn may_be_done(self) -> bool {
         self.done || self.open > 0
     }
 
-    /// It is asked for once more.
+    /// Records that a request was sent.
     pub fn begin(&mut self) {
         self.open += 1;
     }
 
-    /// A question ends with this answer, if any came.
+    /// Records the response to a request. `None` means that there was none.
     pub fn end<T>(&mut self, answer: Option<&Result<T, Refusal>>) {
         match answer {
             Some(Ok(_)) => self.done = true,
@@ -118,10 +119,10 @@ impl Asked {
     }
 }
 
-/// Orders by their id.
+/// The observations of all orders, by order id.
 pub type Book = BTreeMap<String, Told>;
 
-/// One buyer, until the stage is quiet.
+/// Runs one buyer until the workloads stop.
 pub async fn run(stage: Arc<Stage>, number: usize) {
     let mut mine: Vec<String> = Vec::new();
     for turn in 0.. {
@@ -154,7 +155,7 @@ pub async fn run(stage: Arc<Stage>, number: usize) {
                 let name = format!("o-{number}-{turn}");
                 mine.extend(crowd(stage.clone(), offer, name).await);
             }
-            // Of several shards, with carts and an order that may be known.
+            // A batch across shards, with carts and with one order that may already exist.
             (5, Some(old)) => {
                 let new = 0..Random.random_range(1..=BATCH_NEW_MAX);
                 let new: Vec<String> = new
@@ -171,7 +172,7 @@ pub async fn run(stage: Arc<Stage>, number: usize) {
             _ => {
                 let order = format!("o-{number}-{turn}");
                 stage.write(&order, |told| choose_items(&stage.offers, told));
-                // An impatient one asks twice at once.
+                // Sometimes send the same grab twice concurrently.
                 let twice = Random.random_range(0..5) == 0;
                 let second = twice.then(|| {
                     let (stage, order) = (stage.clone(), order.clone());
@@ -186,10 +187,11 @@ pub async fn run(stage: Arc<Stage>, number: usize) {
                     }
                 }
                 if let Some(second) = second {
-                    // A panic in it would be this run's, too.
+                    // Propagate a panic of that task.
                     let _ = second.await.expect("a grab does not panic");
                 }
-                // The fewer orders may hold units, the more a refusal has to explain.
+                // Cancel orders in doubt. The fewer orders may hold units, the stricter the check
+                // of `sold_out` is.
                 let told = stage.told(&order);
                 if told.in_doubt && alone(&stage, &told).is_some() {
                     cancel(&stage, &order).await;
@@ -200,8 +202,8 @@ pub async fn run(stage: Arc<Stage>, number: usize) {
     }
 }
 
-/// Somebody who buys nothing and looks at what changed last, through any node and without waiting
-/// for the answer, until the stage is quiet.
+/// Reads recently changed orders on random nodes, without waiting for the responses, until the
+/// workloads stop.
 pub async fn watch(stage: Arc<Stage>) {
     while !stage.is_quiet() {
         sleep(Duration::from_millis(
@@ -237,8 +239,8 @@ fn choose_items(offers: &[Offer], told: &mut Told) {
     }
 }
 
-/// Somebody who comes to a promotion grabs one of it; one of so many does together with
-/// something else, before or behind it.
+/// Prepares an order for one unit of `promotion`. Some orders get a second item, before or after
+/// it.
 pub fn choose_with(stage: &Stage, order: &str, promotion: &PromotionId, expires: bool) {
     let with_another = Random.random_range(0..CART_ONE_IN) == 0;
     let another = with_another.then(|| stage.something_besides(promotion));
@@ -253,13 +255,13 @@ pub fn choose_with(stage: &Stage, order: &str, promotion: &PromotionId, expires:
     });
 }
 
-/// Whether it is another promotion of a cart that it is refused for.
+/// Whether a cart was rejected because of another promotion than this one.
 pub fn is_of_another(rejection: &Rejection, promotion: &PromotionId) -> bool {
     let of = rejection.promotion_id.as_ref();
     of.is_some_and(|of| of != promotion)
 }
 
-/// The promotion of an order, if no cart has it, and the units asked for.
+/// The promotion and quantity of an order, if that promotion is never part of a cart.
 fn alone<'s>(stage: &'s Stage, told: &Told) -> Option<(&'s Offer, u64)> {
     let [(id, units)] = &told.items[..] else {
         return None;
@@ -269,8 +271,8 @@ fn alone<'s>(stage: &'s Stage, told: &Told) -> Option<(&'s Offer, u64)> {
     Some((offer, u64::from(*units)))
 }
 
-/// A refusal of an order of so many units for want of them is true if fewer are said to remain, and
-/// others may at some moment have held all but those.
+/// Checks a `sold_out` rejection. The reported stock must be less than the requested units, and
+/// other orders must have been able to hold the rest at some moment.
 fn judge_refusal(
     stage: &Stage,
     order: &str,
@@ -289,7 +291,7 @@ fn judge_refusal(
     }
 }
 
-/// Asks some node; `None` if the answer did not come.
+/// Sends a request to a random node. Returns `None` if no response arrives.
 pub async fn ask<T, F>(stage: &Arc<Stage>, question: impl FnOnce(Service) -> F) -> Option<T>
 where
     T: Send + 'static,
@@ -300,11 +302,11 @@ where
     let answering = process.life.spawn(question(process.service.clone()));
     let answer = timeout(PATIENCE, answering).await.ok()?.ok()?;
     sleep(Duration::from_micros(Random.random_range(50..500))).await;
-    // What a process says as it dies is not heard.
+    // A response is lost if its process dies while it is in transit.
     process.life.is_alive().then_some(answer)
 }
 
-/// Asks some node something of a promotion.
+/// Sends a promotion command to a random node.
 pub async fn ask_of_promotion(
     stage: &Arc<Stage>,
     promotion: &PromotionId,
@@ -316,7 +318,7 @@ pub async fn ask_of_promotion(
     Some(answer.map(|(view, _)| view))
 }
 
-/// Grabs an order, for the first time or again; whether the answer is definite.
+/// Sends or retries a grab. Returns whether the result is definite.
 pub async fn grab(stage: &Arc<Stage>, order: &str) -> bool {
     match answer_to_grab(stage, order).await {
         Some(Ok(_) | Err(Refusal::Rejected(_))) => true,
@@ -326,7 +328,7 @@ pub async fn grab(stage: &Arc<Stage>, order: &str) -> bool {
     }
 }
 
-/// Grabs an order, and says what came of it, if anything did.
+/// Sends a grab and returns the response, if there is one.
 pub async fn answer_to_grab(stage: &Arc<Stage>, order: &str) -> Option<Result<Granted, Refusal>> {
     let (asked, request) = begin(stage, order);
     let grab = move |service: Service| async move { service.grab(request).await };
@@ -335,7 +337,7 @@ pub async fn answer_to_grab(stage: &Arc<Stage>, order: &str) -> Option<Result<Gr
     answer
 }
 
-/// Grabs several orders at once, as one batch.
+/// Grabs several orders in one batch.
 pub async fn grab_all(stage: &Arc<Stage>, orders: &[String]) {
     if let [order] = orders {
         grab(stage, order).await;
@@ -357,16 +359,16 @@ pub async fn grab_all(stage: &Arc<Stage>, orders: &[String]) {
     }
 }
 
-/// A grab of an order that is under way.
+/// A grab in flight.
 struct Grabbing<'o> {
     order: &'o str,
-    /// What had been told of it before.
+    /// What had been observed about the order before this grab.
     told: Told,
-    /// Its number among those whose refusals are judged.
+    /// Its id in the `sold_out` check, if that check applies.
     call: Option<u64>,
 }
 
-/// A grab of an order begins.
+/// Records the start of a grab and builds its request.
 fn begin<'o>(stage: &Stage, order: &'o str) -> (Grabbing<'o>, Grab) {
     let told = stage.told(order);
     let item = |(id, quantity): &(PromotionId, u32)| Item {
@@ -391,7 +393,7 @@ fn begin<'o>(stage: &Stage, order: &'o str) -> (Grabbing<'o>, Grab) {
 }
 
 impl Grabbing<'_> {
-    /// It ends with this answer.
+    /// Records and checks the response.
     fn end(self, stage: &Stage, answer: Option<Result<Granted, Refusal>>) {
         let Grabbing { order, told, call } = self;
         stage
@@ -464,14 +466,15 @@ impl Grabbing<'_> {
     }
 }
 
-/// Gives an order back, unless it was paid.
+/// Cancels an order, unless it is paid.
 pub async fn cancel(stage: &Arc<Stage>, order: &str) {
     stage.write(order, |told| told.cancel.begin());
     let answer = give_back(stage, order, false).await;
     stage.write(order, |told| told.cancel.end(answer.as_ref()));
 }
 
-/// One of three gives an order back, one pays it and may regret it, and one does neither.
+/// With equal probability: cancels the order, pays for it (and perhaps refunds it later), or does
+/// nothing.
 pub async fn take_back_or_pay(stage: &Arc<Stage>, order: &str) {
     match Random.random_range(0..3) {
         0 => cancel(stage, order).await,
@@ -489,14 +492,14 @@ pub async fn take_back_or_pay(stage: &Arc<Stage>, order: &str) {
     }
 }
 
-/// Gives an order back, also if it was paid.
+/// Cancels an order, even if it is paid.
 pub async fn refund(stage: &Arc<Stage>, order: &str) {
     stage.write(order, |told| told.refund.begin());
     let answer = give_back(stage, order, true).await;
     stage.write(order, |told| told.refund.end(answer.as_ref()));
 }
 
-/// Gives back all units of an order of one item but one, also if it was paid.
+/// Reduces a single-item order to one unit, even if it is paid.
 pub async fn keep_one(stage: &Arc<Stage>, order: &str) {
     stage.write(order, |told| told.keep_one.begin());
     let told = stage.told(order);
@@ -568,7 +571,7 @@ pub async fn confirm(stage: &Arc<Stage>, order: &str) {
     stage.write(order, |told| told.confirm.end(answer.as_ref()));
 }
 
-/// Reads an order: what was done before somebody looked is seen, whichever node is asked.
+/// Reads an order. On any node, the read must reflect everything that was acknowledged before it.
 async fn look(stage: &Arc<Stage>, order: &str) {
     let told = stage.told(order);
     let (id, lead) = (order_id(order), lead(&told));
@@ -605,7 +608,7 @@ async fn look(stage: &Arc<Stage>, order: &str) {
     }
 }
 
-/// What leads to an order's shard, where anything does.
+/// A random routing hint for the order, or none.
 fn lead(told: &Told) -> Option<PromotionId> {
     let place = match Random.random_range(0..HINTS_OTHERWISE_ONE_IN) {
         0 => return None,
@@ -619,7 +622,7 @@ pub fn order_id(order: &str) -> OrderId {
     OrderId::new(order).expect("an id")
 }
 
-/// An answer in a word.
+/// A short description of a response, for the trace.
 pub fn short<T>(answer: Option<&Result<T, Refusal>>) -> String {
     match answer {
         None => "no answer".to_owned(),

@@ -1,7 +1,6 @@
-//! What the wall clocks of all machines say together. Each may be seconds
-//! ahead of the others or behind them.
+//! Tracks the bounds of all machines' wall clocks. Each clock may be seconds ahead or behind.
 //!
-//! Invariant: no node reads a time that is earlier or later than is said here.
+//! Invariant: no node reads a time outside these bounds.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +13,16 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub struct Clocks {
     right: Clock,
-    /// How far each machine's is ahead, in milliseconds.
+    /// Each machine's offset from true time.
     ahead_ms: BTreeMap<u64, i64>,
-    /// The latest time that one has said before it was set.
+    /// The latest time that any clock showed before it was last set.
     latest_before: UnixMs,
-    /// How far clocks were ahead that have been set since, and when that was.
+    /// Earlier offsets, each with the instant when it was replaced.
     former: Vec<(i64, Instant)>,
 }
 
 impl Clocks {
-    /// Those of these machines, all as this one until they are set.
+    /// Tracks these machines. Their clocks start at true time.
     pub fn new(right: Clock, machines: impl IntoIterator<Item = u64>) -> Self {
         Clocks {
             right,
@@ -33,14 +32,14 @@ impl Clocks {
         }
     }
 
-    /// The clock of a machine is set, or comes with it.
+    /// Sets a machine's offset, or adds a machine.
     pub fn set(&mut self, machine: u64, ahead_ms: i64) {
         self.latest_before = self.latest();
         let former = self.ahead_ms.insert(machine, ahead_ms);
         self.former.extend(former.zip(Some(Instant::now())));
     }
 
-    /// A machine is gone for good, and its clock with it.
+    /// Removes a machine permanently.
     pub fn forget(&mut self, machine: u64) {
         self.latest_before = self.latest();
         let former = self.ahead_ms.remove(&machine);
@@ -52,23 +51,23 @@ impl Clocks {
         self.right.now()
     }
 
-    /// The latest time that a node may go by, or has ever gone by.
+    /// The latest time that any node may be using or has ever used.
     pub fn latest(&self) -> UnixMs {
         self.said(self.believed().max()).max(self.latest_before)
     }
 
-    /// The earliest time that one says.
+    /// The earliest time that any clock shows.
     pub fn earliest(&self) -> UnixMs {
         self.said(self.ahead_ms.values().min())
     }
 
-    /// The earliest time that a node may go by.
+    /// The earliest time that any node may be using.
     pub fn earliest_believed(&self) -> UnixMs {
         self.said(self.believed().min())
     }
 
-    /// How far ahead a node may take the time to be: it follows a jump only when that has lasted,
-    /// and may stand still before it sees the jump.
+    /// The offsets that a node may be using. They include recent ones, because a node accepts a
+    /// clock jump only after a delay, and may be paused before it notices the jump.
     fn believed(&self) -> impl Iterator<Item = &i64> {
         let former = self.former.iter();
         let lately = former.filter(|(_, set)| set.elapsed() < 2 * CLOCK_JUMP_ACCEPTED_AFTER);

@@ -1,5 +1,4 @@
-//! Crowds: many buyers at one promotion at once, who do not wait for one answer before they ask the
-//! next; and people who come one by one.
+//! Arrival patterns: bursts of concurrent orders for one promotion, and a steady stream of buyers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +12,15 @@ use tokio::time::sleep;
 use crate::buyers::{cancel, confirm, grab_all};
 use crate::story::Stage;
 
-/// Orders that a crowd places at once, and one crowd in so many as one batch.
+/// The number of orders in a burst. One in `BATCH_ONE_IN` bursts is sent as a single batch.
 const CROWD: u64 = 6;
 const BATCH_ONE_IN: u32 = 3;
 
-/// Within how many milliseconds a crowd comes, and one in it who is hasty pays or takes the order
-/// back: as fast as a commit, or slower.
+/// The time windows within which a burst's grabs and follow-ups are sent. They range from the
+/// duration of one commit to much longer.
 const CROWD_WITHIN_MS: [u64; 3] = [3, 10, 40];
 
-/// What somebody in a crowd does without waiting for the grant.
+/// What a buyer does without waiting for the grab's response.
 #[derive(Clone, Copy)]
 enum Haste {
     Waits,
@@ -29,7 +28,7 @@ enum Haste {
     Pays,
 }
 
-/// Most pay: a payment names the order that it needs.
+/// Confirms are the most common, because a confirm depends on the grab before it.
 const HASTES: [Haste; 5] = [
     Haste::Waits,
     Haste::TakesBack,
@@ -38,9 +37,9 @@ const HASTES: [Haste; 5] = [
     Haste::Pays,
 ];
 
-/// A crowd at one promotion, that of this number: orders all at once, each by itself or as one
-/// batch, most of which are paid or taken back without waiting for the answer. So one proposal
-/// follows another that has no end yet, and cannot be without it.
+/// Sends a burst of orders for the offer with this index, singly or as one batch. Most are
+/// confirmed or cancelled before the grab returns. That makes log entries depend on earlier entries
+/// that are still uncommitted.
 pub async fn crowd(stage: Arc<Stage>, offer: usize, name: String) -> Vec<String> {
     let offer = &stage.offers[offer];
     let within_ms = CROWD_WITHIN_MS[Random.random_range(0..CROWD_WITHIN_MS.len())];
@@ -76,7 +75,7 @@ pub async fn crowd(stage: Arc<Stage>, offer: usize, name: String) -> Vec<String>
     orders
 }
 
-/// What a member of a crowd does while its grab is under way.
+/// Sends a buyer's follow-up while its grab is in flight.
 async fn hurry(stage: &Arc<Stage>, (order, haste): (&String, Haste), within_ms: u64) {
     sleep(Duration::from_millis(Random.random_range(0..within_ms))).await;
     match haste {
@@ -86,8 +85,8 @@ async fn hurry(stage: &Arc<Stage>, (order, haste): (&String, Haste), within_ms: 
     }
 }
 
-/// People who come one after the other, a random time up to so many milliseconds apart and none
-/// waiting for the one before, until it is over; `visit` is what the one of a number does.
+/// Spawns `visit(n)` at random intervals of up to `every_ms`, until `is_over` returns true. Visits
+/// may overlap.
 pub async fn come_one_by_one<V: Future<Output = ()> + Send + 'static>(
     every_ms: u64,
     is_over: impl Fn() -> bool,
@@ -98,6 +97,6 @@ pub async fn come_one_by_one<V: Future<Output = ()> + Send + 'static>(
         sleep(Duration::from_millis(Random.random_range(1..every_ms))).await;
         people.spawn(visit(people.len()));
     }
-    // A panic in one would be this run's, too.
+    // Propagate any panic of a visit.
     people.join_all().await;
 }

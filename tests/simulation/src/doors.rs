@@ -1,10 +1,8 @@
-//! Promotions that are stopped, resumed and in the end deleted while people come, each by a keeper
-//! of its own. Some of those who come pay at once, or take their order back, so that it may be
-//! forgotten when the promotion is deleted.
+//! A workload in which admins stop, resume and finally delete promotions while buyers grab. Some
+//! buyers confirm or cancel immediately, so that their orders can be purged after the deletion.
 //!
-//! Invariant: from when somebody is told that a promotion is stopped until it is asked to be
-//! resumed, nobody is granted anything of it; from when somebody is told that it is resumed until
-//! it is asked to be stopped, nobody is told that it is stopped.
+//! Invariant: from an acknowledged stop until the next resume request, no grab is granted. From an
+//! acknowledged resume until the next stop request, no grab is rejected as `stopped`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -23,24 +21,23 @@ use crate::buyers::{
 use crate::crowd::come_one_by_one;
 use crate::story::Stage;
 
-/// Keepers at a time.
+/// The number of concurrent admins. Each has its own promotion.
 pub const KEEPERS: u32 = 2;
 
-/// Units of a promotion: more than are ever grabbed of it.
+/// The stock of a promotion. It never sells out.
 const UNITS: u64 = 1_000_000;
 
-/// The longest pause between two changes of a promotion and between two
-/// people who come, in milliseconds.
+/// The maximum pause between two changes, and between two buyers.
 const CHANGES_EVERY_MS: u64 = 300;
 const COMES_EVERY_MS: u64 = 60;
 
-/// One change in so many deletes the promotion.
+/// One in this many changes deletes the promotion.
 const DELETES_ONE_IN: u32 = 20;
 
-/// How long people still come to a promotion that changes no more, in milliseconds.
+/// How long buyers keep arriving after the last change.
 const STILL_COME_MS: u64 = 200;
 
-/// What a promotion is.
+/// The state of a promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Is {
     Open,
@@ -48,18 +45,18 @@ enum Is {
     Deleted,
 }
 
-/// What is known of a promotion.
+/// What the workload knows about a promotion.
 #[derive(Debug, Clone, Copy)]
 struct Known {
-    /// What it is for certain. While a change has no end it may be either.
+    /// The definite state, or `None` while a change is unresolved.
     is: Option<Is>,
-    /// Grows with every beginning and end of a change.
+    /// Increases whenever a change starts or ends.
     changes: u64,
-    /// Nobody changes it any more.
+    /// Whether the admin has finished with this promotion.
     is_left: bool,
 }
 
-/// A promotion that its keeper and those who come know of.
+/// A promotion that an admin and the buyers share.
 struct Door {
     promotion: PromotionId,
     known: Mutex<Known>,
@@ -77,8 +74,8 @@ impl Door {
     }
 }
 
-/// One keeper, until the stage is quiet: another promotion after each that was deleted, or of
-/// which it is not known what it is.
+/// Runs one admin until the workloads stop. It creates a new promotion whenever the current one is
+/// deleted or its state is unknown.
 pub async fn run(stage: Arc<Stage>, keeper: u32) {
     for number in 0.. {
         if stage.is_quiet() {
@@ -115,7 +112,7 @@ async fn create(stage: &Arc<Stage>, door: &Door) -> bool {
     )
 }
 
-/// Changes a promotion until it is deleted, or it is not known what it is.
+/// Changes a promotion until it is deleted or its state is unknown.
 async fn keep(stage: &Arc<Stage>, door: &Door) {
     while !stage.is_quiet() {
         sleep(Duration::from_millis(
@@ -161,7 +158,7 @@ async fn keep(stage: &Arc<Stage>, door: &Door) {
     door.note(|known| known.is_left = true);
 }
 
-/// People come to a promotion until it is left.
+/// Sends buyers to a promotion until its admin has finished.
 async fn people_come(stage: &Arc<Stage>, door: &Arc<Door>) {
     let visitor = |number| {
         let order = format!("d-{}-{number}", door.promotion);
@@ -174,7 +171,7 @@ async fn visit(stage: Arc<Stage>, door: Arc<Door>, order: String) {
     choose_with(&stage, &order, &door.promotion, false);
     let before = door.known();
     let answer = answer_to_grab(&stage, &order).await;
-    // What changed meanwhile may have been one or the other.
+    // If a change overlapped the grab, either state is valid.
     if door.known().changes == before.changes
         && let Some(is) = before.is
         && !can_be(&door.promotion, is, answer.as_ref())
@@ -189,8 +186,8 @@ async fn visit(stage: Arc<Stage>, door: Arc<Door>, order: String) {
     }
 }
 
-/// Whether somebody who grabs a promotion that `is` so all the time, alone or
-/// with another, can be told this.
+/// Whether this response is valid for a promotion that was in this state during the whole grab. The
+/// grab may be a cart.
 fn can_be(promotion: &PromotionId, is: Is, answer: Option<&Result<Granted, Refusal>>) -> bool {
     match answer {
         Some(Ok(_)) => is == Is::Open,

@@ -1,6 +1,6 @@
-//! What goes wrong, and what operators do meanwhile.
+//! Injects random faults and admin operations.
 //!
-//! Invariant: whatever goes wrong ends, each in its time, and all of it when all is healed.
+//! Invariant: every fault ends by itself after some time, and `heal` ends them all.
 
 mod lost_centre;
 mod lost_disk;
@@ -25,59 +25,59 @@ use crate::judge::Judge;
 use crate::net::{Net, Quality};
 use crate::story::Stage;
 
-/// Faults come in bursts of so many at most, so that one meets what another has left.
+/// The maximum number of faults in a burst. Bursts make faults overlap.
 const BURST_FAULTS_MAX: u32 = 5;
 
-/// How long, in milliseconds, nothing goes wrong between two bursts at most: a few elections' time.
+/// The maximum pause between two bursts. It is enough for a few elections.
 const CALM_MS_MAX: u128 = 1_500;
 
-/// How long, in milliseconds at most, a node that is told to stop says so before it does.
+/// The maximum time between a node's drain and its stop in a graceful shutdown.
 const NOTICE_MS: u64 = 500;
 
-/// How often the judge looks while nothing goes wrong.
+/// How often invariants are checked between bursts.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// How often it is looked whether something is over: often enough for what is to
-/// last just longer than a lease.
+/// How often expired faults are ended. It is fine enough for faults that last just longer than a
+/// lease.
 const END_EVERY: Duration = Duration::from_millis(10);
 
-/// What goes wrong with the machines of a cluster.
+/// The fault injector of a cluster.
 pub struct Faults {
-    /// Those that it goes wrong with, and their data centres, ascending.
+    /// The target machines and their data centres, in ascending order.
     machines: Vec<(u64, &'static str)>,
-    /// Whether others join and clocks jump, too.
+    /// Whether extra nodes may join and clocks may jump.
     others_join: bool,
-    /// Whether they are upgraded meanwhile.
+    /// Whether a rolling upgrade runs during the faults.
     pub upgrades: bool,
-    /// Machines whose process was killed, and when it comes back.
+    /// Crashed machines, and when each restarts.
     down: BTreeMap<u64, Instant>,
-    /// Processes that stand still, and until when.
+    /// Paused processes, and when each resumes.
     paused: BTreeMap<u64, Instant>,
-    /// Processes that were told to stop, and what of them ends when they have.
+    /// Processes in graceful shutdown, each with the task that performs it.
     stopping: BTreeMap<u64, JoinHandle<()>>,
-    /// Machines whose disk hangs, and when they lose their power.
+    /// Machines with a stalled disk, and when each loses power.
     stalled: BTreeMap<u64, Instant>,
-    /// Machines whose disk is full, and when somebody makes space and starts them again.
+    /// Machines with a full disk, and when each gets space and restarts.
     full: BTreeMap<u64, Instant>,
     healed_at: Instant,
-    /// How far, in milliseconds, a clock has been ahead of the true time at most.
+    /// The largest offset that any clock has had.
     furthest_ahead_ms: i64,
-    /// The number of the next machine that joins.
+    /// The id of the next machine that joins.
     next_machine: u64,
-    /// The machine that has joined since, and its data centre.
+    /// The temporary extra node and its data centre, if there is one.
     guest: Option<(u64, &'static str)>,
-    /// Machines of a data centre that is lost, of which some may run again.
+    /// The machines of a lost data centre. Some may be running again.
     lost: Vec<u64>,
-    /// Operators that nobody waits for yet.
+    /// Background admin tasks, which are joined at the end.
     operators: Vec<JoinHandle<()>>,
-    /// What the names of crowds begin with.
+    /// The prefix of the order ids in bursts.
     crowds_named: &'static str,
-    /// Crowds that came when a process went on or links worked again.
+    /// The bursts of orders that were sent when a process resumed or the network healed.
     crowds: Vec<JoinHandle<Vec<String>>>,
 }
 
 impl Faults {
-    /// With these machines, and others that join now and then.
+    /// An injector for these machines. It also adds and removes temporary nodes.
     pub fn new(machines: impl IntoIterator<Item = (u64, &'static str)>) -> Self {
         let machines: Vec<_> = machines.into_iter().collect();
         let last = machines.last().map_or(0, |(id, _)| *id);
@@ -101,8 +101,8 @@ impl Faults {
         }
     }
 
-    /// With these machines alone, some of which may not be there yet; a clock
-    /// that they share stays as it is.
+    /// An injector for a cluster that is still growing, so some machines may not exist yet. It adds
+    /// no nodes and leaves their shared clock alone.
     pub fn amid_growth(machines: impl IntoIterator<Item = (u64, &'static str)>) -> Self {
         Faults {
             others_join: false,
@@ -111,12 +111,12 @@ impl Faults {
         }
     }
 
-    /// Faults come in bursts for so long, with a while of calm after each.
+    /// Injects bursts of faults for the duration `lasts`, with a calm period after each burst.
     pub async fn rage(&mut self, stage: &Arc<Stage>, judge: &mut Judge, lasts: Duration) {
         let end = Instant::now() + lasts;
         while Instant::now() < end && stage.trace.violation().is_none() {
             for _ in 0..Random.random_range(1..=BURST_FAULTS_MAX) {
-                // Now and then one fault follows another at once.
+                // Sometimes the next fault follows almost immediately.
                 let pause_ms = if Random.random_range(0..4) == 0 {
                     40
                 } else {
@@ -135,9 +135,8 @@ impl Faults {
         }
     }
 
-    /// Waits until what went wrong is over, and then a while. A fault bites only where
-    /// something works: in a storm without an end no shard has a quorum, and nothing
-    /// is granted that could be lost.
+    /// Waits until all faults have ended, and then a little longer. Under constant faults no shard
+    /// would have a quorum, so nothing would be granted that a fault could lose.
     async fn calm(&mut self, stage: &Arc<Stage>, judge: &mut Judge) {
         let mut left_ms = Random.random_range(0..CALM_MS_MAX);
         while stage.trace.violation().is_none() {
@@ -169,7 +168,7 @@ impl Faults {
         match Random.random_range(0..100) {
             0..=9 => self.crash(stage, id),
             10..=13 => self.tell_to_stop(stage, id),
-            // A data centre, or more, at once.
+            // Crash several machines at once, perhaps a whole data centre.
             14..=16 => {
                 let mut ids: Vec<u64> = self.machines.iter().map(|(id, _)| *id).collect();
                 ids.retain(|_| Random.random_range(0..2) == 0);
@@ -223,7 +222,7 @@ impl Faults {
         }
     }
 
-    /// Whether nothing is wrong any more but the network's quality and the clocks.
+    /// Whether all faults have ended, except for network quality and clock skew.
     fn are_over(&self) -> bool {
         self.down.is_empty()
             && self.paused.is_empty()
@@ -244,7 +243,8 @@ impl Faults {
     }
 
     fn crash_for(&mut self, stage: &Arc<Stage>, id: u64, ms: u64) {
-        // A machine that has yet to join may be taken for down, and be started by its operator.
+        // A machine that has not joined yet may be listed as down although the operator has started
+        // it.
         if self.down.contains_key(&id) && stage.process(id).is_none() {
             return;
         }
@@ -255,7 +255,7 @@ impl Faults {
             .insert(id, Instant::now() + Duration::from_millis(ms));
     }
 
-    /// Nothing is wrong with a machine any more, or ever.
+    /// Forgets all pending faults of a machine.
     fn is_well(&mut self, id: u64) {
         self.down.remove(&id);
         self.paused.remove(&id);
@@ -277,8 +277,8 @@ impl Faults {
             .insert(id, Instant::now() + Duration::from_millis(ms));
     }
 
-    /// A node is stopped as when nodes are restarted one after another: it hands over what it
-    /// leads, says so for a while, and ends.
+    /// Shuts a node down gracefully, as in a rolling restart: it transfers its leaderships, waits
+    /// briefly, and stops.
     fn tell_to_stop(&mut self, stage: &Arc<Stage>, id: u64) {
         let Some(process) = stage.process(id) else {
             return;
@@ -296,7 +296,8 @@ impl Faults {
         self.stopping.insert(id, stopping);
     }
 
-    /// A disk hangs, and soon the power fails: what its node sent to others was not synced there.
+    /// Stalls a disk and soon cuts the power, so that entries the node has sent to others are not
+    /// synced locally.
     fn stall(&mut self, stage: &Arc<Stage>, id: u64) {
         if self.down.contains_key(&id) {
             return;
@@ -309,8 +310,8 @@ impl Faults {
         );
     }
 
-    /// A disk becomes full, whatever waits to be synced there; its node goes on
-    /// without what it wanted to write.
+    /// Fills a disk, even if writes are waiting to be synced. The node keeps running without those
+    /// writes.
     fn fill(&mut self, stage: &Arc<Stage>, id: u64) {
         if self.down.contains_key(&id) {
             return;
@@ -333,7 +334,7 @@ impl Faults {
         self.heals_in(mostly_short_ms(100));
     }
 
-    /// The two data centres do not reach each other.
+    /// Partitions the two data centres from each other.
     fn part(&mut self, stage: &Arc<Stage>) {
         stage.trace.note("the data centres are parted");
         for (one, dc) in &self.machines {
@@ -365,7 +366,7 @@ impl Faults {
         self.guest_comes(stage, dc).await;
     }
 
-    /// A machine joins that may leave again.
+    /// Adds a temporary node, which may be removed again later.
     async fn guest_comes(&mut self, stage: &Arc<Stage>, dc: &'static str) {
         let id = self.next_machine;
         self.next_machine += 1;
@@ -412,7 +413,7 @@ impl Faults {
         self.dismiss_guest(stage);
     }
 
-    /// A guest that has left the cluster is switched off.
+    /// Switches the temporary node off once it has left the cluster.
     fn dismiss_guest(&mut self, stage: &Arc<Stage>) {
         let Some((guest, _)) = self.guest else {
             return;
@@ -428,8 +429,8 @@ impl Faults {
         }
     }
 
-    /// Whoever waited asks at once, wherever a leader has no lease yet: while it comes back, what
-    /// is refused and what is accepted follow each other.
+    /// Sends a burst of orders to each shard whose leader has no lease. While the lease returns,
+    /// rejected and accepted commands interleave.
     fn crowds_come(&mut self, stage: &Arc<Stage>) {
         let statuses = stage.processes().into_iter();
         let without_lease: BTreeSet<String> = statuses
@@ -446,10 +447,10 @@ impl Faults {
         }
     }
 
-    /// Everything works again.
+    /// Ends all faults.
     pub async fn heal(&mut self, stage: &Arc<Stage>) {
         stage.trace.note("all is healed");
-        // Whoever asks there waits in vain.
+        // Remove the lost machines, because requests to them would only time out.
         for id in self.lost.drain(..) {
             stage.machine_goes(id);
         }
@@ -468,7 +469,8 @@ impl Faults {
         self.down.values_mut().for_each(|until| *until = now);
         self.end_what_is_over(stage).await;
         if self.others_join {
-            // Not back to zero: deadlines that a clock far ahead has set would be as far away.
+            // Align all clocks with the one furthest ahead. Going back to zero would delay the
+            // deadlines that it has set.
             for id in stage.machines() {
                 stage.set_clock(id, self.furthest_ahead_ms);
             }
@@ -476,7 +478,7 @@ impl Faults {
         assert!(stage.clocks_agree(), "healed clocks agree");
     }
 
-    /// Waits for those who came in crowds, and for operators.
+    /// Waits for all bursts and admin tasks.
     pub async fn all_end(self) -> Result<(), String> {
         for operator in self.operators {
             operator
@@ -492,10 +494,9 @@ impl Faults {
     }
 }
 
-/// How long something is wrong, in milliseconds: from `shortest` to four seconds, and as
-/// often shorter than a lease or an election as longer, since it is around these that
-/// most can happen; most between the two, when a leader has no lease and no successor
-/// either, and so may get it back.
+/// A random fault duration between `shortest` and four seconds. About half are shorter than a lease
+/// or an election, because most can go wrong around those durations. Many lie between the two, when
+/// a leader has lost its lease but has no successor and may regain it.
 fn mostly_short_ms(shortest: u64) -> u64 {
     if Random.random_range(0..3) == 0 {
         return Random.random_range(240..500);
@@ -504,13 +505,13 @@ fn mostly_short_ms(shortest: u64) -> u64 {
     Random.random_range(shortest..longest)
 }
 
-/// Takes out what is over.
+/// Removes and returns the machines whose fault has expired.
 fn take_over(until: &mut BTreeMap<u64, Instant>, now: Instant) -> Vec<u64> {
     let over = until.extract_if(.., |_, until| *until <= now);
     over.map(|(id, _)| id).collect()
 }
 
-/// An operator asks some node for a change and does not wait for the answer.
+/// Sends a cluster change to a random node without waiting for the response.
 fn change(stage: &Arc<Stage>, change: ClusterChange) {
     stage.trace.note(format_args!("{change:?}"));
     if let Some(process) = stage.any_process() {

@@ -1,11 +1,10 @@
-//! Promotions that begin and end by the clock, each with a steward who puts the end off or brings
-//! it forward, also when it is over already, and people who come all the time. Some pay at once or
-//! take their order back, so that it may be forgotten once the promotion is over.
+//! A workload with promotions that start and end by the clock. An admin moves each one's end, even
+//! after it has passed, while buyers keep arriving. Some buyers confirm or cancel immediately, so
+//! that their orders can be purged after the end.
 //!
-//! Invariant: what is sold was on sale at the time that its record has. Nobody is told that a
-//! promotion has not begun, or that it is over, if no clock says so; and from when somebody is told
-//! that it was closed, it is, for everybody, until its steward goes on with it or a clock says
-//! that its end is still to come.
+//! Invariant: every grant's timestamp is within the sale period. A grab is rejected as not started
+//! or ended only if some clock supports that. Once a promotion is reported as closed, it stays
+//! closed for all clients, until the admin extends it or some clock is before its end.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -28,47 +27,46 @@ use crate::crowd::come_one_by_one;
 use crate::organisers::is_of_event;
 use crate::story::Stage;
 
-/// Stewards at a time.
+/// The number of concurrent admins. Each has its own promotion.
 pub const STEWARDS: u32 = 2;
 
-/// Units of a promotion: more than are ever grabbed of it.
+/// The stock of a promotion. It never sells out.
 const UNITS: u64 = 1_000_000;
 
-/// How long its orders are held: longer than any run, and for every other
-/// promotion so short that they expire.
+/// Promotions alternate between these payment timeouts: longer than any run, and short enough to
+/// expire.
 const PAY_WITHIN_MS: [u64; 2] = [3_600_000, 2_000];
 
-/// It begins and lasts up to so long, in milliseconds; and from any time a
-/// new end is at most so far away.
+/// The maximum delay before a promotion starts, and its maximum duration. A moved end is at most
+/// `LASTS_MS` in the future.
 const BEGINS_WITHIN_MS: u64 = 1_500;
 const LASTS_MS: u64 = 2_500;
 
-/// The longest pause between two things that a steward does and between two
-/// people who come, in milliseconds.
+/// The maximum pause between two admin requests, and between two buyers.
 const ASKS_EVERY_MS: u64 = 400;
 const COMES_EVERY_MS: u64 = 60;
 
-/// How long people still come to a promotion that changes no more, in milliseconds.
+/// How long buyers keep arriving after the last change.
 const STILL_COME_MS: u64 = 300;
 
-/// How long after its end, by the clock that is furthest behind, a promotion may still
-/// not be closed once all is well.
+/// In a healthy cluster, a promotion must be closed this soon after its end, measured by the
+/// slowest clock.
 pub const CLOSED_WITHIN_MS: u64 = 1_000;
 
-/// What is known of a promotion.
+/// What the workload knows about a promotion.
 #[derive(Debug, Clone)]
 struct Known {
-    /// When it ends: one time, or several if it is not known which.
+    /// Its possible end times. There are several while a change is unresolved.
     ends: Vec<UnixMs>,
-    /// When it was closed, once somebody was told.
+    /// When it was closed, if a response has reported that.
     closed: Option<UnixMs>,
-    /// Grows with every beginning and end of a change.
+    /// Increases whenever a change starts or ends.
     changes: u64,
-    /// Nobody asks for anything of it any more.
+    /// Whether the admin has finished with this promotion.
     is_left: bool,
 }
 
-/// A promotion that its steward and those who come know of.
+/// A promotion that an admin and the buyers share.
 struct Sale {
     promotion: PromotionId,
     starts_at: UnixMs,
@@ -108,12 +106,12 @@ impl Sale {
     }
 }
 
-/// One steward, until the stage is quiet: another promotion after each that is over, or of
-/// which it is not known when it ends.
+/// Runs one admin until the workloads stop. It creates a new promotion whenever the current one has
+/// ended or its end is unknown.
 pub async fn run(stage: Arc<Stage>, steward: u32) {
     for number in 0.. {
         let sale = Arc::new(Sale::any(&stage, steward, number));
-        // It will be over, whatever becomes of it.
+        // The promotion will end in any case, so its orders may be purged.
         stage.doom(&sale.promotion);
         while !create(&stage, &sale).await {
             if stage.is_quiet() {
@@ -128,7 +126,7 @@ pub async fn run(stage: Arc<Stage>, steward: u32) {
     }
 }
 
-/// Puts a promotion on sale; whether it is known to be, or to be over already.
+/// Creates the promotion. Returns whether it is known to exist or to have ended already.
 async fn create(stage: &Arc<Stage>, sale: &Sale) -> bool {
     let terms = Terms {
         starts_at: Some(sale.starts_at),
@@ -145,7 +143,7 @@ async fn create(stage: &Arc<Stage>, sale: &Sale) -> bool {
     matches!(created, Some(Ok(_) | Err(Refusal::Rejected(_))))
 }
 
-/// Looks at a promotion and changes its end until it is closed, or it is not known when it ends.
+/// Reads a promotion and moves its end, until it is closed or its end is unknown.
 async fn tend(stage: &Arc<Stage>, sale: &Sale) {
     let goes_on = |known: &Known| known.closed.is_none() || Random.random_range(0..2) == 0;
     while !stage.is_quiet() && goes_on(&sale.known()) && sale.known().ends.len() == 1 {
@@ -162,7 +160,7 @@ async fn tend(stage: &Arc<Stage>, sale: &Sale) {
     sale.note(|known| known.is_left = true);
 }
 
-/// Has a promotion end at another time.
+/// Moves a promotion's end.
 async fn end_at(stage: &Arc<Stage>, sale: &Sale, ends_at: UnixMs) {
     let change = PromotionChange {
         ends_at: Some(Some(ends_at)),
@@ -199,14 +197,14 @@ async fn end_at(stage: &Arc<Stage>, sale: &Sale, ends_at: UnixMs) {
     });
 }
 
-/// Reads a promotion from its leader.
+/// Reads a promotion from the leader.
 async fn look(stage: &Arc<Stage>, sale: &Sale) {
     let read = Command::GetPromotion {
         promotion_id: sale.promotion.clone(),
     };
     let answer = ask_of_promotion(stage, &sale.promotion, read).await;
     if let Some(Err(Refusal::Rejected(_))) = answer {
-        // It was closed, and forgotten since.
+        // The promotion was closed and has been purged.
         sale.note(|known| known.closed = Some(stage.clocks().latest()));
     } else if let Some(Ok(view)) = answer {
         let seen = &view.promotion;
@@ -219,7 +217,8 @@ async fn look(stage: &Arc<Stage>, sale: &Sale) {
     }
 }
 
-/// Only its steward looks, so nothing changes meanwhile but what it is told, and that it is closed.
+/// Checks the admin's own read. Nothing can have changed except by its own requests, or by the
+/// promotion closing.
 fn judge_seen(stage: &Stage, sale: &Sale, seen: &Promotion) -> Result<(), String> {
     let (known, ends_at) = (sale.known(), seen.terms.ends_at);
     if ends_at.is_none_or(|ends_at| !known.ends.contains(&ends_at)) {
@@ -236,7 +235,7 @@ fn judge_seen(stage: &Stage, sale: &Sale, seen: &Promotion) -> Result<(), String
     }
 }
 
-/// People come to a promotion until it is left.
+/// Sends buyers to a promotion until its admin has finished.
 async fn people_come(stage: &Arc<Stage>, sale: &Arc<Sale>) {
     let visitor = |number| {
         let order = format!("h-{}-{number}", sale.promotion);
@@ -251,14 +250,15 @@ async fn visit(stage: Arc<Stage>, sale: Arc<Sale>, order: String) {
     let asked_at = stage.clocks().now();
     let earliest_before = stage.clocks().earliest_believed();
     let answer = answer_to_grab(&stage, &order).await;
-    // A clock may have been set back meanwhile.
+    // A clock may have been set back during the request.
     let waited_ms = stage.clocks().now().ms_since(asked_at);
     let earliest = UnixMs(stage.clocks().earliest_believed().0 - waited_ms).min(earliest_before);
     let is_one_end = sale.known().changes == before.changes;
     let may_end_later = before.ends.iter().any(|ends_at| earliest < *ends_at);
     let may_be_open = before.closed.is_none() || !is_one_end || may_end_later;
     let can_be = match &answer {
-        // Each part has its own time, and all may be paid for as long as the shortest.
+        // A cart's deadline comes from its shortest timeout, so the grant time cannot be derived
+        // from it.
         Some(Ok(granted)) if granted.items.len() > 1 => may_be_open,
         Some(Ok(granted)) => {
             let at = granted_at(&sale, granted);
@@ -291,13 +291,13 @@ async fn visit(stage: Arc<Stage>, sale: Arc<Sale>, order: String) {
     }
 }
 
-/// The time of the record of an order that is no cart.
+/// The grant time of a single-item order, derived from its payment deadline.
 fn granted_at(sale: &Sale, granted: &Granted) -> UnixMs {
     UnixMs(granted.pay_by.0 - sale.pay_within_ms)
 }
 
-/// Whether a record that is about to be applied sells only what is on sale at its
-/// time, and closes only what is over.
+/// Checks a record before it is applied. It may grant only promotions that are on sale at its
+/// timestamp, and close or expire only what is due.
 pub fn allows(shard: &Shard, record: &Record) -> bool {
     match record {
         Record::Granted(granted) => granted.items.iter().all(|item| {
@@ -315,7 +315,7 @@ pub fn allows(shard: &Shard, record: &Record) -> bool {
         Record::PromotionForgotten { promotion, .. } => {
             shard.promotion(&promotion.id) == Some(promotion)
         }
-        // A guest follows what home says.
+        // A secondary shard follows the primary shard's decision.
         Record::Returned {
             order_id,
             reason: ReturnReason::Expired,
@@ -329,7 +329,7 @@ pub fn allows(shard: &Shard, record: &Record) -> bool {
     }
 }
 
-/// Not asked of the promotion's own idea of its state, which decided.
+/// Deliberately independent of the engine's own state calculation.
 fn is_on_sale(promotion: &Promotion, at: UnixMs) -> bool {
     let starts_at = promotion.terms.starts_at;
     let has_begun = starts_at.is_none_or(|starts_at| at >= starts_at);
@@ -341,7 +341,7 @@ fn is_over(promotion: &Promotion, at: UnixMs) -> bool {
     ends_at.is_some_and(|ends_at| at >= ends_at)
 }
 
-/// All is well, and has been for a while: what is over was closed.
+/// Checks that every ended promotion is closed. The cluster must have been healthy for a while.
 pub fn judge(stage: &Stage, shards: &[Shard]) -> Result<(), String> {
     let by_now = UnixMs(stage.clocks().earliest().0 - CLOSED_WITHIN_MS);
     let mut promotions = shards.iter().flat_map(Shard::promotions);

@@ -1,5 +1,5 @@
-//! What must hold: after every event among the nodes that run, and in the end
-//! everywhere and for every order.
+//! The main invariants. Some are checked on the running nodes after every fault. The rest are
+//! checked at the end, for every node and every order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,24 +22,26 @@ use crate::readers::{self, BEGINNING, Run};
 use crate::shop;
 use crate::story::Stage;
 
-/// After so long another backup is taken, where orders were forgotten since the last.
+/// The pause before another backup, if orders were purged since the last one.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// For so long: until then all is over that expires or is forgotten soon.
+/// The timeout for those retries. By then, all short expiries and retention periods have passed.
 const HELD_BY_ALL_WITHIN: Duration = Duration::from_mins(2);
 
-/// What was seen before.
+/// Checks the invariants that must hold at all times.
 #[derive(Default)]
 pub struct Judge {
-    /// The digest of each shard at each index.
+    /// The first digest seen for each shard and log index, and the node that reported it.
     digests: BTreeMap<(String, u64), (u64, u64)>,
 }
 
 impl Judge {
-    /// One node at a time that may decide, equal digests at equal indexes, counters in balance,
-    /// nobody stopped whose disk takes what it writes.
+    /// Checks that at most one node per group has a lease, that replicas at the same index have the
+    /// same digest, that counters balance, and that only a node with a full disk has stopped a
+    /// group.
     ///
-    /// openraft orders leaders by term and node, so one term may see two; but a lease only one has.
+    /// openraft orders leaders by term and node id, so one term can have two leaders. Only one of
+    /// them may have a lease.
     pub fn look(&mut self, stage: &Stage) {
         let mut deciding: BTreeMap<String, (u64, qiang_raft::GroupStatus)> = BTreeMap::new();
         for (id, process) in stage.processes() {
@@ -52,9 +54,9 @@ impl Judge {
                         group.group
                     ));
                 }
-                // The meta group decides nothing by its lease alone, so it is handed over
-                // without a pause: two may think for a moment that they lead it, and the
-                // log takes what one of them says.
+                // The meta group never relies on its lease alone, so its leadership is transferred
+                // without a pause. Two nodes may briefly both act as its leader, and the log
+                // accepts only one's entries.
                 let by_lease = group.group != "meta";
                 if by_lease && group.leads && group.deciding && group.has_quorum {
                     let known = deciding.get(&group.group);
@@ -93,7 +95,7 @@ impl Judge {
     }
 }
 
-/// Holds what there is in the end against what buyers were told.
+/// Checks the final state against everything that the workloads observed.
 pub async fn judge_all(stage: &Arc<Stage>) {
     let shards = match judged_shards(stage).await {
         Ok(shards) => shards,
@@ -116,7 +118,7 @@ pub async fn judge_all(stage: &Arc<Stage>) {
     judge_offers(stage, &shards, "in the end");
 }
 
-/// Holds what there is against what buyers were told of these orders.
+/// Checks these orders in `shards` against the buyers' observations.
 pub fn judge_orders(stage: &Stage, shards: &[Shard], orders: impl IntoIterator<Item = String>) {
     for order in orders {
         let told = stage.told(&order);
@@ -127,7 +129,7 @@ pub fn judge_orders(stage: &Stage, shards: &[Shard], orders: impl IntoIterator<I
     }
 }
 
-/// Nothing is oversold, and every unit is accounted for.
+/// Checks that nothing is oversold and that every unit is accounted for.
 pub fn judge_offers(stage: &Stage, shards: &[Shard], place: &str) {
     for offer in &stage.offers {
         if let Err(why) = judge_offer(shards, &offer.id, offer.quantity) {
@@ -137,12 +139,12 @@ pub fn judge_offers(stage: &Stage, shards: &[Shard], place: &str) {
     }
 }
 
-/// The shards as a backup has them, once they were found to be what every node holds, and what all
-/// their flows make if all are known.
+/// Returns the shards from a backup. First checks that every node has the same state, and that
+/// replaying the flows gives that state wherever all flows are known.
 async fn judged_shards(stage: &Arc<Stage>) -> Result<Vec<Shard>, String> {
     let members = stage.members();
     let mut saved = backup::of_settled(stage).await?;
-    // Time goes on, and orders may have been forgotten since.
+    // Time keeps passing, so orders may have been purged since the backup.
     let until = Instant::now() + HELD_BY_ALL_WITHIN;
     while !is_held_by_all(&members, &saved)? {
         if Instant::now() >= until {
@@ -158,7 +160,7 @@ async fn judged_shards(stage: &Arc<Stage>) -> Result<Vec<Shard>, String> {
         let kept = kept_flows(*id, process, number).await?;
         let mut flows = readers::judge(&stage.read(), number, &kept)?;
         match &mut flows {
-            // Time goes on, and more may have been forgotten since.
+            // Ignore flows after the backup, such as further purges.
             Some(flows) => flows.retain(|flow| flow.index <= end),
             None if stage.may_lack_flows() => stage
                 .trace
@@ -171,15 +173,15 @@ async fn judged_shards(stage: &Arc<Stage>) -> Result<Vec<Shard>, String> {
     Ok(shards)
 }
 
-/// Whether every node is where a backup ends, and has what it has. It is an error if one is there
-/// and has something else.
+/// Whether every node has exactly the backup's state. Returns an error if a node is at the backup's
+/// index with a different state.
 fn is_held_by_all(members: &[(u64, Process)], saved: &Saved) -> Result<bool, String> {
     for (id, process) in members {
         let statuses = process.node.group_statuses();
         for (status, shard) in statuses.iter().zip(&saved.shards) {
             match status.digest.filter(|_| status.hosted) {
                 Some((index, _)) if index > saved.end => return Ok(false),
-                // It has not heard yet of what the time has brought.
+                // This node has not applied the latest timed changes yet.
                 Some((index, digest)) if index < saved.end && digest != shard.digest() => {
                     return Ok(false);
                 }
@@ -196,7 +198,7 @@ fn is_held_by_all(members: &[(u64, Process)], saved: &Saved) -> Result<bool, Str
     Ok(true)
 }
 
-/// All flows of a shard that are left, as a node finds them here and there.
+/// Reads all retained flows of a shard through one node, which may fetch them from others.
 async fn kept_flows(id: u64, process: &Process, shard: u16) -> Result<Run, String> {
     let mut kept = Run::after(BEGINNING);
     loop {
@@ -215,7 +217,7 @@ async fn kept_flows(id: u64, process: &Process, shard: u16) -> Result<Run, Strin
         match reading.await.map_err(|error| error.to_string())? {
             Ok(page) if page.is_empty() => return Ok(kept),
             Ok(page) => kept.flows.extend(page),
-            // Some may have been deleted since the last page.
+            // Retention may have deleted flows since the last page.
             Err(FlowError::Forgotten { oldest }) => kept = Run::after(oldest),
             Err(error) => {
                 return Err(format!(
@@ -226,7 +228,8 @@ async fn kept_flows(id: u64, process: &Process, shard: u16) -> Result<Run, Strin
     }
 }
 
-/// Folds all flows of the shards whose flows are known, entry by entry, to what the shards are.
+/// Replays the flows of every shard whose flows are all known, entry by entry, and compares the
+/// result with `shards`.
 fn judge_flows(stage: &Stage, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Result<(), String> {
     let begin = |flows: &Option<Vec<Flow>>| flows.is_some().then(|| Shard::new(7));
     let mut folded: Vec<Option<Shard>> = known.iter().map(begin).collect();
@@ -263,8 +266,8 @@ fn judge_flows(stage: &Stage, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> 
     Ok(())
 }
 
-/// A record as its shard took it: readers of flows are shown a try for each order over several
-/// shards, which are decided whole and have none.
+/// Converts a flow's record back to the form that the shard applied. Flows show a try id for each
+/// multi-shard order, but such orders are decided atomically and have none.
 fn as_decided(record: &Record) -> Record {
     let mut record = record.clone();
     if let Record::Granted(Granted {
@@ -279,7 +282,7 @@ fn as_decided(record: &Record) -> Record {
     record
 }
 
-/// In what two shards differ.
+/// Describes a difference between two shards.
 fn difference(one: &Shard, other: &Shard) -> String {
     let orders = |shard: &Shard| -> BTreeMap<OrderId, Order> {
         let orders = shard.orders();
@@ -300,7 +303,7 @@ fn difference(one: &Shard, other: &Shard) -> String {
     format!("{:?} and {:?}", told(one), told(other))
 }
 
-/// What one shard holds of an order's item.
+/// The state of one item of an order on its shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     Nothing,
@@ -308,7 +311,7 @@ pub enum Part {
     Held,
     Confirmed,
     Returned,
-    /// Nothing, which may be because it was forgotten.
+    /// Absent, but possibly because it was purged.
     Forgotten,
 }
 
@@ -342,7 +345,7 @@ fn part(
     })
 }
 
-/// What the shards hold of each item of an order.
+/// The state of each item of an order.
 pub fn parts(
     stage: &Stage,
     shards: &[Shard],
@@ -409,9 +412,9 @@ fn judge_order(stage: &Stage, shards: &[Shard], order: &str, told: &Told) -> Res
     Ok(())
 }
 
-/// Holds a backup, taken amid everything, against what buyers had been told `before` it
-/// was asked for: what was acknowledged is in it, and what is not granted where an order
-/// is decided is granted nowhere.
+/// Checks a backup that was taken during faults. It must contain everything that was acknowledged
+/// `before` it was requested. An order that is not granted on its primary shard must not be granted
+/// on any other.
 pub fn judge_backup(stage: &Stage, shards: &[Shard], before: &Book) {
     for (order, told) in before {
         let now = stage.told(order);
@@ -430,7 +433,7 @@ fn judge_backed_up(
     (before, now): (&Told, &Told),
 ) -> Result<(), String> {
     let parts = parts(stage, shards, order, now)?;
-    // The shard of the first item decides.
+    // The first item's shard is the primary.
     let Some(decided) = parts.first().filter(|part| **part != Part::Forgotten) else {
         return Ok(());
     };

@@ -1,20 +1,18 @@
-//! A whole cluster in one thread, under simulated time, network, disk and clocks,
-//! everything drawn from one seed.
+//! Deterministic simulation of a whole cluster in one thread. Time, network, disks and clocks are
+//! simulated, and one seed determines everything.
 //!
-//! What runs is the product: nodes with their engine, Raft groups, peer protocol and storage logic,
-//! and the service behind the HTTP interface with its carts. What is simulated is the world (`net`,
-//! `machine`): frames are late, lost, doubled and reordered, links are cut one way or both,
-//! processes are killed, stand still and start again, disks lose what was not synced, clocks jump,
-//! leaders are moved, nodes join and leave (`faults`), are upgraded and rolled back (`programs`).
-//! Buyers (`buyers`, and many at once, `crowd`) grab, pay, cancel and repeat meanwhile; whether
-//! what they are refused can be true is known from what they asked for (`stock`). Shops (`shop`)
-//! add units and change the configuration, keepers stop and resume promotions (`doors`), stewards
-//! have others end sooner or later by the clock (`hours`, `clocks`), partners change one promotion
-//! at once (`partners`) and what they are told has one order (`versions`), patrons meet limits
-//! (`patrons`), an organiser changes orders and calls sales off (`organisers`), somebody follows
-//! the flows of each shard (`readers`), and an operator takes backups (`backup`), the last of which
-//! is restored in the end (`restored`). What is over may be forgotten soon (`retention`). The judge
-//! (`judge`) looks after every event and, when all is quiet again, at everything.
+//! The product's real code runs: the engine, the Raft groups, the peer protocol, the storage logic,
+//! and the service behind the HTTP interface.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `scenario` | the steps of one random run; start reading here |
+//! | `sim` | the state that all tasks of a run share |
+//! | `environment` | simulated machines, disks, clocks, network, binary versions and retention |
+//! | `faults` | crashes, pauses, partitions, disk faults, clock jumps, upgrades, admin operations |
+//! | `workloads` | clients that use the cluster and check each response |
+//! | `checks` | invariants, checked after every fault and at the end |
+//! | `schedule` | scripted scenarios that random faults would rarely produce |
 //!
 //! Invariant: the same seed gives the same trace.
 
@@ -48,16 +46,16 @@ use std::time::Duration;
 
 pub use trace::Trace;
 
-/// As in the product.
+/// The same allocator as in the product.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How a run is shaped.
+/// The parameters of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
-    /// How long faults go on, in simulated time.
+    /// How long faults are injected, in simulated time.
     pub faults_last: Duration,
-    /// Buyers at a time.
+    /// The number of concurrent buyers.
     pub buyers: usize,
 }
 
@@ -73,7 +71,7 @@ impl Default for Shape {
 /// Runs one seed.
 ///
 /// # Errors
-/// What was violated, with the trace that led to it.
+/// The trace of a run that violated an invariant.
 pub fn run(seed: u64, shape: Shape) -> Result<Trace, Trace> {
     let trace = simulated(seed, story::play(seed, shape));
     if trace.violation().is_some() {
@@ -83,64 +81,65 @@ pub fn run(seed: u64, shape: Shape) -> Result<Trace, Trace> {
     }
 }
 
-/// Plays the schedule of `held_up`: whether its leader was tempted, which a
-/// schedule that proves anything does.
+/// Runs the `delayed_acks` schedule. Returns whether it reached the dangerous state. A run that
+/// does not proves nothing.
 ///
 /// # Errors
-/// What was violated.
+/// The violated invariant.
 pub fn run_held_up(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::held_up::play(seed))
 }
 
-/// Plays the schedule of `slow_clock`: whether its leader was tempted.
+/// Runs the `slow_clock` schedule. Returns whether it reached the dangerous state.
 ///
 /// # Errors
-/// What was violated.
+/// The violated invariant.
 pub fn run_slow_clock(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::slow_clock::play(seed))
 }
 
-/// Plays the schedule of `handed_over`: whether its leader was tempted.
+/// Runs the `leader_transfer` schedule. Returns whether it reached the dangerous state.
 ///
 /// # Errors
-/// What was violated.
+/// The violated invariant.
 pub fn run_handed_over(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::handed_over::play(seed))
 }
 
-/// Plays the schedule of `full_disk`: whether the leader sold when the disk became full.
+/// Runs the `full_disk` schedule. Returns whether the disk filled up during a sale.
 ///
 /// # Errors
-/// What was violated.
+/// The violated invariant.
 pub fn run_full_disk(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::full_disk::play(seed))
 }
 
-/// Plays the schedule of `left_behind`: whether the leader took itself for one when it went on.
+/// Runs the `removed_leader` schedule. Returns whether the old leader still considered itself the
+/// leader when it resumed.
 ///
 /// # Errors
-/// What was violated.
+/// The violated invariant.
 pub fn run_left_behind(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::left_behind::play(seed))
 }
 
-/// Plays the schedule of `lost_voter`.
+/// Runs the `lost_voter` schedule.
 ///
 /// # Errors
-/// What was violated.
+/// The violated invariant.
 pub fn run_lost_voter(seed: u64) -> Result<(), String> {
     simulated(seed, schedule::lost_voter::play(seed))
 }
 
-/// Plays the schedule of `wrong_clock`.
+/// Runs the `wrong_clock` schedule.
 ///
 /// # Errors
-/// What was violated.
+/// The violated invariant.
 pub fn run_wrong_clock(seed: u64) -> Result<(), String> {
     simulated(seed, schedule::wrong_clock::play(seed))
 }
 
-/// What comes of a story that is told in one thread, under simulated time.
+/// Runs a future on this thread with simulated time and seeded randomness.
 fn simulated<T>(seed: u64, story: impl Future<Output = T>) -> T {
     qiang_raft::runtime::seed_this_thread(Some(seed));
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -149,7 +148,7 @@ fn simulated<T>(seed: u64, story: impl Future<Output = T>) -> T {
         .build()
         .expect("a runtime of one thread");
     let outcome = runtime.block_on(story);
-    // What still runs ends here, before the thread is given back its own randomness.
+    // Drop the remaining tasks while the thread's randomness is still seeded.
     drop(runtime);
     qiang_raft::runtime::seed_this_thread(None);
     outcome

@@ -1,4 +1,4 @@
-//! A simulated machine: a disk and a clock that outlive processes, and the process that runs on it.
+//! A simulated machine: a disk and a clock that outlive restarts, and the process that runs on it.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -19,76 +19,77 @@ use crate::net::Net;
 use crate::programs::{OLDER, check_log};
 use crate::retention::Retention;
 
-/// The time at which every run begins.
+/// The wall-clock time at which every run starts.
 const BEGAN_AT: qiang_engine::UnixMs = qiang_engine::UnixMs(1_781_740_800_000);
 
-/// How long a request may take on a node.
+/// A node's request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Few, so that snapshots are made, logs purged and followers brought up by snapshots all the time.
+/// Small values, so that snapshots, log purges and snapshot transfers happen constantly.
 const SNAPSHOT_ENTRIES: u64 = 60;
 const ENTRIES_KEPT: u64 = 20;
 
-/// Shortest and longest time of a sync, in microseconds.
+/// The minimum and maximum duration of a disk sync, in microseconds.
 const SYNC_US: (u64, u64) = (80, 4_000);
 
-/// One of so many syncs is slow, and takes up to so many microseconds.
+/// One in this many syncs is slow, and takes up to `SLOW_SYNC_US_MAX`.
 const SLOW_SYNC_ONE_IN: u32 = 400;
 const SLOW_SYNC_US_MAX: u64 = 400_000;
 
-/// How fast the slowest and the fastest machine's own clock runs, in thousandths of true time:
-/// 1.35 seconds of the fastest are one of the slowest, and followers trust a leader for 1.5 times
-/// as long as it trusts its lease.
+/// The range of monotonic clock speeds, in thousandths of true time. The fastest runs 1.35 times as
+/// fast as the slowest. That is safe, because followers wait 1.5 times as long as a leader's lease.
 pub const SLOWEST: u64 = 850;
 pub const FASTEST: u64 = 1_150;
 
-/// The cluster that all machines belong to.
+/// The cluster id of all machines.
 const CLUSTER: &str = "simulated";
 
-/// A machine, named by the id of its node. It has one disk for ever.
+/// A machine, identified by its node id. It keeps one disk for its whole life.
 pub struct Machine {
     pub id: u64,
     pub dc: &'static str,
     pub clock: Clock,
-    /// The cluster's life in which it comes.
+    /// The cluster's incarnation when this machine was added.
     pub incarnation: u64,
     timing: Timing,
     retention: Retention,
     dir: PathBuf,
     disk: SimulatedDisk,
-    /// How much longer each sync takes than usual, in microseconds.
+    /// The extra delay of each sync.
     stall_us: Arc<AtomicU64>,
-    /// Whether nothing could be written since the process started, so that it may have given up.
+    /// Whether the disk has filled up since the process started. If so, its groups may have
+    /// stopped.
     is_full: bool,
-    /// The disk when the last process began, and how many changes were synced when that died.
+    /// The disk's contents when the last process started, and the number of synced changes when
+    /// that process died.
     earlier: Option<DiskImage>,
     synced_changes: u64,
-    /// Whether the last program that was started was the older one.
+    /// Whether the last start used the older binary.
     was_older: bool,
     process: Option<Process>,
 }
 
-/// What becomes of a start.
+/// The result of starting a process.
 pub enum Start {
     Runs,
-    /// The older program says that it is too late for it.
+    /// The older binary refused to start, because the data is too new for it.
     TooOld,
 }
 
-/// What runs on a machine.
+/// The process on a machine.
 #[derive(Clone)]
 pub struct Process {
     pub life: SimProcess,
     pub node: Node,
     pub service: Service,
-    /// How long it waits for others, in true time.
+    /// Its timeouts, in true time.
     pub timing: Timing,
 }
 
 impl Machine {
-    /// A machine of the world that began at `began`: whenever it comes, its wall clock is right
-    /// until it is set otherwise. With its other clock, of this speed, it measures nothing but its
-    /// waits, so how long those truly are is all that the speed means.
+    /// Creates a machine in a run that started at `began`. Its wall clock is correct until it is
+    /// set. A node uses its monotonic clock only for timeouts, so `speed` is simulated by scaling
+    /// those.
     pub fn new(
         id: u64,
         dc: &'static str,
@@ -116,12 +117,12 @@ impl Machine {
         }
     }
 
-    /// The process, while one runs.
+    /// The running process, if any.
     pub fn process(&self) -> Option<&Process> {
         self.process.as_ref()
     }
 
-    /// Puts a backup on a disk that is blank.
+    /// Restores a backup onto an empty disk.
     pub fn restore(&self, backup: &Path) -> Result<(), String> {
         let store = self.open(false)?;
         let options = RestoreOptions {
@@ -132,7 +133,7 @@ impl Machine {
         };
         let filled = std::thread::scope(|scope| {
             let filling = scope.spawn(|| fill(&store, backup, &options));
-            // It waits for the disk, which has no thread of its own here.
+            // The restore waits for disk syncs, and the simulated disk has no thread of its own.
             while !filling.is_finished() {
                 while let Some(written) = store.simulated_write() {
                     store.simulated_sync(&written);
@@ -147,7 +148,8 @@ impl Machine {
             .map_err(|error| format!("machine {}: {error}", self.id))
     }
 
-    /// `joined` counts where the disk is blank: the directory is made to join a cluster.
+    /// Opens the store. If the disk is empty, `joined` says whether the new directory is for
+    /// joining a cluster.
     fn open(&self, joined: bool) -> Result<Store, String> {
         let identity = Identity {
             joined,
@@ -167,7 +169,7 @@ impl Machine {
         }
     }
 
-    /// Nobody starts on a disk that has lost what was synced since the process before began.
+    /// Checks that the store refuses to open if the disk has lost what the previous process synced.
     fn try_on_less(&self) -> Result<(), String> {
         let lost = self.earlier.as_ref();
         let Some(lost) = lost.filter(|lost| lost.changes() < self.synced_changes) else {
@@ -184,7 +186,7 @@ impl Machine {
         }
     }
 
-    /// Starts the program that knows these protocols on what is on the disk.
+    /// Starts a binary that supports these protocols on the current disk contents.
     pub async fn start(
         &mut self,
         net: &Net,
@@ -248,25 +250,24 @@ impl Machine {
         Ok(Start::Runs)
     }
 
-    /// From now on each sync takes so much longer.
+    /// Adds this delay to every later sync.
     pub fn stall_disk(&self, by: Duration) {
         let by_us = u64::try_from(by.as_micros()).unwrap_or(u64::MAX);
         self.stall_us.store(by_us, Ordering::Relaxed);
     }
 
-    /// From now on nothing can be written, nor synced, until the process is
-    /// gone and somebody has made space.
+    /// Makes all writes and syncs fail until the next crash, which also frees the space.
     pub fn fill_disk(&mut self) {
         self.is_full = true;
         self.disk.set_full(true);
     }
 
-    /// Whether the disk is full: groups that want to write stop.
+    /// Whether the disk is full. Groups that try to write then stop.
     pub fn is_full(&self) -> bool {
         self.is_full
     }
 
-    /// `kill -9`, or a power failure: of what was written and not synced, a prefix is left.
+    /// Simulates `kill -9` or a power failure. A random prefix of the unsynced writes survives.
     pub fn crash(&mut self, net: &Net) {
         net.hang_up(self.id);
         self.stall_disk(Duration::ZERO);
@@ -274,7 +275,8 @@ impl Machine {
         self.disk.set_full(false);
         if let Some(process) = self.process.take() {
             process.life.kill();
-            // Not once it is down: what a crash happened to leave was never said to be synced.
+            // Update this only if a process was running. Data that survives a crash by chance was
+            // never reported as synced.
             self.synced_changes = self.disk.synced_changes();
         }
         self.disk
@@ -282,12 +284,12 @@ impl Machine {
     }
 }
 
-/// A clock of the world that began at `began`, as long as nobody sets it.
+/// A correct wall clock for a run that started at `began`.
 pub fn right_clock(began: Instant) -> Clock {
     Clock::simulated(began, BEGAN_AT)
 }
 
-/// How every machine's store is opened.
+/// The storage options of every machine.
 fn storage() -> Options {
     Options {
         wal_warm_bytes: 0,
@@ -295,12 +297,12 @@ fn storage() -> Options {
     }
 }
 
-/// Some machine's speed.
+/// A random clock speed.
 pub fn any_speed() -> u64 {
     Random.random_range(SLOWEST..=FASTEST)
 }
 
-/// Writes and syncs what waits, with the delays of a disk.
+/// Performs the store's pending writes and syncs, with simulated disk latency.
 async fn run_disk(store: Store, stall_us: Arc<AtomicU64>) {
     let work = Arc::new(Notify::new());
     let told = work.clone();

@@ -1,4 +1,4 @@
-//! `simulate`: runs seeds of the simulation and prints what was violated.
+//! The `simulate` binary: runs a range of seeds and prints any violated invariants.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,28 +7,29 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use qiang_simulation::{Shape, run};
 
-/// Runs whole clusters under simulated time, network, disks and clocks, one for each seed.
+/// Runs one cluster per seed with simulated time, network, disks and clocks, and checks its
+/// invariants.
 #[derive(Parser)]
 struct Arguments {
-    /// How many seeds
+    /// Number of seeds to run
     #[arg(long, default_value_t = 100)]
     seeds: u64,
-    /// The first seed
+    /// First seed
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// How long faults go on in each, in simulated seconds
+    /// Duration of fault injection per seed, in simulated seconds
     #[arg(long, default_value_t = 20)]
     seconds: u64,
-    /// How many run at a time; 0: one for each core
+    /// Number of seeds to run in parallel; 0 means one per core
     #[arg(long, default_value_t = 0)]
     threads: usize,
-    /// Run each seed twice and compare the traces
+    /// Run each seed twice and compare the traces, to check determinism
     #[arg(long)]
     twice: bool,
     /// Print every event of every seed
     #[arg(long)]
     verbose: bool,
-    /// Print the nodes' own log on stderr, as RUST_LOG says
+    /// Print the nodes' logs to stderr, filtered by RUST_LOG
     #[arg(long)]
     log: bool,
 }

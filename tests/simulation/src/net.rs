@@ -1,9 +1,9 @@
-//! The simulated network: connections whose frames are late, lost, doubled and
-//! reordered, and links that are cut.
+//! The simulated network. It delays, drops, duplicates and reorders frames, and it can cut links.
 //!
-//! It is worse than TCP, which never loses a frame in the middle: what holds here holds there. One
-//! thing it spares: what clients ask on its way to a leader comes once. A grab that came twice
-//! could be refused the first time and, when units came back, granted the second.
+//! This is harsher than TCP, which never drops a frame in mid-stream, so a protocol that is correct
+//! here is correct on TCP. There is one exception: client commands that are forwarded to a leader
+//! are never duplicated. A duplicated grab could be rejected the first time and granted the second,
+//! after units were released.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,27 +22,27 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::programs::{OLDER, receive_frame};
 use crate::trace::Trace;
 
-/// Bytes that a connection holds on either side.
+/// The buffer size on each side of a connection.
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// How often a cut link is looked at by a connection that has ended.
+/// How often a closed connection checks whether its cut link has healed.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How well frames travel.
+/// The delay and error rates of the network.
 #[derive(Debug, Clone, Copy)]
 pub struct Quality {
-    /// Shortest and longest delay, in microseconds.
+    /// The minimum and maximum delay.
     pub delay_us: (u64, u64),
-    /// Of a million frames, so many are lost,
+    /// Dropped frames per million.
     pub lost_ppm: u32,
-    /// so many come twice,
+    /// Duplicated frames per million.
     pub doubled_ppm: u32,
-    /// and so many overtake others.
+    /// Reordered frames per million.
     pub reordered_ppm: u32,
 }
 
 impl Quality {
-    /// A network that does its best.
+    /// A fast network without errors.
     pub const GOOD: Quality = Quality {
         delay_us: (100, 1_500),
         lost_ppm: 0,
@@ -50,7 +50,7 @@ impl Quality {
         reordered_ppm: 0,
     };
 
-    /// A network that does not.
+    /// A slow, lossy network.
     pub const BAD: Quality = Quality {
         delay_us: (100, 30_000),
         lost_ppm: 10_000,
@@ -67,15 +67,15 @@ fn chance(ppm: u32) -> bool {
     Random.random_range(0..1_000_000) < ppm
 }
 
-/// All links. Clones share them.
+/// The state of all links. Clones share it.
 #[derive(Clone)]
 pub struct Net(Arc<Mutex<State>>);
 
 struct State {
     quality: Quality,
-    /// Directions in which nothing arrives.
+    /// The (sender, receiver) pairs whose frames are dropped.
     cuts: BTreeSet<(u64, u64)>,
-    /// Directions in which everything comes so much later.
+    /// The extra delay per (sender, receiver) pair.
     held_up: BTreeMap<(u64, u64), Duration>,
     listening: BTreeMap<u64, (SimProcess, Node)>,
     trace: Trace,
@@ -96,7 +96,7 @@ impl Net {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The address of a node: whoever has its number after it is found there, too.
+    /// A node's peer address. A replacement node with the same number has the same address.
     pub fn address(node: u64) -> String {
         format!("node-{}:7500", node_number(node))
     }
@@ -109,13 +109,13 @@ impl Net {
         self.lock().quality
     }
 
-    /// Nothing more arrives at `to` from `from`.
+    /// Drops all frames from `from` to `to`.
     pub fn cut(&self, from: u64, to: u64) {
         let link = (node_number(from), node_number(to));
         self.lock().cuts.insert(link);
     }
 
-    /// From now on everything arrives at `to` from `from` so much later.
+    /// Adds a delay to all later frames from `from` to `to`.
     pub fn hold_up(&self, from: u64, to: u64, by: Duration) {
         let link = (node_number(from), node_number(to));
         self.lock().held_up.insert(link, by);
@@ -126,7 +126,7 @@ impl Net {
         state.held_up.get(&(from, to)).copied().unwrap_or_default()
     }
 
-    /// Every link works again; whether any did not.
+    /// Restores all cut links. Returns whether there were any.
     pub fn heal(&self) -> bool {
         !std::mem::take(&mut self.lock().cuts).is_empty()
     }
@@ -139,7 +139,8 @@ impl Net {
         self.lock().listening.remove(&node_number(id));
     }
 
-    /// The way out of a node, which may run the older program.
+    /// The dialer for a node's outgoing connections. `is_older` says whether the node runs the
+    /// older binary.
     pub fn dialer(&self, from: u64, is_older: bool) -> Arc<dyn Dial> {
         Arc::new(Dialer {
             net: self.clone(),
@@ -180,7 +181,7 @@ impl Dial for Dialer {
             let (far, server) = duplex(BUFFER_BYTES);
             let (near_read, near_write) = split(near);
             let (far_read, far_write) = split(far);
-            // Outside any process's life: the network outlives them.
+            // The forwarding tasks belong to no process, because the network outlives processes.
             let doubles = lane != Lane::Forward;
             let questions = Way {
                 from,
@@ -208,13 +209,13 @@ impl Dial for Dialer {
 struct Way {
     from: u64,
     to: u64,
-    /// Whether a frame may come twice.
+    /// Whether frames may be duplicated.
     doubles: bool,
-    /// Whether the older program reads what comes.
+    /// Whether the receiver runs the older binary.
     is_to_older: bool,
 }
 
-/// Carries frames one way until the sending side ends.
+/// Forwards frames in one direction until the sender closes the connection.
 async fn carry<T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 'static>(
     net: Net,
     way: Way,
@@ -290,10 +291,10 @@ async fn deliver<T: tokio::io::AsyncWrite>(
             }
         }
     }
-    // The end of a connection does not come through a cut link either.
+    // A close does not cross a cut link either.
     while net.is_cut(from, to) {
         sleep(LOOK_EVERY).await;
     }
-    // The other side may be gone, too.
+    // The receiver may have closed too.
     let _ = write.shutdown().await;
 }

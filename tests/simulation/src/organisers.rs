@@ -1,9 +1,10 @@
-//! Organisers: each puts on one event after another. It brings the start forward, sells tickets
-//! with drinks as one order, changes price and order, meets a hoarder and calls the sale off.
-//! Nobody else touches an event, so its organiser knows what every answer has to be.
+//! A scripted workload that runs one ticket sale after another. It moves the start forward, sells
+//! tickets and drinks as one cart, changes the price and the order, tests the limit on unpaid
+//! orders, and calls the sale off. No other workload uses these promotions, so every response is
+//! predictable.
 //!
-//! Invariant: everything is asked until it is answered, and no change undoes an earlier one. So an
-//! attempt that arrives late changes nothing.
+//! Invariant: every request is retried until its result is definite, and no change undoes an
+//! earlier one. So a delayed duplicate has no effect.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -25,30 +26,30 @@ use crate::buyers::{ask, order_id, short};
 use crate::story::Stage;
 use crate::versions::price;
 
-/// What the id of every promotion of an event begins with.
+/// The prefix of this workload's promotion ids.
 const EVENT: &str = "演出/";
 
-/// Units of each promotion.
+/// The stock of each promotion.
 const UNITS: u64 = 10;
 
-/// Units of each item of the order, and tickets that one pin may have.
+/// The quantity of each item in the order, and the ticket limit per pin.
 const ORDERED: u32 = 2;
 
-/// Longer than any run, whatever its clocks do, in milliseconds.
+/// Longer than any run, even with clock jumps.
 const HOUR_MS: u64 = 3_600_000;
 
-/// How long the hoarder's order is held, in milliseconds.
+/// The payment timeout of the hoarder's order.
 const HOARDED_MS: u64 = 1_000;
 
-/// The longest pause before a question, in milliseconds.
+/// The maximum pause before a request.
 const ASKS_EVERY_MS: u64 = 100;
 
-/// Whether a promotion is of an event: those end when they are called off, not by the clock.
+/// Whether a promotion belongs to this workload. Those end by being called off, not by the clock.
 pub fn is_of_event(promotion: &PromotionId) -> bool {
     promotion.as_bytes().starts_with(EVENT.as_bytes())
 }
 
-/// One organiser, until the stage is quiet.
+/// Runs ticket sales until the workloads stop.
 pub async fn run(stage: Arc<Stage>) {
     for number in 0.. {
         let promotion = |what| PromotionId::new(&format!("{EVENT}{number} {what}")).expect("an id");
@@ -64,7 +65,7 @@ pub async fn run(stage: Arc<Stage>) {
     }
 }
 
-/// Its methods return `None` once the stage is quiet, or something was wrong.
+/// One ticket sale. Its methods return `None` once the workloads stop or a check has failed.
 struct Event {
     stage: Arc<Stage>,
     tickets: PromotionId,
@@ -72,7 +73,7 @@ struct Event {
     order: OrderId,
 }
 
-/// What is asked of the order, each once.
+/// The changes to the order. Each is made once.
 #[derive(Debug, Clone, Copy)]
 enum Wish {
     Pay,
@@ -81,7 +82,7 @@ enum Wish {
     OneDrinkBack { restock: bool },
 }
 
-/// What the order is like.
+/// The expected state of the order.
 #[derive(Debug, PartialEq, Eq)]
 struct Expected {
     pin: Option<Pin>,
@@ -139,7 +140,7 @@ impl Event {
         self.call_off(broken).await
     }
 
-    /// Tickets are announced for later, and then sold at once.
+    /// Creates the tickets with a future start, and then starts the sale immediately.
     async fn open(&self) -> Option<()> {
         let tickets = Terms {
             starts_at: Some(self.stage.clocks().latest().plus_ms(HOUR_MS)),
@@ -160,7 +161,8 @@ impl Event {
         self.done(self.change(at_once).await?).map(drop)
     }
 
-    /// Has every wish met, in any order; how many drinks are not to be sold again.
+    /// Applies every order action in random order. Returns the number of drinks that were not
+    /// restocked.
     async fn change_order(&self, granted: &Granted) -> Option<u64> {
         let mut expected = Expected {
             pin: Some(buyer()),
@@ -217,7 +219,7 @@ impl Event {
         Some(u64::from(!restock))
     }
 
-    /// Somebody lets a hold run out, and gets no other.
+    /// Lets an order expire, and checks that the same buyer cannot grab again.
     async fn hoard(&self) -> Option<()> {
         let seats = PromotionId::new(&format!("{} seats", self.tickets)).expect("an id");
         let terms = Terms {
@@ -231,13 +233,13 @@ impl Event {
         self.create(&seats, terms).await?;
         let seat = [item(&seats, 1)];
         let [first, second] = [1, 2].map(|hold| order_id(&format!("{} hold {hold}", self.order)));
-        // It may have run out before any answer came.
+        // The order may expire before any response arrives.
         while self.grab(&first, buyer(), 1, &seat).await? != Err(Code::OrderReturned) {}
         let refused = self.grab(&second, buyer(), 1, &seat).await?;
         self.check("the hoarder", refused.err(), Some(Code::UnpaidLimit))
     }
 
-    /// The order is found under its new pin.
+    /// Checks that a search finds the order under its new pin.
     async fn find(&self) -> Option<()> {
         let filter = OrderFilter {
             promotion_id: Some(self.drinks.clone()),
@@ -256,7 +258,7 @@ impl Event {
         self.check("the friend's orders", found, vec![&self.order])
     }
 
-    /// The tickets go back, and the drink that was kept stays paid.
+    /// Calls off the tickets. They are released, and the remaining drink stays paid.
     async fn call_off(&self, broken: u64) -> Option<()> {
         loop {
             let called_off = self.insist(self.tickets.clone(), |service, id| async move {
@@ -284,7 +286,7 @@ impl Event {
         self.done(self.about(promotion, create).await?).map(drop)
     }
 
-    /// Changes the tickets.
+    /// Changes the tickets' promotion.
     async fn change(&self, change: PromotionChange) -> Option<Result<PromotionView, Code>> {
         let change = Command::ChangePromotion {
             promotion_id: self.tickets.clone(),
@@ -305,7 +307,7 @@ impl Event {
         asked.await
     }
 
-    /// Grabs from the address that ends with `host`.
+    /// Grabs from the IP address whose last byte is `host`.
     async fn grab(
         &self,
         order: &OrderId,
@@ -328,7 +330,7 @@ impl Event {
         asked.await
     }
 
-    /// Asks any node until the answer is definite.
+    /// Retries on random nodes until the result is definite.
     async fn insist<Q: Clone + Debug, T, F>(
         &self,
         question: Q,
@@ -354,7 +356,7 @@ impl Event {
         None
     }
 
-    /// What cannot be refused.
+    /// Checks that a request succeeded.
     fn done<T>(&self, answer: Result<T, Code>) -> Option<T> {
         self.check("the refusal", answer.as_ref().err(), None)?;
         answer.ok()

@@ -1,9 +1,8 @@
-//! Partners: three keep one promotion between them and change it at any time, none knowing of the
-//! others, until one deletes it and they go on with the next. People come to the promotions of
-//! every other firm; to the others nobody does, so that it is known what remains of them.
+//! A workload of concurrent edits. Three editors change one promotion without coordination, until
+//! one deletes it and they move to a new one. Half of these teams also get buyers. The other half
+//! do not, so that their remaining stock is predictable.
 //!
-//! Invariant: whatever anybody is told of such a promotion is noted in its
-//! history, from before it was asked.
+//! Invariant: every request about such a promotion is recorded in its history, before it is sent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,43 +27,43 @@ use crate::crowd::come_one_by_one;
 use crate::story::Stage;
 use crate::versions::{Change, Fact, History, Question, Told, price, title};
 
-/// Firms at a time, and the partners of each.
+/// The number of teams, and of editors per team.
 pub const FIRMS: u32 = 2;
 const PARTNERS: u32 = 3;
 
-/// Units of a promotion at first: where people come more than are ever grabbed or taken away, and
-/// elsewhere so few that some are asked to be taken away that do not remain.
+/// The initial stock. With buyers, it never runs out. Without buyers, it is small enough that some
+/// removals of stock are rejected.
 const MANY: u64 = 1_000_000;
 const FEW: u64 = 50;
 
-/// The longest pause between what a partner asks, and between two people who come, in milliseconds.
+/// The maximum pause between an editor's requests, and between two buyers.
 const ASKS_EVERY_MS: u64 = 250;
 const COMES_EVERY_MS: u64 = 80;
 
-/// So many things at most a partner asks at once.
+/// The maximum number of concurrent requests per editor.
 const AT_ONCE_MAX: u32 = 3;
 
-/// One of so many things that partners ask deletes the promotion.
+/// One in this many requests deletes the promotion.
 const DELETES_ONE_IN: u32 = 400;
 
-/// One of so many people looks at some replica first.
+/// One in this many buyers does a stale read first.
 const LOOKS_FIRST_ONE_IN: u32 = 2;
 
-/// Units of one order at most.
+/// The maximum quantity of an order.
 const UNITS_MAX: u32 = 3;
 
-/// What was asked and told of each promotion.
+/// The request history of each promotion.
 pub type Histories = BTreeMap<PromotionId, History>;
 
-/// A promotion that partners keep.
+/// A promotion that a team edits.
 struct Kept {
     promotion: PromotionId,
     units: u64,
-    /// No partner keeps it any longer.
+    /// Whether all editors have finished with it.
     is_left: AtomicBool,
 }
 
-/// One firm, until the stage is quiet: another promotion after each that was deleted.
+/// Runs one team until the workloads stop. It creates a new promotion after each deletion.
 pub async fn run(stage: Arc<Stage>, firm: u32) {
     let people = firm.is_multiple_of(2);
     for number in 0.. {
@@ -90,7 +89,7 @@ pub async fn run(stage: Arc<Stage>, firm: u32) {
     }
 }
 
-/// One partner, until it is told that the promotion is deleted.
+/// Runs one editor until it sees that the promotion is deleted.
 async fn keep(stage: &Arc<Stage>, kept: &Kept) {
     change(stage, kept, Change::Create).await;
     while !stage.is_quiet() {
@@ -104,7 +103,8 @@ async fn keep(stage: &Arc<Stage>, kept: &Kept) {
 }
 
 async fn ask_something(stage: &Arc<Stage>, kept: &Kept) -> Told {
-    // A history is of one promotion: were it forgotten, a partner would create another of its id.
+    // A history covers one promotion. If that were purged, an editor would create a new one with
+    // the same id.
     if Random.random_range(0..DELETES_ONE_IN) == 0 && !stage.retention.is_short() {
         stage.doom(&kept.promotion);
         return change(stage, kept, Change::Delete).await;
@@ -141,7 +141,7 @@ async fn change(stage: &Arc<Stage>, kept: &Kept, change: Change) -> Told {
     end_view(stage, call, answer)
 }
 
-/// Some add or take units only if the promotion is still as somebody saw it last.
+/// Makes some stock changes conditional on the last version that any client has seen.
 fn expected_version(stage: &Stage, kept: &Kept, change: &Change) -> Option<u64> {
     let is_careful = matches!(change, Change::Add(_)) && Random.random_range(0..2) == 0;
     let latest = is_careful.then(|| history(stage, &kept.promotion, |history| history.latest()));
@@ -156,7 +156,7 @@ async fn read(stage: &Arc<Stage>, kept: &Kept) -> Told {
     end_view(stage, call, answer)
 }
 
-/// Reads the promotion as some replica has it.
+/// Does a stale read on a random replica.
 async fn read_stale(stage: &Arc<Stage>, kept: &Kept) -> Told {
     let id = kept.promotion.clone();
     let call = begin(stage, &kept.promotion, Question::StaleRead);
@@ -166,7 +166,7 @@ async fn read_stale(stage: &Arc<Stage>, kept: &Kept) -> Told {
             promotion: Some(promotion),
             ..
         }) => end_seen(stage, call, &promotion),
-        // A replica may not know of it yet.
+        // The replica may not have the promotion yet.
         _ => end(stage, call, Told::Nothing),
     }
 }
@@ -212,7 +212,7 @@ fn command(kept: &Kept, change: &Change, expected_version: Option<u64>) -> Comma
     }
 }
 
-/// People come to a promotion until it is left.
+/// Sends buyers to a promotion until its editors have finished.
 async fn people_come(stage: &Arc<Stage>, kept: &Arc<Kept>) {
     let visitor = |number| {
         let order = format!("f-{}-{number}", kept.promotion);
@@ -231,7 +231,7 @@ async fn visit(stage: Arc<Stage>, kept: Arc<Kept>, order: String) {
     stage.write(&order, |told| {
         told.items.push((kept.promotion.clone(), units));
     });
-    // Some come because of what they have just seen, which the node that they ask may not show yet.
+    // Some buyers act on a stale read. The node that gets their grab may be further behind.
     if Random.random_range(0..LOOKS_FIRST_ONE_IN) == 0 {
         read_stale(&stage, &kept).await;
     }
@@ -247,7 +247,7 @@ async fn visit(stage: Arc<Stage>, kept: Arc<Kept>, order: String) {
     }
 }
 
-/// A call that is under way.
+/// A call in flight.
 pub struct Call {
     promotion: PromotionId,
     number: usize,
@@ -287,7 +287,7 @@ fn end_view(stage: &Stage, call: Call, answer: Option<Result<PromotionView, Refu
     }
 }
 
-/// A call ends with a refusal, of an order of so many units if it was one.
+/// Ends a call that was rejected. `units` is the quantity if the call was a grab.
 fn end_refused(stage: &Stage, call: Call, refusal: &Refusal, units: u32) -> Told {
     let code = match refusal {
         Refusal::OutcomeUnknown => return end(stage, call, Told::Nothing),
@@ -311,7 +311,7 @@ fn end_refused(stage: &Stage, call: Call, refusal: &Refusal, units: u32) -> Told
     end(stage, call, Told::Fact(fact))
 }
 
-/// Notes what a promotion is at its version.
+/// Records a promotion's state at its version.
 fn note(stage: &Stage, promotion: &Promotion) {
     let noted = history(stage, &promotion.id, |history| history.is(promotion));
     if let Err(why) = noted {
@@ -320,14 +320,14 @@ fn note(stage: &Stage, promotion: &Promotion) {
     }
 }
 
-/// Somebody begins to look at everything that partners keep.
+/// Starts a read call on every promotion of this workload.
 pub fn begin_looks(stage: &Stage) -> Vec<Call> {
     let kept: Vec<PromotionId> = stage.histories().keys().cloned().collect();
     let look = |promotion| begin(stage, promotion, Question::Read);
     kept.iter().map(look).collect()
 }
 
-/// And has seen these shards.
+/// Ends those calls with the state in `shards`.
 pub fn end_looks(stage: &Stage, looks: Vec<Call>, shards: &[Shard]) {
     for call in looks {
         match kept_in(shards, &call.promotion) {
@@ -341,8 +341,8 @@ fn kept_in<'s>(shards: &'s [Shard], promotion: &PromotionId) -> Option<&'s Promo
     shards[usize::from(shard_of(promotion).0)].promotion(promotion)
 }
 
-/// Notes what a committed record made of what partners keep; it was
-/// the last that the shard applied.
+/// Records the promotion versions that a committed record produced. `shard` must have just applied
+/// it.
 pub fn note_applied(stage: &Stage, shard: &Shard, record: &Record) {
     let kept: Vec<PromotionId> = stage.histories().keys().cloned().collect();
     let concerned = kept.iter().filter(|id| record.concerns_promotion(id));
@@ -350,14 +350,14 @@ pub fn note_applied(stage: &Stage, shard: &Shard, record: &Record) {
     made.for_each(|promotion| note(stage, promotion));
 }
 
-/// Notes what partners keep is in these shards.
+/// Records the state of this workload's promotions in `shards`.
 pub fn note_all(stage: &Stage, shards: &[Shard]) {
     let kept: Vec<PromotionId> = stage.histories().keys().cloned().collect();
     let there = kept.iter().filter_map(|id| kept_in(shards, id));
     there.for_each(|promotion| note(stage, promotion));
 }
 
-/// Holds everything that was told against what there is in the end.
+/// Checks every promotion's history against the final state.
 pub fn judge(stage: &Stage, shards: &[Shard]) -> Result<(), String> {
     note_all(stage, shards);
     let kept: Vec<PromotionId> = stage.histories().keys().cloned().collect();

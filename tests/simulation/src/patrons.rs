@@ -1,9 +1,8 @@
-//! Patrons: each has a pin and an address of its own, and asks for one thing after the
-//! other of a promotion that limits what one of these may hold. So it knows what it
-//! holds, but for what got no answer.
+//! A workload for purchase limits. Each buyer has its own pin and IP address, and sends one request
+//! at a time for a promotion with a limit per pin or per IP. So the buyer knows what it holds,
+//! except for requests with an unknown outcome.
 //!
-//! Invariant: what a patron surely holds is never more than what it holds, and that
-//! never more than what it may hold.
+//! Invariant: the units that a buyer really holds lie between its tracked lower and upper bounds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,28 +18,27 @@ use tokio::time::sleep;
 use crate::buyers::{answer_to_grab, ask_of_promotion, confirm, keep_one, refund, short};
 use crate::story::Stage;
 
-/// Patrons at a time: two by themselves, and two and two who may want the
-/// last units of the same promotion.
+/// The number of buyers. The first two have a promotion each. The others form pairs that compete
+/// for a small stock.
 pub const PATRONS: u8 = 6;
 const BY_THEMSELVES: u8 = 2;
 
-/// Units that one pin, or one address, may hold.
+/// The limit per pin or IP address.
 const LIMIT: u32 = 3;
 
-/// Units of a promotion: more than are ever held of it, or so few that
-/// patrons stand in each other's way.
+/// The stock of a promotion: either ample, or small enough for buyers to compete.
 const MANY: u64 = 1_000_000;
 const FEW: u64 = 5;
 
-/// The longest pause between two things that a patron does, in milliseconds.
+/// The maximum pause between a buyer's requests.
 const ASKS_EVERY_MS: u64 = 250;
 
-/// What a patron holds of a promotion, by order.
+/// The units that a buyer holds, by order.
 #[derive(Debug, Default)]
 struct Holdings {
-    /// Granted, and not asked to be taken back.
+    /// Granted, and definitely not released.
     sure: BTreeMap<String, u32>,
-    /// Without an answer: may be held or not, and may come to be either at any time.
+    /// Orders with an unknown outcome. They may be held or not, and that may change at any time.
     in_doubt: BTreeMap<String, u32>,
 }
 
@@ -53,13 +51,13 @@ impl Holdings {
         self.surely() + self.in_doubt.values().sum::<u32>()
     }
 
-    /// Whether somebody who holds this and asks for more units can be told so.
+    /// Whether this response to a grab of `units` is consistent with the holdings.
     fn explain(&self, units: u32, answer: &Result<Granted, Refusal>, few: bool) -> bool {
         match answer {
             Ok(_) => self.surely() + units <= LIMIT,
             Err(Refusal::Rejected(rejection)) => match rejection.code {
                 Code::PinLimit | Code::IpLimit => self.at_most() + units > LIMIT,
-                // Limits come before what remains.
+                // Limits are checked before the stock.
                 Code::SoldOut { .. } => few && self.surely() + units <= LIMIT,
                 _ => false,
             },
@@ -68,8 +66,8 @@ impl Holdings {
     }
 }
 
-/// One patron, until the stage is quiet. The limit is that of a pin
-/// or that of an address, by turns.
+/// Runs one buyer until the workloads stop. Buyers alternate between a limit per pin and a limit
+/// per IP.
 pub async fn run(stage: Arc<Stage>, patron: u8) {
     let few = patron >= BY_THEMSELVES;
     let by_pin = patron.is_multiple_of(2);
@@ -148,7 +146,7 @@ async fn grab(stage: &Arc<Stage>, holdings: &mut Holdings, order: String, units:
     };
 }
 
-/// Keeps one unit of an order; while there is no answer it is not known how many are held.
+/// Reduces an order to one unit. If the outcome is unknown, so is its quantity.
 async fn reduce(stage: &Arc<Stage>, holdings: &mut Holdings, order: String) {
     keep_one(stage, &order).await;
     let told = stage.told(&order).keep_one;
@@ -161,7 +159,7 @@ async fn reduce(stage: &Arc<Stage>, holdings: &mut Holdings, order: String) {
     }
 }
 
-/// Takes an order back, paid or not; while there is no answer it is not known whether it is held.
+/// Cancels an order, paid or not. If the outcome is unknown, the order is in doubt.
 async fn take_back(stage: &Arc<Stage>, holdings: &mut Holdings, order: String) {
     refund(stage, &order).await;
     let told = stage.told(&order);

@@ -1,8 +1,9 @@
-//! Two programs that machines may run, and what the older one can read.
+//! Simulates an older and a newer binary, and checks that the older one gets only data that it can
+//! read.
 //!
-//! Both are this one: the older only says that it knows no protocol but the oldest. It would read
-//! the rest all the same, so what that protocol has is written down here a second time, and
-//! whatever is sent to an older program, or lies in a log that it may start on, is held against it.
+//! Both are the current code. The "older" one merely advertises only the oldest protocol, and could
+//! still decode everything. So this module lists that protocol's contents independently. Every
+//! frame sent to an older binary, and every log that it may start on, is checked against the list.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -11,41 +12,41 @@ use qiang_engine::{Batch, codec, protocol};
 use qiang_raft::peer::PROTOCOLS;
 use qiang_storage::{GroupId, Store};
 
-/// The protocols of the older program.
+/// The protocols of the older binary.
 pub const OLDER: RangeInclusive<u16> = protocol::OLDEST..=protocol::OLDEST;
 
 const _: () = assert!(protocol::OLDEST == 12, "the numbers below are its");
 
-/// The last kind of message, of question to a replica, and of record that it knows, by number.
+/// The highest message kind, replica query kind and record tag that the older binary knows.
 const LAST_KIND: u8 = 13;
 const LAST_QUESTION: u8 = 6;
 const LAST_RECORD: u8 = 13;
 
-/// The kinds of message that hold log entries, clients' commands, and a question to a replica.
+/// The message kinds for log entries, forwarded client commands, and replica queries.
 const APPEND: u8 = 1;
 const FORWARD: u8 = 7;
 const QUESTION: u8 = 11;
 
 const SALES: GroupId = GroupId(0);
 
-/// Bytes of a frame's head, of a message's, and of a log entry's.
+/// The header sizes of a frame, a message and a log entry.
 const FRAME_HEAD_BYTES: usize = 8;
 const MESSAGE_HEAD_BYTES: usize = 13;
 const ENTRY_HEAD_BYTES: usize = 18;
 
-/// Which machines start which program.
+/// Which binary each machine starts.
 #[derive(Default)]
 pub struct Programs {
-    /// Those that start the older one. All others start the newer.
+    /// The machines that start the older binary. All others start the newer one.
     pub older: BTreeSet<u64>,
-    /// Those of them that never had the newer one.
+    /// The subset that has never had the newer binary.
     pub never_upgraded: BTreeSet<u64>,
-    /// Whether the older one has refused to start somewhere.
+    /// Whether the older binary has refused to start on some machine.
     pub has_refused: bool,
 }
 
 impl Programs {
-    /// The protocols of the program that a machine starts.
+    /// The protocols of the binary that this machine starts.
     pub fn of(&self, id: u64) -> RangeInclusive<u16> {
         if self.older.contains(&id) {
             OLDER
@@ -54,14 +55,15 @@ impl Programs {
         }
     }
 
-    /// A machine starts the newer program from now on.
+    /// Makes a machine start the newer binary from now on.
     pub fn upgrade(&mut self, id: u64) {
         self.older.remove(&id);
         self.never_upgraded.remove(&id);
     }
 }
 
-/// Makes sure that the older program can read a frame, and has it read as that would.
+/// Checks that the older binary can read a frame, and rewrites the frame so that the current code
+/// reacts as the older binary would.
 pub fn receive_frame(frame: &mut [u8]) -> Result<(), String> {
     let (frame_head, body) = frame.split_at_mut(FRAME_HEAD_BYTES);
     let mut rest = &mut *body;
@@ -78,10 +80,11 @@ pub fn receive_frame(frame: &mut [u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// The older program does not know the number that stands for any shard, 0x4000. In its place goes
-/// one that no program knows, so that grabs have to be sent again shard by shard.
+/// The older binary does not know 0x4000, the shard number that means "any shard". Replace it with
+/// a number that no binary knows, so that the sender must retry the grabs shard by shard.
 fn forget_any_shard(forwarded: &mut [u8]) {
-    // A version, the mark of a number of two bytes, and these, the lower first.
+    // The layout is a version byte, the marker of a two-byte integer, and that integer in
+    // little-endian order.
     if let [_, 251, low, high, ..] = forwarded
         && *high & 0x40 != 0
     {
@@ -111,8 +114,8 @@ fn check_message(kind: u8, payload: &[u8]) -> Result<(), String> {
     }
 }
 
-/// Makes sure that the older program can read the log of the sales, unless the data directory says
-/// that it cannot.
+/// Checks that the older binary can read the sales log, unless the data format already excludes
+/// that binary.
 pub fn check_log(store: &Store) -> Result<(), String> {
     if store.format() > u64::from(protocol::OLDEST) {
         return Ok(());
@@ -131,7 +134,7 @@ pub fn check_log(store: &Store) -> Result<(), String> {
 fn check_entry(group: GroupId, entry: &[u8]) -> Result<(), String> {
     let (head, payload) = entry.split_at(ENTRY_HEAD_BYTES);
     if group != SALES || head.last() != Some(&1) {
-        // No batch, and so a value with a version of its own, or nothing.
+        // The entry is not a batch, so its payload is a versioned value or empty.
         return check_message(0, payload);
     }
     let batch = Batch::decode(payload).map_err(|error| error.to_string())?;

@@ -1,7 +1,9 @@
-//! Readers of flows, as order services follow them: one for each shard, that asks any node for what
-//! comes after the last flow it read, and reads on until there is no more. Only where flows are
-//! deleted soon it may come too late, and goes on with what is left. What each has read is a part
-//! of the shard's flows without a hole, from the beginning if it never came too late.
+//! A workload that follows the flows as a downstream service would. Each shard has one reader,
+//! which requests the page after its last cursor from a random node, until there is no more. With
+//! short retention, a reader may fall behind and continue from the oldest retained flow.
+//!
+//! Invariant: each reader's flows are a gapless part of the shard's flows. They start at the
+//! beginning unless the reader fell behind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,22 +18,21 @@ use tokio::time::sleep;
 use crate::buyers::ask;
 use crate::story::Stage;
 
-/// The longest pause between two pages, and how long a node may wait for the
-/// first flow of one, in milliseconds.
+/// The maximum pause between two pages, and the maximum long-poll time.
 const PAGES_EVERY_MS: u64 = 400;
 const WAITS_MS: u64 = 200;
 
-/// Flows of a page at most.
+/// The maximum page size.
 const PAGE_MAX: usize = 12;
 
-/// The cursor that all flows follow: that of the first entry, which says who is in the group. From
-/// 0 a reader would get what is left.
+/// The cursor before all flows: that of the first log entry, which holds the group's membership.
+/// Cursor 0 would mean "the oldest retained flow" instead.
 pub const BEGINNING: u64 = (1 << 16) - 1;
 
-/// What was read of each shard.
+/// The flows read so far, by shard.
 pub type Read = BTreeMap<u16, Run>;
 
-/// Consecutive flows of a shard: all that follow a cursor up to the last of them.
+/// A gapless range of a shard's flows that starts after a cursor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
     pub after: u64,
@@ -39,7 +40,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// Of which nothing was read yet.
+    /// An empty range that starts after `cursor`.
     pub fn after(cursor: u64) -> Self {
         Run {
             after: cursor,
@@ -47,19 +48,19 @@ impl Run {
         }
     }
 
-    /// The cursor to go on with.
+    /// The cursor to resume from.
     pub fn end(&self) -> u64 {
         self.flows.last().map_or(self.after, |flow| flow.cursor)
     }
 
-    /// Those that follow `cursor`.
+    /// The flows after `cursor`.
     fn beyond(&self, cursor: u64) -> &[Flow] {
         let known = self.flows.partition_point(|flow| flow.cursor <= cursor);
         &self.flows[known..]
     }
 }
 
-/// The reader of one shard, until the stage is quiet and nothing is left to be read.
+/// Reads one shard until the workloads stop and no flow is left.
 pub async fn follow(stage: Arc<Stage>, shard: u16) {
     let mut history: Option<String> = None;
     loop {
@@ -95,19 +96,19 @@ pub async fn follow(stage: Arc<Stage>, shard: u16) {
                 trace.note(format_args!("the reader of shard {shard} came too late"));
                 stage.read().insert(shard, Run::after(oldest));
             }
-            // No recovery here gives up anything, so cursors stay good.
+            // No simulated recovery loses committed entries, so cursors must stay valid.
             Some(Err(error @ (FlowError::Forgotten { .. } | FlowError::OtherHistory { .. }))) => {
                 let trace = &stage.trace;
                 return trace.violate(format_args!("the reader of shard {shard}: {error}"));
             }
-            // Another node, or a later time.
+            // Retry, probably on another node.
             Some(Err(_)) | None => {}
         }
     }
 }
 
-/// Holds what was read of a shard against what is kept of its flows. All of them
-/// from the first, if they are known.
+/// Checks a reader's flows against the shard's retained flows. Returns the shard's complete flows
+/// if the two together cover them.
 pub fn judge(read: &Read, shard: u16, kept: &Run) -> Result<Option<Vec<Flow>>, String> {
     let nothing = Run::after(BEGINNING);
     let read = read.get(&shard).unwrap_or(&nothing);

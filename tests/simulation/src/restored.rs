@@ -1,9 +1,9 @@
-//! The backup that an operator took last amid everything, restored on another machine when the run
-//! is over: what it holds is there, what was undecided in it is undone, and the new cluster sells
-//! on, on one node, while three more join amid faults, and on four.
+//! At the end of a run, restores the last backup on a new machine. The backup's orders must exist,
+//! and its undecided orders must be undone. The new cluster must then sell: on one node, while
+//! three more join during faults, and on four nodes.
 //!
-//! Invariant: the cluster that the backup was taken of is gone before another
-//! begins, so that never both sell.
+//! Invariant: the original cluster is stopped before the new one starts, so the two never sell at
+//! the same time.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,23 +21,23 @@ use crate::judge::{Judge, Part, judge_offers, judge_orders, parts};
 use crate::partners;
 use crate::story::{Stage, grow, settle};
 
-/// The machine of the new cluster, and those that join it: of numbers that none had before.
+/// The new cluster's first machine, and those that join it. Their ids are unused.
 const FIRST: (u64, &str) = (1_001, "a");
 const OTHERS: [(u64, &str); 3] = [(1_002, "a"), (1_003, "b"), (1_004, "b")];
 
-/// How long things go wrong while it grows.
+/// How long faults are injected while the new cluster grows.
 const FAULTS_LAST: Duration = Duration::from_secs(5);
 
-/// Buyers meanwhile: of numbers that none had before.
+/// The ids of the buyers during that time. They are unused too.
 const BUYERS: Range<usize> = 1_000..1_003;
 
-/// A backup, and what is in it.
+/// A backup file and its decoded contents.
 pub struct Kept {
     pub file: Vec<u8>,
     pub saved: Saved,
 }
 
-/// Restores the backup that was taken last, if any was, and sells, on one node and on four.
+/// Restores the last backup, if there is one, and sells on one node and then on four.
 pub async fn judge(stage: &Arc<Stage>) -> Result<(), String> {
     let Some(kept) = stage.take_last_backup() else {
         return Ok(());
@@ -64,7 +64,7 @@ pub async fn judge(stage: &Arc<Stage>) -> Result<(), String> {
     sell(stage, &mut judge, "g", &book).await
 }
 
-/// Three more machines join while things go wrong and people buy.
+/// Adds three machines during faults and load.
 async fn grow_amid_faults(stage: &Arc<Stage>, judge: &mut Judge) -> Result<(), String> {
     stage.set_quiet(false);
     let buyers: Vec<_> = BUYERS
@@ -86,11 +86,11 @@ async fn grow_amid_faults(stage: &Arc<Stage>, judge: &mut Judge) -> Result<(), S
     settle(stage, judge).await
 }
 
-/// Holds what there is against what the backup had.
+/// Checks the restored cluster against the backup.
 async fn judge_restored(stage: &Arc<Stage>, saved: &Saved, book: &Book) -> Result<(), String> {
     let mut restored = backup::of_settled(stage).await?.shards;
     if hours::judge(stage, &restored).is_err() {
-        // It may have begun only just now.
+        // The cluster may have only just started, and not closed the ended promotions yet.
         sleep(Duration::from_millis(hours::CLOSED_WITHIN_MS)).await;
         restored = backup::of_settled(stage).await?.shards;
     }
@@ -105,8 +105,8 @@ async fn judge_restored(stage: &Arc<Stage>, saved: &Saved, book: &Book) -> Resul
     Ok(())
 }
 
-/// An order that was sold, paid or given back in the backup is so, unless its time was over; one
-/// that was undecided is nowhere.
+/// Checks that an order has the same state as in the backup, unless it has expired. An order that
+/// was undecided must not exist.
 fn judge_order(
     stage: &Stage,
     saved: &[Shard],
@@ -120,8 +120,8 @@ fn judge_order(
         Part::Tentative => Part::Nothing,
         part => *part,
     };
-    // The shard of the first item decides, and the others follow. What it has
-    // forgotten they all have followed.
+    // The first item's shard is the primary, and the others follow it. If it has purged the order,
+    // they have all followed already.
     let mut known = was.iter().filter(|part| **part != Part::Forgotten);
     let wanted = known.next().map_or(Part::Nothing, becomes);
     let expired = told.expires && wanted == Part::Held;
@@ -129,10 +129,10 @@ fn judge_order(
         *part == wanted
             || *part == Part::Forgotten
             || expired && *part == Part::Returned
-            // And it may have been so for longer than such orders are kept.
+            // With short retention, the expired order may also have been purged.
             || expired && *part == Part::Nothing && stage.retention.is_short()
-            // What was given back before its grab came leaves a mark where it was
-            // given back, and nothing elsewhere.
+            // A cancel before its grab leaves a tombstone on the shard that handled it, and nothing
+            // on the others.
             || wanted == Part::Nothing && *part == Part::Returned
             || wanted == Part::Returned && *part == Part::Nothing
     };
@@ -143,8 +143,8 @@ fn judge_order(
     }
 }
 
-/// Crowds of this name come to every promotion: of one with units enough something is granted, and
-/// none is oversold. What all were told whose orders are not of `before` the restore is true, too.
+/// Sends a burst of orders to every offer. Checks that something is granted, that nothing is
+/// oversold, and that all orders not in `before` match their responses.
 async fn sell(
     stage: &Arc<Stage>,
     judge: &mut Judge,

@@ -1,5 +1,5 @@
-//! How long a run keeps what is over: in every other run longer than it lasts, and in the others so
-//! short that closed orders are forgotten, and flows deleted, while people still ask for them.
+//! The retention settings of a run. Half of the runs keep everything. The others purge closed
+//! orders and delete flows so soon that clients are still requesting them.
 
 use qiang_engine::UnixMs;
 use qiang_engine::order::{Order, OrderState};
@@ -10,15 +10,14 @@ use qiang_raft::runtime::Random;
 use qiang_server::settings::cluster_config::ClusterConfig;
 use rand::RngExt;
 
-/// The shortest and the longest time that closed orders are kept where they are
-/// forgotten soon, in milliseconds.
+/// The range of short retention periods for closed orders.
 const ORDERS_MS: (u64, u64) = (500, 4_000);
 
-/// The same for flows. Clocks that differ by forty seconds delete them
-/// sooner than this, others hardly.
+/// The range of short retention periods for flows. Clocks that differ by forty seconds can delete
+/// flows earlier than this; other clocks rarely do.
 const FLOWS_MS: (u64, u64) = (4_000, 45_000);
 
-/// How long a run keeps what is over.
+/// The retention periods of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
     orders_ms: u64,
@@ -26,7 +25,7 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// As it is if nobody sets it.
+    /// The product's defaults.
     pub fn long() -> Self {
         let usual = ClusterConfig::default();
         Retention {
@@ -35,7 +34,7 @@ impl Retention {
         }
     }
 
-    /// Some run's.
+    /// Random settings for one run.
     pub fn any() -> Self {
         if Random.random_range(0..2) == 0 {
             return Self::long();
@@ -46,12 +45,12 @@ impl Retention {
         }
     }
 
-    /// Whether anything may be gone before a run is over.
+    /// Whether anything may be purged before the run ends.
     pub fn is_short(self) -> bool {
         self != Self::long()
     }
 
-    /// The configuration that sets it.
+    /// The cluster configuration with these settings.
     pub fn config(self) -> ClusterConfig {
         ClusterConfig {
             order_retention_ms: self.orders_ms,
@@ -60,10 +59,10 @@ impl Retention {
         }
     }
 
-    /// Whether a record that is about to be applied forgets nothing too early: no order that was
-    /// given back, or promotion that was closed, for less long than it is to be kept, and no other
-    /// order before its promotions have been closed for as long. `shards` are what all of them are
-    /// then; one that is not known may have had anything.
+    /// Checks that a record purges nothing too early. A returned order or a closed promotion must
+    /// be at least one retention period old. Any other order needs all its promotions to have been
+    /// closed for that long. `shards` is the state just before the record. An unknown shard allows
+    /// anything.
     pub fn allows(self, record: &Record, shards: &[Option<Shard>]) -> bool {
         if let Record::PromotionForgotten { promotion, at } = record {
             let closed = promotion.closed;

@@ -1,6 +1,7 @@
-//! Forty seeds, and that a seed is a whole run: the same seed gives the same trace.
+//! Runs 40 seeds, and checks that the same seed gives the same trace.
 //!
-//! `SIMULATION_SEEDS` sets how many, `SIMULATION_FROM` the first; `./dev simulate` runs more.
+//! `SIMULATION_SEEDS` sets the number of seeds and `SIMULATION_FROM` the first one. Use `./dev
+//! simulate` for longer runs.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Shops: each adds units to a promotion of its own and changes the configuration, through
-//! any node. An addition must take effect once if it was acknowledged, at most once if its
-//! outcome is not known, and never if it was refused; of those who change the same version of
-//! the configuration one succeeds.
+//! A workload in which admins add stock to their own promotion and change the cluster
+//! configuration, through random nodes.
+//!
+//! Invariant: an addition takes effect once if it was acknowledged, at most once if its outcome is
+//! unknown, and never if it was rejected. Only one update of each configuration version succeeds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,25 +20,25 @@ use tokio::time::sleep;
 use crate::buyers::{ask, ask_of_promotion};
 use crate::story::Stage;
 
-/// Shops at a time.
+/// The number of concurrent admins.
 pub const SHOPS: u32 = 2;
 
-/// Additions of one shop: each adds a power of two of its own, so that the sum tells which took
-/// effect, and all together are fewer units than a promotion may have.
+/// Additions per admin. Each adds a different power of two, so that the sum shows which ones took
+/// effect. The total stays below the maximum stock of a promotion.
 const ADDITIONS: u32 = 28;
 
-/// The longest pause between two changes, in milliseconds.
+/// The maximum pause between two changes.
 const CHANGES_EVERY_MS: u64 = 1_200;
 
-/// What shops were told.
+/// The results that the admins have observed.
 #[derive(Debug, Default)]
 pub struct Ledger {
     additions: BTreeMap<u32, Additions>,
-    /// By version, what was put: the number in its document.
+    /// For each acknowledged configuration version, the unique number that it contains.
     versions: BTreeMap<u64, u32>,
 }
 
-/// Additions of one shop, a bit for each.
+/// One admin's additions, with one bit for each.
 #[derive(Debug, Default, Clone, Copy)]
 struct Additions {
     done: u64,
@@ -45,7 +46,7 @@ struct Additions {
 }
 
 impl Additions {
-    /// Whether so many units may have been added in all.
+    /// Whether this total is consistent with the observed results.
     fn explain(self, added: i64) -> bool {
         u64::try_from(added).is_ok_and(|added| {
             added & self.done == self.done && added & !(self.done | self.in_doubt) == 0
@@ -53,12 +54,12 @@ impl Additions {
     }
 }
 
-/// The promotion of a shop.
+/// The promotion of one admin.
 fn promotion(shop: u32) -> PromotionId {
     PromotionId::new(&format!("S{shop}")).expect("an id")
 }
 
-/// One shop, until the stage is quiet.
+/// Runs one admin until the workloads stop.
 pub async fn run(stage: Arc<Stage>, shop: u32) {
     while !stage.is_quiet() && !create(&stage, shop).await {}
     for addition in 0..ADDITIONS {
@@ -75,7 +76,7 @@ pub async fn run(stage: Arc<Stage>, shop: u32) {
     }
 }
 
-/// Puts the promotion on sale; whether it is.
+/// Creates the promotion. Returns whether that succeeded.
 async fn create(stage: &Arc<Stage>, shop: u32) -> bool {
     let create = Command::CreatePromotion {
         promotion_id: promotion(shop),
@@ -118,7 +119,7 @@ async fn add(stage: &Arc<Stage>, shop: u32, units: u64) {
     judge_view(stage, shop, answer);
 }
 
-/// Reads the promotion: what was done before somebody looked is seen.
+/// Reads the promotion. The read must reflect every acknowledged addition.
 async fn look(stage: &Arc<Stage>, shop: u32) {
     let read = Command::GetPromotion {
         promotion_id: promotion(shop),
@@ -145,8 +146,7 @@ fn judge_added(stage: &Stage, shop: u32, added: i64) -> Result<(), String> {
     }
 }
 
-/// Puts a configuration, told from all others by this number, in the place
-/// of the one that some node knows.
+/// Replaces the configuration that a random node has with one that contains this unique number.
 async fn configure(stage: &Arc<Stage>, number: u32) {
     let document = ClusterConfig {
         grab_concurrency: number,
@@ -174,8 +174,8 @@ async fn configure(stage: &Arc<Stage>, number: u32) {
     }
 }
 
-/// Holds what shops were told against what there is in the end: the units added to a promotion, and
-/// the configurations that each member keeps.
+/// Checks the observed results against the final state: the stock added to each promotion, and
+/// every member's configuration history.
 pub fn judge(stage: &Stage, added: impl Fn(&PromotionId) -> Option<i64>) -> Result<(), String> {
     for shop in 0..SHOPS {
         let added = added(&promotion(shop));

@@ -1,18 +1,18 @@
-//! Whether a refusal can be true: a promotion that is said to be sold out must have been, at some
-//! moment while it was asked for.
+//! Checks `sold_out` rejections: the promotion must have been sold out at some moment during the
+//! request.
 //!
-//! Of promotions that are sold in orders of their own it is known which orders may hold units:
-//! those that were asked for and not surely refused or returned. What not even all of these
-//! together held must have remained.
+//! For promotions that are never in carts, the orders that may hold units are known: all that were
+//! requested and not definitely rejected or released. Any stock beyond their total must have been
+//! available.
 //!
-//! Invariant: an order is counted from before it is asked for until after it is known to hold
-//! nothing. So what is counted is never less than what is held.
+//! Invariant: an order is counted from before its request until it is known to hold nothing. So the
+//! count is never less than the units really held.
 
 use std::collections::BTreeMap;
 
 use qiang_engine::PromotionId;
 
-/// What may be held of every promotion.
+/// An upper bound on the held units of each promotion.
 #[derive(Debug, Default)]
 pub struct Stock {
     orders: BTreeMap<String, Order>,
@@ -25,34 +25,34 @@ pub struct Stock {
 struct Order {
     promotion: PromotionId,
     units: u64,
-    /// Grabs of it without an end.
+    /// The number of its grabs in flight.
     open: u32,
-    /// A grab of it was granted, or may be at any time.
+    /// Whether a grab of it was granted, or still may be.
     stays: bool,
-    /// It was given back: it never holds anything again.
+    /// Whether it was released. It can then never hold units again.
     returned: bool,
     is_counted: bool,
 }
 
-/// A grab without an end.
+/// A grab in flight.
 #[derive(Debug)]
 struct Open {
     order: String,
-    /// The most units that all other orders may have held at a time since it began.
+    /// The most units that all other orders may have held at any one moment since it started.
     most: u64,
 }
 
 /// How a grab ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// It holds what it asked for, or may come to.
+    /// The order holds its units, or still may.
     Held,
-    /// It holds nothing.
+    /// The order holds nothing.
     Refused,
 }
 
 impl Stock {
-    /// A grab of an order begins; its number.
+    /// Records the start of a grab and returns its id.
     pub fn begin(&mut self, order: &str, promotion: &PromotionId, units: u64) -> u64 {
         let known = self
             .orders
@@ -80,7 +80,8 @@ impl Stock {
         self.asked
     }
 
-    /// A grab ends; the units that others may have held at most, at one moment of it.
+    /// Records the end of a grab. Returns the most units that other orders may have held at any one
+    /// moment during it.
     pub fn end(&mut self, number: u64, end: End) -> u64 {
         let Open { order, most } = self.open.remove(&number).expect("it began");
         let known = self.orders.get_mut(&order).expect("it was asked for");
@@ -90,7 +91,7 @@ impl Stock {
         most
     }
 
-    /// An order was given back for good.
+    /// Records that an order was released.
     pub fn returned(&mut self, order: &str) {
         if let Some(known) = self.orders.get_mut(order) {
             known.returned = true;
@@ -98,7 +99,8 @@ impl Stock {
         }
     }
 
-    /// From now on these orders hold what they asked for, and no others of before.
+    /// Resets the tracking after a restore: exactly the orders selected by `holds` hold their
+    /// units.
     pub fn begin_anew(&mut self, holds: impl Fn(&str) -> bool) {
         let orders: Vec<String> = self.orders.keys().cloned().collect();
         for order in orders {
@@ -108,7 +110,7 @@ impl Stock {
         }
     }
 
-    /// Counts an order if it may hold units, and no longer if it cannot.
+    /// Updates whether an order is counted.
     fn count(&mut self, order: &str) {
         let order = self.orders.get_mut(order).expect("it was asked for");
         let may_hold = !order.returned && (order.stays || order.open > 0);

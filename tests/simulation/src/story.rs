@@ -1,4 +1,5 @@
-//! One run: a cluster forms, faults come and go while buyers buy, then all is healed and judged.
+//! One random run: form a cluster, run the workloads while faults are injected, heal everything,
+//! and check the final state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -37,65 +38,64 @@ use crate::shop::{self, Ledger, SHOPS};
 use crate::stock::Stock;
 use crate::trace::Trace;
 
-/// Machines that are there from the beginning.
+/// The initial machines.
 const MACHINES: [(u64, &str); 4] = [(1, "a"), (2, "a"), (3, "b"), (4, "b")];
 
-/// A machine in a third place, and one run in so many that has it.
+/// The witness at a third site. One in `HAS_WITNESS_ONE_IN` runs has it.
 const WITNESS: (u64, &str) = (5, WITNESS_DC);
 const HAS_WITNESS_ONE_IN: u32 = 4;
 
-/// How long a cluster may take to form, and to be itself again when all is healed.
+/// The timeout for a cluster to form, and to settle after healing.
 const SETTLE_WITHIN: Duration = Duration::from_mins(1);
 
-/// One run in so many has four machines more join, one after another, so that groups move.
+/// One in this many runs adds four machines, one at a time, so that replicas move.
 const GROWS_ONE_IN: u32 = 5;
 
-/// One run in so many loses a data centre for good.
+/// One in this many runs permanently loses a data centre.
 const LOSES_CENTRE_ONE_IN: u32 = 3;
 
-/// One of so many of these loses another one, once new machines have taken
-/// the place of those that are gone.
+/// One in this many of those runs loses a second one, after the first was replaced.
 const LOSES_ANOTHER_ONE_IN: u32 = 3;
 
-/// So many orders in doubt are repeated at once in the end.
+/// How many orders in doubt are retried concurrently at the end.
 const RESOLVED_AT_ONCE: usize = 32;
 
-/// How long those are also sent to machines that belong to no cluster. Who asks one waits long, and
-/// a run must end before orders expire that are not meant to.
+/// How long those retries may also go to machines outside the cluster. Such requests wait for a
+/// timeout, and the run must end before its long payment deadlines pass.
 const OUTSIDERS_ASKED_FOR: Duration = Duration::from_mins(2);
 
-/// The longest pause before a machine joins that grows a cluster, in milliseconds.
+/// The maximum pause before the next machine joins a growing cluster.
 const JOINS_EVERY_MS: u64 = 1_500;
 
-/// So many orders, those of which buyers were told last, are looked at.
+/// How many recently changed orders the watcher chooses from.
 const LATEST_MAX: usize = 16;
 
-/// One of so many runs that lose no data centre loses a disk.
+/// One in this many runs that lose no data centre loses a disk.
 const LOSES_DISK_ONE_IN: u32 = 2;
 
-/// How long an order that expires is held.
+/// The short payment timeout.
 const EXPIRES_MS: u64 = 3_000;
 
-/// How long the others are held: as long as a run may take.
+/// The long payment timeout, which is also the maximum duration of a run.
 const HELD_MS: u64 = 3_600_000;
 
-/// A promotion.
+/// A promotion that is on sale during the whole run.
 pub struct Offer {
     pub id: PromotionId,
     pub quantity: u64,
-    /// Its orders are returned soon unless they are paid.
+    /// Whether it has the short payment timeout.
     pub expires: bool,
-    /// No cart has it.
+    /// Whether it is never part of a cart.
     pub alone: bool,
 }
 
-/// What everybody in a run shares.
+/// The state that all tasks of a run share.
 pub struct Stage {
     pub net: Net,
     pub trace: Trace,
     pub offers: Vec<Offer>,
     pub retention: Retention,
-    /// Where the machines have their files.
+    /// The directory for the machines' files.
     home: PathBuf,
     began: Instant,
     machines: Mutex<BTreeMap<u64, Machine>>,
@@ -106,16 +106,15 @@ pub struct Stage {
     ledger: Mutex<Ledger>,
     histories: Mutex<Histories>,
     read: Mutex<Read>,
-    /// A data centre was lost, and with it all flows that were nowhere else.
+    /// Whether a data centre was lost, including any flows that only it had.
     lost_centre: AtomicBool,
-    /// What an operator took last.
+    /// The most recent backup.
     last_backup: Mutex<Option<Kept>>,
-    /// Promotions that are over some day, or that somebody asked to be deleted.
+    /// Promotions that will end, or whose deletion was requested.
     doomed: Mutex<BTreeSet<PromotionId>>,
-    /// Promotions that are over some day, of which people may take something besides, and
-    /// whether their orders expire soon.
+    /// Short-lived promotions that carts may include, each with whether its orders expire soon.
     displayed: Mutex<Vec<(PromotionId, bool)>>,
-    /// The orders of which buyers were told last.
+    /// The most recently changed orders.
     latest: Mutex<VecDeque<String>>,
     quiet: AtomicBool,
 }
@@ -125,7 +124,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Stage {
-    /// Machines of these speeds that do not run yet, with files below `home`.
+    /// Creates stopped machines with these clock speeds, and with their files under `home`.
     pub fn new(
         trace: Trace,
         home: &Path,
@@ -161,24 +160,24 @@ impl Stage {
         })
     }
 
-    /// Ends all processes.
+    /// Crashes all machines.
     pub fn strike(&self) {
         for (_, machine) in lock(&self.machines).iter_mut() {
             machine.crash(&self.net);
         }
     }
 
-    /// Whether buyers should end.
+    /// Whether the workloads should stop.
     pub fn is_quiet(&self) -> bool {
         self.quiet.load(Ordering::Relaxed)
     }
 
-    /// From now on buyers should end, or may go on.
+    /// Tells the workloads to stop, or allows them to run again.
     pub fn set_quiet(&self, is_quiet: bool) {
         self.quiet.store(is_quiet, Ordering::Relaxed);
     }
 
-    /// The processes that run, by machine.
+    /// The running processes, by machine id.
     pub fn processes(&self) -> Vec<(u64, Process)> {
         let machines = lock(&self.machines);
         let running = machines
@@ -187,26 +186,26 @@ impl Stage {
         running.collect()
     }
 
-    /// The numbers of all machines but those that start just now.
+    /// The ids of all machines, except those that are starting right now.
     pub fn machines(&self) -> Vec<u64> {
         lock(&self.machines).keys().copied().collect()
     }
 
-    /// From now on each sync takes so much longer on a machine, until it was switched off.
+    /// Delays every sync on a machine, until its next crash.
     pub fn stall_disk(&self, id: u64, by: Duration) {
         if let Some(machine) = lock(&self.machines).get(&id) {
             machine.stall_disk(by);
         }
     }
 
-    /// From now on nothing can be written on a machine, until it was switched off.
+    /// Fills a machine's disk, until its next crash.
     pub fn fill_disk(&self, id: u64) {
         if let Some(machine) = lock(&self.machines).get_mut(&id) {
             machine.fill_disk();
         }
     }
 
-    /// Sets the clock of a machine to be so far ahead of the true time.
+    /// Sets a machine's clock offset from true time.
     pub fn set_clock(&self, id: u64, ahead_ms: i64) {
         if let Some(machine) = lock(&self.machines).get(&id) {
             self.clocks().set(id, ahead_ms);
@@ -214,12 +213,12 @@ impl Stage {
         }
     }
 
-    /// What the clocks of all machines say.
+    /// The bounds of all machines' clocks.
     pub fn clocks(&self) -> MutexGuard<'_, Clocks> {
         lock(&self.clocks)
     }
 
-    /// Which machines start which program.
+    /// Which binary each machine starts.
     pub fn programs(&self) -> MutexGuard<'_, Programs> {
         lock(&self.programs)
     }
@@ -229,7 +228,7 @@ impl Stage {
         lock(&self.machines).get(&id).is_some_and(Machine::is_full)
     }
 
-    /// The cluster's document, as whoever knows most of it has it.
+    /// The newest desired state that any running node has.
     pub fn newest_cluster(&self) -> Option<Cluster> {
         let processes = self.processes().into_iter();
         let known = processes.map(|(_, process)| {
@@ -240,14 +239,14 @@ impl Stage {
         newest.map(|(_, cluster)| cluster)
     }
 
-    /// The cluster's latest life, of those that somebody lives in.
+    /// The highest incarnation of any running node.
     pub fn incarnation(&self) -> u64 {
         let processes = self.processes().into_iter();
         let lives = processes.map(|(_, process)| process.node.report().incarnation);
         lives.max().unwrap_or(1)
     }
 
-    /// Whether every node of the cluster runs, and is in this life of it.
+    /// Whether every member is running and has this incarnation.
     pub fn are_all_of(&self, incarnation: u64) -> bool {
         let members = self.members();
         let is_of_it =
@@ -256,7 +255,7 @@ impl Stage {
         known == Some(members.len()) && members.iter().all(is_of_it)
     }
 
-    /// The processes of nodes that belong to the cluster, as whoever knows most of it says.
+    /// The running processes that are members according to the newest desired state.
     pub fn members(&self) -> Vec<(u64, Process)> {
         let mut members = self.processes();
         let nodes = self.newest_cluster().map(|cluster| cluster.nodes);
@@ -265,7 +264,7 @@ impl Stage {
         members
     }
 
-    /// The processes of nodes of a data centre that belong to the cluster.
+    /// The running members in one data centre.
     pub fn processes_in(&self, dc: &str) -> Vec<(u64, Process)> {
         let is_there = |id: &u64| {
             lock(&self.machines)
@@ -277,7 +276,7 @@ impl Stage {
         members
     }
 
-    /// Some process, as a load balancer that knows nothing would choose.
+    /// The process of a random machine, as a load balancer without health checks would choose it.
     pub fn any_process(&self) -> Option<Process> {
         let ids = self.machines();
         if ids.is_empty() {
@@ -287,12 +286,12 @@ impl Stage {
         lock(&self.machines).get(&id)?.process().cloned()
     }
 
-    /// What a buyer was told of an order.
+    /// What clients have observed about an order.
     pub fn told(&self, order: &str) -> Told {
         lock(&self.book).get(order).cloned().unwrap_or_default()
     }
 
-    /// Notes what a buyer was told.
+    /// Updates the observations of an order.
     pub fn write(&self, order: &str, note: impl FnOnce(&mut Told)) {
         note(lock(&self.book).entry(order.to_owned()).or_default());
         let mut latest = lock(&self.latest);
@@ -302,60 +301,60 @@ impl Stage {
         }
     }
 
-    /// What may be held of the promotions that no cart has.
+    /// The tracker for the `sold_out` check.
     pub fn stock(&self) -> MutexGuard<'_, Stock> {
         lock(&self.stock)
     }
 
-    /// What shops were told.
+    /// The results of the `restock` workload.
     pub fn ledger(&self) -> MutexGuard<'_, Ledger> {
         lock(&self.ledger)
     }
 
-    /// What was asked and told of what partners keep.
+    /// The histories of the `concurrent_edits` workload.
     pub fn histories(&self) -> MutexGuard<'_, Histories> {
         lock(&self.histories)
     }
 
-    /// What was read of each shard's flows.
+    /// The flows that the readers have read.
     pub fn read(&self) -> MutexGuard<'_, Read> {
         lock(&self.read)
     }
 
-    /// Notes that a data centre is lost.
+    /// Records that a data centre was lost.
     pub fn lose_centre(&self) {
         self.lost_centre.store(true, Ordering::Relaxed);
     }
 
-    /// Whether flows may be gone: deleted, or lost where nodes that are left were
-    /// brought up by snapshots instead.
+    /// Whether some flows may be missing. Retention deletes them, and a lost data centre may have
+    /// had the only copy if the survivors caught up by snapshot.
     pub fn may_lack_flows(&self) -> bool {
         self.retention.is_short() || self.lost_centre.load(Ordering::Relaxed)
     }
 
-    /// Puts a backup in the place of the one that was taken before.
+    /// Stores the most recent backup.
     pub fn keep_backup(&self, backup: Kept) {
         *lock(&self.last_backup) = Some(backup);
     }
 
-    /// The backup that was taken last.
+    /// Removes and returns the most recent backup.
     pub fn take_last_backup(&self) -> Option<Kept> {
         lock(&self.last_backup).take()
     }
 
-    /// Notes that a promotion will be over, or is about to be deleted.
+    /// Records that a promotion will end or is about to be deleted.
     pub fn doom(&self, promotion: &PromotionId) {
         lock(&self.doomed).insert(promotion.clone());
     }
 
-    /// Whether an order that may have been given back may be forgotten: its id is new then.
+    /// Whether the order may have been released and purged. Its id then counts as new.
     pub fn may_be_new_again(&self, told: &Told) -> bool {
         self.retention.is_short() && told.may_be_returned()
     }
 
-    /// Whether the shard of this promotion may have forgotten an order: it may have been given
-    /// back, or it may be over, and so may all promotions it has there, or, where it is decided,
-    /// all it has anywhere.
+    /// Whether this promotion's shard may have purged the order. That is possible if the order may
+    /// have been released. It is also possible if the order may be final and all its promotions on
+    /// that shard may be closed. On the order's primary shard, all its promotions count.
     pub fn may_be_forgotten_at(&self, promotion: &PromotionId, told: &Told) -> bool {
         if self.may_be_new_again(told) {
             return true;
@@ -370,14 +369,14 @@ impl Stage {
         self.retention.is_short() && may_be_over && are_doomed
     }
 
-    /// Notes a promotion that is over some day, of which people may take something besides, and
-    /// whether its orders expire soon.
+    /// Makes a short-lived promotion available as a second cart item. `expires` says whether its
+    /// orders expire soon.
     pub fn display(&self, promotion: &PromotionId, expires: bool) {
         lock(&self.displayed).push((promotion.clone(), expires));
     }
 
-    /// What somebody takes besides: of what is on sale all the time, or of what is over some day;
-    /// and whether its orders expire soon.
+    /// A random second item for a cart, either a permanent or a short-lived promotion. Also returns
+    /// whether its orders expire soon.
     pub fn something_besides(&self, promotion: &PromotionId) -> Option<(PromotionId, bool)> {
         let others: Vec<(PromotionId, bool)> = if Random.random_range(0..2) == 0 {
             let mut displayed = lock(&self.displayed).clone();
@@ -392,19 +391,20 @@ impl Stage {
         (!others.is_empty()).then(|| others[Random.random_range(0..others.len())].clone())
     }
 
-    /// The orders of which buyers were told last.
+    /// The most recently changed orders.
     pub fn latest(&self) -> Vec<String> {
         lock(&self.latest).iter().cloned().collect()
     }
 
-    /// All orders.
+    /// A copy of the observations of all orders.
     pub fn book(&self) -> Book {
         lock(&self.book).clone()
     }
 
-    /// Starts a process on a machine where none runs.
+    /// Starts a process on a machine, unless one is running.
     pub async fn start(&self, id: u64, bootstrap: bool) {
-        // Taken off the stage meanwhile: to others it is a machine without a process.
+        // Take the machine out of the map during the start. Other tasks see it as having no
+        // process.
         let Some(mut machine) = lock(&self.machines).remove(&id) else {
             return;
         };
@@ -431,19 +431,19 @@ impl Stage {
         lock(&self.machines).insert(id, machine);
     }
 
-    /// Where a file of this name is.
+    /// The path of a file in the run's directory.
     pub fn path_of(&self, name: &str) -> PathBuf {
         self.home.join(name)
     }
 
-    /// A machine that was never here before.
+    /// Creates a new machine with a random clock speed.
     fn new_machine(&self, id: u64, dc: &'static str) -> Machine {
         let retention = self.retention;
         let speed = any_speed();
         Machine::new(id, dc, retention, speed, &self.home, self.began)
     }
 
-    /// Starts a machine that has this backup on its disk, in the place of all that were there.
+    /// Replaces all machines with one that starts from this backup.
     pub async fn restore(
         &self,
         (id, dc): (u64, &'static str),
@@ -452,7 +452,8 @@ impl Stage {
         self.strike();
         let mut machine = self.new_machine(id, dc);
         let before = std::mem::take(&mut *lock(&self.machines));
-        // Theirs agree, and what is in the backup has its times from them.
+        // Reuse the old machines' clock. They all agree, and the backup's timestamps come from
+        // them.
         if let Some(other) = before.values().next() {
             machine.clock = other.clock.clone();
         }
@@ -462,14 +463,14 @@ impl Stage {
         Ok(())
     }
 
-    /// Ends what runs on a machine, as a power failure would.
+    /// Crashes a machine, as a power failure would.
     pub fn crash(&self, id: u64) {
         if let Some(machine) = lock(&self.machines).get_mut(&id) {
             machine.crash(&self.net);
         }
     }
 
-    /// A machine comes that was never here before; nothing runs on it yet.
+    /// Adds a new machine without starting it.
     pub fn machine_comes(&self, id: u64, dc: &'static str) {
         let mut machine = self.new_machine(id, dc);
         machine.incarnation = self.incarnation();
@@ -477,14 +478,14 @@ impl Stage {
         self.set_clock(id, 0);
     }
 
-    /// A machine is switched off and taken away.
+    /// Crashes a machine and removes it permanently.
     pub fn machine_goes(&self, id: u64) {
         self.crash(id);
         lock(&self.machines).remove(&id);
         self.clocks().forget(id);
     }
 
-    /// Whether the clocks of all machines say the same.
+    /// Whether all machines' clocks show the same time.
     pub fn clocks_agree(&self) -> bool {
         let machines = lock(&self.machines);
         let mut times = machines.values().map(|machine| machine.clock.now());
@@ -492,13 +493,13 @@ impl Stage {
         times.all(|time| Some(time) == first)
     }
 
-    /// What runs on a machine.
+    /// The process on a machine, if one is running.
     pub fn process(&self, id: u64) -> Option<Process> {
         lock(&self.machines).get(&id)?.process().cloned()
     }
 }
 
-/// Plays one seed to its end.
+/// Runs one seed to completion.
 pub async fn play(seed: u64, shape: Shape) -> Trace {
     let home = home();
     let stage = Stage::new(
@@ -519,7 +520,7 @@ pub async fn play(seed: u64, shape: Shape) -> Trace {
     stage.trace.clone()
 }
 
-/// A directory for the files of a run, in memory where the system has such a place.
+/// A temporary directory for one run, in memory if the system has `/dev/shm`.
 pub fn home() -> tempfile::TempDir {
     tempfile::Builder::new()
         .prefix("qiang-simulation-")
@@ -601,7 +602,8 @@ async fn play_on(stage: &Arc<Stage>, shape: Shape) -> Result<(), String> {
     Ok(())
 }
 
-/// Promotions on several shards; every second sells out, those that no cart has soonest.
+/// The permanent promotions, on several shards. Every second one sells out, and those that are
+/// never in carts sell out first.
 fn offers() -> Vec<Offer> {
     let offer = |number: u64| Offer {
         id: PromotionId::new(&format!("P{number}")).expect("an id"),
@@ -616,7 +618,7 @@ fn offers() -> Vec<Offer> {
     (0..9).map(offer).collect()
 }
 
-/// Starts the machines as one cluster.
+/// Starts the initial machines as one cluster.
 pub async fn form(stage: &Arc<Stage>) -> Result<(), String> {
     stage.start(1, true).await;
     for machine in MACHINES.into_iter().skip(1) {
@@ -625,7 +627,7 @@ pub async fn form(stage: &Arc<Stage>) -> Result<(), String> {
     settle(stage, &mut Judge::default()).await
 }
 
-/// New machines join the cluster that node `first` is, one after another.
+/// Adds new machines, one at a time, through node `first`.
 pub async fn grow(
     stage: &Arc<Stage>,
     first: u64,
@@ -644,8 +646,8 @@ pub async fn grow(
     Ok(())
 }
 
-/// Machines leave until two are left in each data centre, whichever these are: each of them holds
-/// all groups then, as who is to take a backup must.
+/// Removes random nodes until each data centre has two. Every node then hosts all groups, which it
+/// must to take a backup.
 async fn shrink(stage: &Arc<Stage>) -> Result<(), String> {
     loop {
         let cluster = stage.newest_cluster().ok_or("nobody runs")?;
@@ -666,7 +668,7 @@ async fn shrink(stage: &Arc<Stage>) -> Result<(), String> {
     }
 }
 
-/// An operator removes a node, and waits until the cluster has done without it.
+/// Removes a node and waits until the removal is complete.
 pub async fn leave(stage: &Arc<Stage>, leaving: u64) -> Result<(), String> {
     remove(stage, &[leaving]).await?;
     let until = Instant::now() + SETTLE_WITHIN;
@@ -683,7 +685,7 @@ pub async fn leave(stage: &Arc<Stage>, leaving: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// The clock of a machine, which may just be started.
+/// A machine's clock. Waits if the machine is starting.
 async fn clock_of(stage: &Stage, id: u64) -> Clock {
     loop {
         let clock = lock(&stage.machines)
@@ -696,7 +698,7 @@ async fn clock_of(stage: &Stage, id: u64) -> Clock {
     }
 }
 
-/// Starts a machine and has node `first` add it.
+/// Starts a machine and adds it through node `first`.
 pub async fn join(
     stage: &Arc<Stage>,
     first: u64,
@@ -706,7 +708,7 @@ pub async fn join(
     let until = Instant::now() + SETTLE_WITHIN;
     while let Err(why) = add(stage, first, id, dc).await {
         stage.trace.note(format_args!("{id} is added -> {why}"));
-        // It may have been added without an answer.
+        // The node may have been added although the response was lost.
         if stage.members().iter().any(|(member, _)| *member == id) {
             break;
         }
@@ -725,12 +727,12 @@ async fn add(stage: &Arc<Stage>, first: u64, id: u64, dc: &'static str) -> Resul
     let adding = process
         .life
         .spawn(async move { node.add_node(number, &Net::address(id), dc, false).await });
-    // The error would number tasks over all runs of this process.
+    // Discard the join error. It contains a process-wide task id, which would make traces differ.
     let added = adding.await.map_err(|_| format!("node {first} is gone"))?;
     added.map(drop).map_err(|answer| format!("{answer:?}"))
 }
 
-/// Puts the promotions on sale.
+/// Creates the permanent promotions.
 pub async fn create_offers(stage: &Arc<Stage>) -> Result<(), String> {
     let process = stage.process(1).ok_or("node 1 does not run")?;
     for offer in &stage.offers {
@@ -753,8 +755,8 @@ pub async fn create_offers(stage: &Arc<Stage>) -> Result<(), String> {
     Ok(())
 }
 
-/// Waits until every group has the voters it should have, one leader,
-/// and all replicas are equally far.
+/// Waits until every group has its planned voters and one leader, and all replicas have applied the
+/// same entries.
 pub async fn settle(stage: &Arc<Stage>, judge: &mut Judge) -> Result<(), String> {
     let until = Instant::now() + SETTLE_WITHIN;
     loop {
@@ -800,7 +802,7 @@ fn unsettled(stage: &Stage) -> Option<String> {
     None
 }
 
-/// Repeats every order in doubt until its outcome is known, as its buyer would.
+/// Retries every order in doubt until its outcome is known, as its buyer would.
 async fn resolve(stage: &Arc<Stage>) -> Result<(), String> {
     let mut orders: Vec<(String, Told)> = stage.book().into_iter().collect();
     orders.retain(|(_, told)| told.in_doubt && told.granted.is_none());
@@ -829,7 +831,7 @@ async fn resolve_one(stage: &Arc<Stage>, order: &str) -> Result<(), String> {
     let mut meets_outsiders = stage.machines().len() > stage.members().len();
     while !buyers::grab(stage, order).await {
         if Instant::now() >= until {
-            // Chance may have sent it to one of them every time.
+            // By chance, every retry may have gone to a machine outside the cluster.
             if !std::mem::take(&mut meets_outsiders) {
                 return Err(format!("order {order} gets no answer though all is well"));
             }

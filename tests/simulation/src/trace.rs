@@ -1,4 +1,4 @@
-//! What happened, in order. Clones share it.
+//! The event log of one run. Clones share it.
 
 use std::fmt;
 use std::hash::Hasher;
@@ -8,17 +8,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use fxhash::FxHasher;
 use tokio::time::Instant;
 
-/// Lines shown of a run that failed.
+/// How many of its last events a failed run prints.
 const LINES_SHOWN: usize = 80;
 
-/// The record of one run.
+/// The events of one run, and its first violation.
 #[derive(Clone)]
 pub struct Trace(Arc<Mutex<Inner>>);
 
 struct Inner {
     seed: u64,
     began: Instant,
-    /// Where the files of the run are. Errors name it, and no seed chooses it.
+    /// The run's temporary directory. Its name is random, so it is masked in error messages.
     home: String,
     lines: Vec<String>,
     hash: FxHasher,
@@ -43,7 +43,7 @@ impl Trace {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes an event.
+    /// Records an event.
     pub(crate) fn note(&self, what: impl fmt::Display) {
         let mut inner = self.lock();
         let line = format!("{:>9.3} {what}", inner.began.elapsed().as_secs_f64());
@@ -52,12 +52,12 @@ impl Trace {
         inner.lines.push(line);
     }
 
-    /// Notes that an order was granted.
+    /// Counts a granted order.
     pub(crate) fn count_grant(&self) {
         self.lock().granted += 1;
     }
 
-    /// Notes the first violation; what follows from it is not told.
+    /// Records a violation. Only the first is reported, because later ones may be its consequences.
     pub(crate) fn violate(&self, what: impl fmt::Display) {
         self.note(format_args!("VIOLATION {what}"));
         self.lock()
@@ -65,7 +65,7 @@ impl Trace {
             .get_or_insert_with(|| what.to_string());
     }
 
-    /// What was violated, if anything was.
+    /// The first violation, if any.
     pub fn violation(&self) -> Option<String> {
         self.lock().violation.clone()
     }
@@ -75,17 +75,17 @@ impl Trace {
         self.lock().hash.finish()
     }
 
-    /// Orders that were granted.
+    /// The number of granted orders.
     pub fn granted(&self) -> u64 {
         self.lock().granted
     }
 
-    /// Events noted.
+    /// The number of events.
     pub fn events(&self) -> usize {
         self.lock().lines.len()
     }
 
-    /// Every event, a line each.
+    /// All events, one per line.
     pub fn lines(&self) -> Vec<String> {
         self.lock().lines.clone()
     }

@@ -1,15 +1,14 @@
-//! Whether there is one order of all that several asked of one promotion at once
-//! that explains what each was told.
+//! Checks that concurrent requests on one promotion are linearizable.
 //!
-//! Every change that takes effect makes the next version, so the order of changes is known. One
-//! that was answered made the version it was told, or found that version as it would have it;
-//! one without an answer made some version or none; one that was refused, none. Whoever was told
-//! only a fact of the promotion saw a version of which it is true. And what begins when
-//! something else has ended comes after it.
+//! Every effective change creates the next version, so the order of changes is known. An
+//! acknowledged change either created the version in its response or was a no-op on it. A change
+//! with an unknown outcome created some version or none. A rejected change created none. A response
+//! that reveals only a fact must come from a version for which the fact is true. A call that starts
+//! after another has ended must be ordered after it.
 //!
-//! Invariant: each call is given the oldest version that it can have seen, in the
-//! order in which calls begin. That leaves most room for those that follow, so if one
-//! finds none there is no such order.
+//! Invariant: in order of their start, calls are assigned the oldest version that they can have
+//! seen. This leaves the most freedom for later calls, so if one cannot be assigned, no valid order
+//! exists.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +16,7 @@ use std::sync::Arc;
 
 use qiang_engine::promotion::{CloseReason, Price, Promotion, Terms};
 
-/// What partners change of a promotion.
+/// The parts of a promotion that editors change.
 #[derive(Clone, PartialEq, Eq)]
 struct State {
     terms: Arc<Terms>,
@@ -26,7 +25,7 @@ struct State {
     deleted: bool,
 }
 
-/// As short as a trace can use it.
+/// A compact format for the trace.
 impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Terms {
@@ -45,53 +44,52 @@ impl fmt::Debug for State {
     }
 }
 
-/// A change that somebody asks for. Any two that can make the same version of
-/// the same one before are alike.
+/// A requested change. Two changes that turn the same version into the same result are equivalent.
 #[derive(Debug, Clone)]
 pub enum Change {
     Create,
-    /// A title and a price that no other change gives; both or neither.
+    /// Sets a unique title and a unique price, atomically.
     Name(u64),
-    /// Units that one order may take.
+    /// Sets the limit per order.
     LimitOrders(Option<u32>),
-    /// So many units as no other change adds; negative takes away.
+    /// Adds a unique amount of stock. A negative amount removes stock.
     Add(i64),
     Stop(bool),
     Delete,
 }
 
-/// What somebody asks.
+/// A client's request.
 #[derive(Debug, Clone)]
 pub enum Question {
     Change(Change),
-    /// What it is, with everything that was acknowledged before.
+    /// A linearizable read.
     Read,
-    /// What it is or was.
+    /// A read that may return an old version.
     StaleRead,
 }
 
-/// What somebody was told.
+/// What a response revealed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Told {
-    /// It may have been done, or may be at any time.
+    /// The outcome is unknown. The request may take effect at any time, or never.
     Nothing,
-    /// That nothing was done, and nothing of the promotion.
+    /// The request had no effect, and revealed nothing about the promotion.
     Refused,
     Version(u64),
     Fact(Fact),
 }
 
-/// Something that is true of some versions.
+/// A property that only some versions have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fact {
     NotThere,
     Deleted,
     Stopped,
-    /// An order of so many units is sold.
+    /// An order of this quantity is granted.
     Sells(u32),
-    /// An order of so many units is too large.
+    /// An order of this quantity exceeds the limit.
     Limits(u32),
-    /// So many units remain, where none are sold.
+    /// This much stock remains. It applies only to promotions without buyers.
     Remains(u64),
 }
 
@@ -107,24 +105,24 @@ enum Event {
     Ends(usize),
 }
 
-/// What was asked and told of one promotion.
+/// The requests and responses for one promotion.
 #[derive(Debug)]
 pub struct History {
-    /// Units it has at first.
+    /// The initial stock.
     units: u64,
     numbers: u64,
     calls: Vec<Call>,
     events: Vec<Event>,
-    /// Versions that somebody was told, or that are known to be committed.
+    /// The versions that were seen in a response or are known to be committed.
     versions: BTreeMap<u64, State>,
 }
 
-/// The title that a change gives.
+/// The title that `Change::Name` sets.
 pub fn title(number: u64) -> String {
     format!("the {number}th")
 }
 
-/// The price that a change gives.
+/// The price that `Change::Name` sets.
 pub fn price(number: u64) -> Price {
     Price {
         original_cents: 2 * number,
@@ -134,8 +132,8 @@ pub fn price(number: u64) -> Price {
 }
 
 impl Change {
-    /// What it makes of a promotion of so many units at first, that may not be
-    /// there; `None` where it is refused.
+    /// The state after this change, or `None` if it is rejected. `before` is `None` if the
+    /// promotion does not exist, and `units` is its initial stock.
     fn after(&self, before: Option<&State>, units: u64) -> Option<State> {
         let Some(before) = before else {
             let created = State {
@@ -165,8 +163,8 @@ impl Change {
         units.checked_add_signed(after.added).map(|_| after)
     }
 
-    /// Whether a node asks for it once more when it gets no answer: what is told may then
-    /// be what came of the second time.
+    /// Whether a node retries this change when it gets no response. The client may then see the
+    /// result of the second attempt.
     fn is_repeated(&self) -> bool {
         matches!(self, Change::Create | Change::Delete)
     }
@@ -194,7 +192,7 @@ impl Fact {
 }
 
 impl History {
-    /// Of a promotion that is to have so many units at first.
+    /// An empty history for a promotion with this initial stock.
     pub fn new(units: u64) -> Self {
         History {
             units,
@@ -205,7 +203,7 @@ impl History {
         }
     }
 
-    /// A call begins; its number.
+    /// Records the start of a call and returns its id.
     pub fn begin(&mut self, question: Question) -> usize {
         let told = Told::Nothing;
         self.calls.push(Call { question, told });
@@ -214,26 +212,26 @@ impl History {
         call
     }
 
-    /// A call ends with this answer; what was asked.
+    /// Records the end of a call and returns its request.
     pub fn end(&mut self, call: usize, told: Told) -> &Question {
         self.events.push(Event::Ends(call));
         self.calls[call].told = told;
         &self.calls[call].question
     }
 
-    /// A number that no change was given yet.
+    /// A number that no change has used yet.
     pub fn number(&mut self) -> u64 {
         self.numbers += 1;
         self.numbers
     }
 
-    /// The latest version that somebody was told.
+    /// The latest known version.
     pub fn latest(&self) -> Option<u64> {
         self.versions.keys().next_back().copied()
     }
 
-    /// Somebody was told, or it is committed, that this is what the promotion is
-    /// at its version: always the same.
+    /// Records the promotion's state at its version. Returns an error if that version was seen with
+    /// another state.
     pub fn is(&mut self, promotion: &Promotion) -> Result<(), String> {
         let state = State {
             terms: promotion.terms.clone(),
@@ -254,14 +252,14 @@ impl History {
         }
     }
 
-    /// Whether one order of all calls explains what was told, where this version is the last.
+    /// Checks that one order of all calls explains the responses. `last` is the final version.
     pub fn judge(&self, last: u64) -> Result<(), String> {
         let floors = self.judge_calls(last)?;
         self.judge_versions(last, &floors)
     }
 
-    /// Gives each call the oldest version it can have seen. By call, the newest of
-    /// those that had ended when it began.
+    /// Assigns each call the oldest version that it can have seen. Returns each call's lower bound:
+    /// the newest version seen by calls that ended before it started.
     fn judge_calls(&self, last: u64) -> Result<Vec<u64>, String> {
         let mut floor = 0;
         let mut floors = vec![0; self.calls.len()];
@@ -290,7 +288,7 @@ impl History {
                 (version <= last && (version >= floor || is_stale)).then_some(version)
             }
             Told::Fact(fact) => (floor..=last).find(|version| {
-                // Of a version that nobody was told, and that is not kept, anything may be true.
+                // Any fact may be true of a version whose state is unknown.
                 if !self.is_known(*version) {
                     return true;
                 }
@@ -304,13 +302,13 @@ impl History {
         }
     }
 
-    /// Whether it is known what the promotion is at a version. At version 0 it is not there.
+    /// Whether the state at a version is known. At version 0, the promotion does not exist.
     fn is_known(&self, version: u64) -> bool {
         version == 0 || self.versions.contains_key(&version)
     }
 
-    /// Finds for each version a change that made it, and for each change that was told a version
-    /// that it made it or was content with it.
+    /// Checks that some change created each version, and that each acknowledged change created its
+    /// version or was a no-op on it.
     fn judge_versions(&self, last: u64, floors: &[u64]) -> Result<(), String> {
         let mut told: BTreeMap<u64, Vec<(usize, &Change)>> = BTreeMap::new();
         let mut in_doubt = Vec::new();
@@ -372,7 +370,7 @@ mod tests {
 
     use super::*;
 
-    /// A history in which this was asked and answered, one after the other.
+    /// A history of these sequential calls.
     fn history(calls: &[(Change, Told)]) -> History {
         let mut history = History::new(10);
         for (change, told) in calls {
@@ -384,7 +382,7 @@ mod tests {
         history
     }
 
-    /// Makes it known that a version has so many units more, and is stopped.
+    /// Records the state at a version.
     fn known(history: &mut History, version: u64, added: i64, stopped: bool) {
         let mut counters = Counters::offered(10);
         counters.added = added;

@@ -1,11 +1,12 @@
-//! A data centre that is lost for good, amid everything else: an operator has the other one go on
-//! alone, or removes what is lost where a witness is left, and new machines take the place of those
-//! that are gone. Some of these are switched on again one day. At times one of those that are left
-//! was away when another one joined. At times a loss turns out not to be one: power comes back
-//! before anybody has gone on without it.
+//! The permanent loss of a data centre, during other faults. An operator runs `recover` in the
+//! surviving data centre, or removes the lost nodes if a witness survives. Then new machines
+//! replace the lost ones.
 //!
-//! Invariant: what is lost has no majority of its own, or no power; and nothing of it is
-//! heard once what is left goes on.
+//! Variations: lost machines are switched on again later. A survivor was down while another node
+//! joined. Or the power returns before the recovery, so nothing was lost after all.
+//!
+//! Invariant: the lost side has either no majority or no power, and the survivors reject its
+//! messages after the recovery.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,55 +22,53 @@ use super::{END_EVERY, Faults, change};
 use crate::judge::Judge;
 use crate::story::{Stage, join};
 
-/// How long things go wrong at most before the operator comes, in milliseconds.
+/// The maximum delay before the operator reacts.
 const NOTICED_WITHIN_MS: u64 = 3_000;
 
-/// The longest pause between two attempts of the operator, and before a
-/// machine comes, in milliseconds.
+/// The maximum pause between the operator's attempts, and before a new machine joins.
 const TRIES_EVERY_MS: u64 = 500;
 
-/// At any moment of what recovery takes, in milliseconds: when a node is killed, how soon it comes
-/// back, and when what is lost has power.
+/// About the duration of a recovery. It bounds when a node is killed, how soon it restarts, and
+/// when the lost machines get power.
 const AMID_MS: u64 = 900;
 
-/// How long what is lost has power for a moment, in milliseconds at most.
+/// The maximum duration of a brief return of power.
 const POWER_MS: u64 = 1_500;
 
-/// How long a machine is away while another one joins, and how long before the loss that
-/// begins, in milliseconds at most.
+/// The maximum time that a machine is down while another joins, and the maximum time from that join
+/// to the loss.
 const AWAY_MS: u64 = 6_000;
 const JOINS_WITHIN_MS: u64 = 3_000;
 
-/// How long nobody reaches a data centre just before the other one is lost, in milliseconds at
-/// most: long enough for that to elect, with a witness.
+/// The maximum time that the surviving data centre is partitioned before the loss. It is long
+/// enough for the other one to elect a leader with a witness.
 const BEFORE_MS: u64 = 1_500;
 
-/// When somebody has waited amid faults for so long, nothing goes wrong for a while: a node is
-/// replaced only when those who ran all the time have not heard it for ten seconds.
+/// After an operator has waited this long, faults pause for `LULL`. A node can be replaced only
+/// after nodes that ran continuously have had no contact with it for ten seconds.
 const LULL_AFTER: Duration = Duration::from_secs(30);
 const LULL: Duration = Duration::from_secs(20);
 
-/// How long the operator may take until what is left goes on.
+/// The timeout for the recovery.
 const RECOVERED_WITHIN: Duration = Duration::from_mins(2);
 
-/// How long who stood still, or was not reached, may take to hear what it was
-/// told: longer than anybody does.
+/// A generous time for a paused or partitioned node to process delayed messages.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
-/// How long things go wrong before it is looked again whether operators are done.
+/// How long faults are injected between checks of whether the operator has finished.
 const SPELL: Duration = Duration::from_millis(500);
 
-/// What became of the loss of a data centre.
+/// How the loss of a data centre ended.
 enum End {
-    /// What is left goes on without it.
+    /// The survivors continue without it.
     Alone,
-    /// It has power again, and nobody had gone on without it.
+    /// Its power returned before any recovery.
     CameBack,
 }
 
 impl Faults {
-    /// Loses a data centre, at times with the witness, and ends when as
-    /// many machines are there again.
+    /// Loses a data centre, sometimes together with the witness. Returns when the cluster has its
+    /// original size again.
     pub async fn lose_data_centre(
         &mut self,
         stage: &Arc<Stage>,
@@ -80,20 +79,21 @@ impl Faults {
             self.one_comes_while_another_is_away(stage, judge, left)
                 .await;
         }
-        // With a witness what is not cut off goes on, and it sells what nobody
-        // else knows of but that witness.
+        // With a witness, the other side keeps selling during the partition. Only that side and the
+        // witness have those sales.
         if coin() || self.has_witness() {
             self.cut_off(stage, judge, left).await;
         }
         let mut lost = self.lose(stage, dc);
-        // Nobody joins what does not decide.
+        // No node can join a cluster without a quorum.
         self.others_join = false;
         let unnoticed = Duration::from_millis(Random.random_range(1..NOTICED_WITHIN_MS));
         self.rage(stage, judge, unnoticed).await;
         let is_witness = |(_, dc): &(u64, &str)| *dc == WITNESS_DC;
         if let Some(at) = lost.iter().position(is_witness) {
             let witness = lost.remove(at);
-            // They may have sold, the three of them, what nobody else knows of.
+            // The two lost nodes and the witness may have sales that no survivor has, so recovery
+            // must be refused.
             let refused = refuse(stage.clone(), left);
             self.wait_amid(stage, judge, refused).await?;
             stage.trace.note("the witness is switched on again");
@@ -118,7 +118,7 @@ impl Faults {
         Ok(())
     }
 
-    /// Nobody reaches a data centre for a while, just before it is the one that is left.
+    /// Partitions the data centre that will survive, just before the loss.
     async fn cut_off(&mut self, stage: &Arc<Stage>, judge: &mut Judge, dc: &'static str) {
         stage
             .trace
@@ -137,8 +137,8 @@ impl Faults {
         }
     }
 
-    /// A machine joins in a data centre of which another one is away, for longer than that at
-    /// times: it has no word of it then.
+    /// Adds a node to a data centre while another of its nodes is down. That node may miss the join
+    /// entirely.
     async fn one_comes_while_another_is_away(
         &mut self,
         stage: &Arc<Stage>,
@@ -159,7 +159,7 @@ impl Faults {
         }
     }
 
-    /// Has data centre `left` go on without those that are lost.
+    /// Makes the data centre `left` continue without the lost nodes.
     async fn go_on(
         &mut self,
         stage: &Arc<Stage>,
@@ -181,7 +181,7 @@ impl Faults {
         if has_second {
             let (second, gone) = (stage.clone(), lost.to_vec());
             self.operators.push(tokio::spawn(async move {
-                // Whatever comes of it, the first goes on.
+                // Ignore the result. The first operator retries until the recovery succeeds.
                 let _ = recover_once(&second, left, &gone, power).await;
             }));
         }
@@ -189,14 +189,14 @@ impl Faults {
         self.wait_amid(stage, judge, recovering).await
     }
 
-    /// New machines join, in these data centres, and stay.
+    /// Adds permanent nodes in these data centres.
     pub async fn grow(
         &mut self,
         stage: &Arc<Stage>,
         judge: &mut Judge,
         dcs: Vec<&'static str>,
     ) -> Result<(), String> {
-        // Others would be in the way of those that must.
+        // Temporary nodes would interfere with these joins.
         let others_join = std::mem::replace(&mut self.others_join, false);
         let newcomers: Vec<_> = (self.next_machine..).zip(dcs).collect();
         self.next_machine += newcomers.len() as u64;
@@ -209,7 +209,7 @@ impl Faults {
         Ok(())
     }
 
-    /// Has things go wrong until somebody is done.
+    /// Injects faults until the task `doing` finishes.
     pub(super) async fn wait_amid<T: Send + 'static>(
         &mut self,
         stage: &Arc<Stage>,
@@ -235,7 +235,7 @@ impl Faults {
         self.machines.iter().any(|(_, dc)| *dc == WITNESS_DC)
     }
 
-    /// All machines of a data centre lose their power, and stay without.
+    /// Cuts the power of all machines in a data centre.
     fn lose(&mut self, stage: &Stage, dc: &str) -> Vec<(u64, &'static str)> {
         let is_with_witness = coin();
         stage.trace.note(format_args!(
@@ -262,7 +262,7 @@ fn coin() -> bool {
     Random.random_range(0..2) == 0
 }
 
-/// Whether each group has the voters that it should have, and is not about to have others.
+/// Whether every group has its planned voters and no membership change in progress.
 pub fn is_spread(stage: &Stage) -> bool {
     let Some(cluster) = stage.newest_cluster() else {
         return false;
@@ -277,7 +277,7 @@ pub fn is_spread(stage: &Stage) -> bool {
     there.collect::<BTreeSet<u16>>().len() == usize::from(SHARDS) + 1
 }
 
-/// An operator removes nodes from a cluster that has its majority, and ends when they are to leave.
+/// Removes nodes from a cluster that has a quorum. Returns when all of them are marked as leaving.
 pub async fn remove(stage: &Arc<Stage>, leaving: &[u64]) -> Result<(), String> {
     let until = Instant::now() + RECOVERED_WITHIN;
     loop {
@@ -306,19 +306,19 @@ pub async fn remove(stage: &Arc<Stage>, leaving: &[u64]) -> Result<(), String> {
     }
 }
 
-/// What the power of the lost may do while an operator is at work.
+/// What the lost machines' power may do during the recovery.
 #[derive(Clone, Copy, PartialEq)]
 enum Power {
-    /// It is there for a moment, now and then.
+    /// It sometimes returns briefly.
     Flickers,
-    /// It may come and stay.
+    /// It may return permanently.
     MayStay,
-    /// It has come.
+    /// It has returned permanently.
     Stays,
 }
 
-/// An operator tries to have data centre `dc` go on alone, though the lost are a majority, until it
-/// is said that this may lose what they sold.
+/// Retries a recovery of `dc` until it is refused because the lost nodes are a majority and may
+/// have unique sales.
 async fn refuse(stage: Arc<Stage>, dc: &'static str) -> Result<(), String> {
     let until = Instant::now() + RECOVERED_WITHIN;
     loop {
@@ -334,8 +334,7 @@ async fn refuse(stage: Arc<Stage>, dc: &'static str) -> Result<(), String> {
     }
 }
 
-/// An operator has data centre `dc` go on, asking one of its nodes after the other until it
-/// does, or is not needed any more.
+/// Retries `recover` on random nodes of `dc`, until it succeeds or is no longer needed.
 async fn recover(
     stage: &Arc<Stage>,
     dc: &'static str,
@@ -350,15 +349,15 @@ async fn recover(
         let Err(why) = attempt else {
             return Ok(End::Alone);
         };
-        // It may have been done without an answer.
+        // The recovery may have succeeded although its response was lost.
         let nodes = stage.newest_cluster().map(|cluster| cluster.nodes);
         let nodes = nodes.unwrap_or_default();
-        // Whoever was just started knows of no nodes yet.
+        // A node that has just started knows no members yet.
         if !nodes.is_empty() && nodes.values().all(|node| node.info.dc == dc) {
             return Ok(End::Alone);
         }
         if power == Power::Stays && stage.are_all_of(before) {
-            // Whoever stands still may not have heard yet what it was told.
+            // A paused node may not have processed the recovery request yet.
             sleep(HEARD_WITHIN).await;
             if stage.are_all_of(before) {
                 return Ok(End::CameBack);
@@ -370,8 +369,8 @@ async fn recover(
     }
 }
 
-/// One attempt of an operator, and what the power of the lost does from then on. Every other time
-/// one of the nodes is killed amid it, and comes back at once; now and then what is lost has power.
+/// One recovery attempt. Also returns the new state of the lost machines' power. In half of the
+/// attempts, a survivor crashes and restarts meanwhile. In some, the lost machines get power.
 async fn recover_once(
     stage: &Arc<Stage>,
     dc: &'static str,
@@ -418,8 +417,7 @@ async fn recover_once(
         }
         _ => {}
     }
-    // What the error says numbers tasks over all runs of this process, and
-    // a trace is the same each time.
+    // Discard the join error. It contains a process-wide task id, which would make traces differ.
     let recovered = recovering.await.map_err(|_| "the node is gone".to_owned());
     stage
         .trace
@@ -428,7 +426,7 @@ async fn recover_once(
     (power, recovered)
 }
 
-/// New machines join the cluster that node `first` belongs to.
+/// Adds new machines to the cluster through node `first`.
 pub(super) async fn join_all(
     stage: &Arc<Stage>,
     first: u64,
@@ -436,7 +434,7 @@ pub(super) async fn join_all(
 ) -> Result<(), String> {
     for (id, dc) in newcomers {
         pause().await;
-        // It learns which life the cluster is in from the node that it joins by.
+        // A new node learns the cluster's incarnation from the node through which it joins.
         while stage.process(first).is_none() {
             pause().await;
         }
@@ -447,7 +445,7 @@ pub(super) async fn join_all(
     Ok(())
 }
 
-/// Between two things that an operator does.
+/// A random pause between two steps of the operator.
 async fn pause() {
     let pause = Random.random_range(1..TRIES_EVERY_MS);
     sleep(Duration::from_millis(pause)).await;

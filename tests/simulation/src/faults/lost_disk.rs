@@ -1,7 +1,7 @@
-//! A disk that is lost, amid everything else: its machine gets an empty one and takes its place
-//! again, under the same number and at the same address.
+//! The loss of a disk, during other faults. The machine gets an empty disk and rejoins with the
+//! same node number and address.
 //!
-//! Invariant: no second disk is lost before the cluster has all voters again.
+//! Invariant: no second disk is lost before the cluster has all its voters again.
 
 use std::sync::Arc;
 
@@ -15,9 +15,9 @@ use crate::judge::Judge;
 use crate::story::Stage;
 
 impl Faults {
-    /// Loses the disk of a machine, and ends when that belongs to the cluster again.
+    /// Loses one machine's disk, and returns when that machine is a member again.
     pub async fn lose_disk(&mut self, stage: &Arc<Stage>, judge: &mut Judge) -> Result<(), String> {
-        // Others would be in the way of the one that must join.
+        // Temporary nodes would interfere with this join.
         let others_join = std::mem::replace(&mut self.others_join, false);
         let place = Random.random_range(0..self.machines.len());
         let (lost, dc) = self.machines.remove(place);

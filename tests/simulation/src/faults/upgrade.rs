@@ -1,7 +1,7 @@
-//! An upgrade amid everything else: machines get the newer program one after another, and now and
-//! then the older one again, by an operator who does not look whether it is too late for that.
+//! A rolling upgrade during other faults. The operator sometimes rolls a machine back, without
+//! checking whether that is still possible.
 //!
-//! Invariant: in the end all run the newer program, and speak its protocol.
+//! Invariant: in the end, all machines run the newer binary and use its protocol.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,18 +19,18 @@ use crate::buyers::ask_of_promotion;
 use crate::programs::Programs;
 use crate::story::Stage;
 
-/// One run in so many begins with the older program.
+/// One in this many runs starts with the older binary.
 const UPGRADES_ONE_IN: u32 = 3;
 
-/// How long a cluster that is well may take to speak a protocol that all of its nodes know.
+/// The timeout for a healthy cluster to switch to a protocol that all its nodes support.
 const SPOKEN_WITHIN: Duration = Duration::from_secs(30);
 
-/// Only the newer protocol asks for others' clocks. Until they are heard, a leader may doubt that
-/// its own was set right; then it closes what is over.
+/// Only the newer protocol compares clocks between nodes. Until that has happened, a leader may
+/// distrust a correction of its own clock. Afterwards it closes the promotions that have ended.
 const CLOCKS_COMPARED_WITHIN: Duration = Duration::from_secs(2);
 
-/// In some runs has the first of these machines, which begins the cluster, start the older program,
-/// and some of the others; whether this is such a run.
+/// In some runs, assigns the older binary to the first machine (which bootstraps the cluster) and
+/// to some others. Returns whether this is such a run.
 pub fn begin_older(stage: &Stage, machines: &[u64]) -> bool {
     if Random.random_range(0..UPGRADES_ONE_IN) != 0 {
         return false;
@@ -47,7 +47,7 @@ pub fn begin_older(stage: &Stage, machines: &[u64]) -> bool {
     true
 }
 
-/// Waits until all speak the newer protocol, and have gone by each other's clocks for a while.
+/// Waits until all nodes use the newer protocol and have had time to compare clocks.
 pub async fn all_speak_newer(stage: &Stage) -> Result<(), String> {
     let until = Instant::now() + SPOKEN_WITHIN;
     loop {
@@ -67,8 +67,8 @@ pub async fn all_speak_newer(stage: &Stage) -> Result<(), String> {
     Ok(())
 }
 
-/// Leaves a promotion that is closed and has no orders, as others here seldom are. The record that
-/// forgets it came with the newer protocol.
+/// Leaves a closed promotion without orders, which other workloads rarely do. The record that
+/// purges it exists only in the newer protocol.
 async fn create_and_delete(stage: Arc<Stage>, number: usize) {
     let id = PromotionId::new(&format!("U{number}")).expect("an id");
     let create = Command::CreatePromotion {
@@ -78,16 +78,16 @@ async fn create_and_delete(stage: Arc<Stage>, number: usize) {
     };
     let promotion_id = id.clone();
     for command in [create, Command::DeletePromotion { promotion_id }] {
-        // Whatever comes of it, there are others.
+        // Failures do not matter, because this runs many times.
         drop(ask_of_promotion(&stage, &id, command).await);
     }
 }
 
 impl Faults {
-    /// The operator's next step, beside a fault.
+    /// Takes the next step of the upgrade.
     pub(super) fn upgrade_on(&mut self, stage: &Arc<Stage>) {
         if let Some(process) = stage.any_process() {
-            // What came with the newer protocol, and nobody else here asks for.
+            // Send a request that exists only in the newer protocol and that no workload sends.
             let node = process.node.clone();
             let asking = async move { node.query_timelines(Bytes::new()).await };
             process.life.spawn(asking);
@@ -129,7 +129,7 @@ impl Faults {
         self.tell_to_stop(stage, id);
     }
 
-    /// Whoever still has the older program is started with the newer.
+    /// Restarts every machine that still has the older binary with the newer one.
     pub(super) fn upgrade_all(&mut self, stage: &Arc<Stage>) {
         let older = stage.programs().older.clone();
         for id in older {

@@ -1,6 +1,5 @@
-//! The disk of a leader becomes full, while nobody asks it anything or in the middle of a sale,
-//! and stays so. Nothing of it is gone, it hears and is heard, and yet it can decide
-//! nothing any more: another must.
+//! The leader's disk fills up and stays full, either while it is idle or during a sale. The leader
+//! is still reachable but cannot commit, so another node must take over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +12,10 @@ use super::{Leader, grab};
 use crate::machine::any_speed;
 use crate::story::Stage;
 
-/// How long nobody has asked anything by then, where there is no sale.
+/// How long the leader is idle first, in runs without a sale.
 const IDLE_FOR: Duration = Duration::from_secs(4);
 
-/// Plays it: whether that was in the middle of a sale.
+/// Runs the schedule. Returns whether the disk filled up during a sale.
 pub async fn play(seed: u64) -> Result<bool, String> {
     let schedule = async |stage: &Arc<Stage>| {
         let promotion = &stage.offers[1].id;
@@ -37,7 +36,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
             }
         }
         stage.fill_disk(leader.id);
-        // Whoever comes first finds out.
+        // The next write makes the leader notice the full disk.
         come(0);
         leader.is_succeeded(stage, |_| {}).await?;
         Ok(is_sale)

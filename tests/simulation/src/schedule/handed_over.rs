@@ -1,6 +1,6 @@
-//! A leader hands over, and hears nothing from the moment that its heir stands for election. The
-//! heir does not wait for the lease to run out. Trusting that lease, the leader would go on telling
-//! what is in stock while its heir sells.
+//! A leader transfers its leadership, and receives nothing once its successor starts the election.
+//! The successor does not wait for the lease to expire. If the old leader still trusted that lease,
+//! it would serve stale reads while the successor sells.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +14,15 @@ use crate::judge::Judge;
 use crate::machine::any_speed;
 use crate::story::Stage;
 
-/// Plays it: whether the heir came well within the lease, and the leader had not heard of it.
+/// Runs the schedule. Returns whether the successor took over well within the lease, without the
+/// old leader knowing.
 pub async fn play(seed: u64) -> Result<bool, String> {
     let schedule = async |stage: &Arc<Stage>| {
         let promotion = &stage.offers[1].id;
         let leader = Leader::of(stage, promotion).await?;
         let followers = leader.followers(stage);
-        // So that the heir's call for votes is still on its way when the links are cut.
+        // Delay the successor's vote request, so that it is still in transit when the links are
+        // cut.
         for (follower, _) in &followers {
             stage.net.hold_up(*follower, leader.id, HEARD_WITHIN);
         }

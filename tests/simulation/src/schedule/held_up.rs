@@ -1,7 +1,7 @@
-//! What a leader hears is held up on its way, and what it says is heard by nobody any more.
-//! Answers from before then reach it when its followers have nearly lost patience, and openraft
-//! takes them for answers to what it has said since. Believing that, it would go on telling what
-//! is in stock while its successor sells.
+//! Responses to a leader are delayed, and then its outgoing messages are dropped. The old responses
+//! arrive just before the followers time out, and openraft counts them as acknowledgements of newer
+//! requests. If the leader extended its lease on that basis, it would serve stale reads while its
+//! successor sells.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +14,19 @@ use super::{HEARD_WITHIN, Leader, grab};
 use crate::machine::any_speed;
 use crate::story::Stage;
 
-/// Between two grabs whose answers are held up: longer than the first takes to its followers, so
-/// that it is an entry of its own.
+/// The pause between the two grabs. It is longer than replication takes, so that each gets its own
+/// log entry.
 const APART: Duration = Duration::from_millis(20);
 
-/// Plays it: whether openraft still believed in the leader's lease when the successor had sold.
+/// Runs the schedule. Returns whether openraft still considered the old lease valid after the
+/// successor had sold.
 pub async fn play(seed: u64) -> Result<bool, String> {
     let schedule = async |stage: &Arc<Stage>| {
         let promotion = &stage.offers[1].id;
         let leader = Leader::of(stage, promotion).await?;
         let followers = leader.followers(stage);
-        // Just before the followers elect another: they trust a leader for a
-        // time, and then wait at random.
+        // Deliver the responses just before the election, which follows the followers' timeout plus
+        // a random delay.
         let wait = Duration::from_millis(Random.random_range(100..300));
         for (follower, process) in &followers {
             let late = process.timing.liveness_timeout() + wait;

@@ -1,7 +1,7 @@
-//! A leader stands still for long. Meanwhile the others elect another, new machines come, and an
-//! operator removes the old followers, and then the leader, of which these do not hear any more.
-//! When it goes on, all it knows of are voters of which most have left. By their votes it would
-//! lead again, and sell beside its successor.
+//! A leader is paused for a long time. Meanwhile the others elect a successor, new nodes join, and
+//! an operator removes the old followers and then the old leader. The old followers never learn of
+//! the leader's removal. When it resumes, most of the voters that it knows have left. If they voted
+//! for it, it would lead again and sell alongside its successor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,16 +13,17 @@ use crate::judge::Judge;
 use crate::machine::any_speed;
 use crate::story::{Stage, join, leave};
 
-/// The machines that come.
+/// The machines that join.
 const NEWCOMERS: [(u64, &str); 4] = [(10, "a"), (11, "b"), (12, "a"), (13, "b")];
 
-/// How long an election may take.
+/// The timeout for an election.
 const ELECTED_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long the leader is watched once it goes on: several elections.
+/// How long the old leader is watched after it resumes. It is enough for several elections.
 const WATCHED_FOR: Duration = Duration::from_secs(10);
 
-/// Plays it: whether the leader still took itself for one when it went on.
+/// Runs the schedule. Returns whether the old leader still considered itself the leader when it
+/// resumed.
 pub async fn play(seed: u64) -> Result<bool, String> {
     let schedule = async |stage: &Arc<Stage>| {
         let promotion = &stage.offers[1].id;

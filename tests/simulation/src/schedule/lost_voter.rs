@@ -1,5 +1,5 @@
-//! A voter is lost, and no operator sees to it. After a while a machine of its data centre that
-//! only followed votes in its place, and the cluster can do without one more.
+//! A voter is lost and no operator reacts. After a while, a learner in its data centre is promoted
+//! in its place, so that the cluster survives another loss.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use crate::judge::Judge;
 use crate::machine::any_speed;
 use crate::story::{Stage, join, settle};
 
-/// The voter that is lost, and one of the other data centre that is lost later.
+/// The voter that is lost first, and one in the other data centre that is lost later.
 const LOST: [u64; 2] = [2, 4];
 
-/// The machine that follows.
+/// The learner.
 const FOLLOWER: (u64, &str) = (10, "a");
 
-/// How long a voter is waited for, by the slowest clock and the fastest.
+/// The earliest and the latest time for the promotion of the learner, allowing for clock speeds.
 const REPLACED_WITHIN: [Duration; 2] = [Duration::from_mins(8), Duration::from_mins(12)];
 
-/// Plays it.
+/// Runs the schedule.
 pub async fn play(seed: u64) -> Result<(), String> {
     let schedule = async |stage: &Arc<Stage>| {
         stage.machine_comes(FOLLOWER.0, FOLLOWER.1);

@@ -1,9 +1,9 @@
-//! Schedules that chance would not find soon, told in full: a leader is deposed and does not know
-//! it, while somebody asks it what remains; or one can decide nothing any more, and everybody still
-//! hears it; or it comes back when others have taken every place; or a voter never comes back;
-//! or one clock is wrong by days.
+//! Scripted scenarios that random faults would rarely produce: a deposed leader that does not know
+//! it, a reachable leader that cannot commit, a leader that returns after its removal, a voter that
+//! never returns, and a clock that is wrong by days.
 //!
-//! Invariant: what a leader tells after its successor has sold is not from before that sale.
+//! Invariant: once a successor has granted an order, the old leader serves no read from before that
+//! grant.
 
 pub mod full_disk;
 pub mod handed_over;
@@ -32,23 +32,23 @@ use crate::retention::Retention;
 use crate::story::{Stage, create_offers, form, home};
 use crate::trace::Trace;
 
-/// Long enough for what was said to arrive.
+/// Long enough for a message to arrive.
 const HEARD_WITHIN: Duration = Duration::from_millis(8);
 
-/// How long a reader waits for the leader: with a lease it answers at once.
+/// The timeout for a read on the old leader. With a lease, it responds immediately.
 const READER_WAITS: Duration = Duration::from_millis(3);
 
-/// From the last word of the leader until a successor must have been elected and have sold.
+/// The time from the leader's last message until a successor must have granted an order.
 const SOLD_WITHIN: Duration = Duration::from_secs(2);
 
-/// A leader, which nobody hears any more, and what it leads.
+/// The leader that a schedule deposes, and the promotion that it reads.
 struct Leader<'a> {
     id: u64,
     process: Process,
     promotion: &'a PromotionId,
 }
 
-/// Sets the stage with machines of these speeds and a cluster on it, and plays a schedule.
+/// Starts a cluster on machines with these clock speeds, and runs a schedule on it.
 async fn play<T>(
     seed: u64,
     speed: impl Fn(u64) -> u64,
@@ -75,7 +75,7 @@ async fn play<T>(
 }
 
 impl<'a> Leader<'a> {
-    /// The one of a promotion.
+    /// Finds the leader of a promotion's shard.
     async fn of(stage: &Stage, promotion: &'a PromotionId) -> Result<Self, String> {
         let somebody = stage.process(1).ok_or("node 1 does not run")?;
         grab(&somebody, promotion, "first").await?;
@@ -87,7 +87,7 @@ impl<'a> Leader<'a> {
         })
     }
 
-    /// The machines that follow it.
+    /// All other running nodes.
     fn followers(&self, stage: &Stage) -> Vec<(u64, Process)> {
         let mut others = stage.processes();
         others.retain(|(id, _)| *id != self.id);
@@ -98,8 +98,9 @@ impl<'a> Leader<'a> {
         status(&self.process, self.promotion)
     }
 
-    /// Has the successor sell as soon as there is one, and asks the leader what remains. `look` is
-    /// told all the time whether there is a successor, and once more when it has sold.
+    /// Grabs on the successor as soon as there is one, and then reads the stock from this leader.
+    /// `on_poll` is called repeatedly with whether there is a successor, and again after each
+    /// grant.
     async fn is_succeeded(&self, stage: &Stage, mut look: impl FnMut(bool)) -> Result<(), String> {
         let until = Instant::now() + SOLD_WITHIN;
         for number in 0.. {
@@ -132,7 +133,7 @@ impl<'a> Leader<'a> {
     }
 }
 
-/// An operator asks of `process` that this node should lead.
+/// Asks `process` to transfer the leadership to `node_id`.
 async fn ask_to_lead(process: &Process, node_id: u64) -> Result<(), String> {
     let (node, change) = (process.node.clone(), ClusterChange::Lead { node_id });
     let changing = process
@@ -143,7 +144,7 @@ async fn ask_to_lead(process: &Process, node_id: u64) -> Result<(), String> {
     changed.map(drop).map_err(refused)
 }
 
-/// The node but `not` that decides about a promotion.
+/// The leader that accepts writes for a promotion, ignoring the node `not`.
 fn decider(stage: &Stage, promotion: &PromotionId, not: Option<u64>) -> Option<(u64, Process)> {
     let decides = |(id, process): &(u64, Process)| {
         let status = status(process, promotion);
@@ -176,7 +177,7 @@ async fn grab(process: &Process, promotion: &PromotionId, order: &str) -> Result
     granted.map_err(|refusal| format!("{order} was refused: {refusal:?}"))
 }
 
-/// What a node tells at once of what remains.
+/// The remaining stock, if the node reports it immediately.
 async fn remaining_by(process: &Process, promotion: &PromotionId) -> Option<u64> {
     let (service, id) = (process.service.clone(), promotion.clone());
     let read = Command::GetPromotion {

@@ -1,8 +1,7 @@
-//! A leader whose clock is slow among followers whose clocks are fast. One of them does not hear it
-//! for a while and asks the others again and again for their votes, which they refuse as long as
-//! they trust the leader. Then nobody hears the leader any more, and the others lose their trust
-//! early, by its clock. Trusting its lease for as long as they are to trust it, the leader would go
-//! on telling what is in stock while its successor sells.
+//! A leader has a slow clock and its followers have fast ones. One follower loses contact and keeps
+//! requesting votes, which the others refuse while the leader is alive. Then all followers lose
+//! contact, and their timeouts expire early by the leader's clock. If the lease were as long as
+//! that timeout, the leader would serve stale reads while its successor sells.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,17 +17,17 @@ use crate::judge::Judge;
 use crate::machine::{FASTEST, SLOWEST};
 use crate::story::Stage;
 
-/// The machine whose clock is slow.
+/// The machine with the slow clock.
 const SLOW: u64 = 1;
 
-/// The one that does not hear it.
+/// The follower that loses contact first.
 const DEAF: u64 = 4;
 
-/// How long it does not, in milliseconds: it has lost its trust then.
+/// How long only that follower has no contact. It is enough for its timeout to expire.
 const DEAF_MS: Range<u64> = 800..1_200;
 
-/// Plays it: whether the successor came at a time when the leader, had it trusted its lease for as
-/// long, would still have had it.
+/// Runs the schedule. Returns whether the successor took over while a lease without its safety
+/// margin would still have been valid.
 pub async fn play(seed: u64) -> Result<bool, String> {
     let speed = |id| if id == SLOW { SLOWEST } else { FASTEST };
     let schedule = async |stage: &Arc<Stage>| {
@@ -59,7 +58,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
     super::play(seed, speed, schedule).await
 }
 
-/// Has the machine with the slow clock lead the promotion's group.
+/// Transfers the leadership to the machine with the slow clock.
 async fn lead(stage: &Stage, promotion: &PromotionId) -> Result<(), String> {
     let process = stage.process(SLOW).ok_or("the slow one does not run")?;
     ask_to_lead(&process, SLOW).await?;

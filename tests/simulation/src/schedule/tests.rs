@@ -1,13 +1,13 @@
-//! A deposed leader does not trust its lease for longer than its followers trust it, whatever it
-//! heard late and however slow its clock is; one whose disk is full is deposed; and one that was
-//! left behind is elected by nobody whom its groups have left.
+//! Runs each schedule with several seeds. Where a schedule reaches its dangerous state only in some
+//! seeds, the test also asserts that at least one did.
 
 use crate::{
     run_full_disk, run_handed_over, run_held_up, run_left_behind, run_lost_voter, run_slow_clock,
     run_wrong_clock,
 };
 
-/// Seeds: elections come at random times, so the leader is tempted in some, the slow one in few.
+/// Seeds per schedule. Election timing is random, so only some seeds reach the dangerous state, and
+/// few do with the slow clock.
 const SEEDS_HELD_UP: u64 = 40;
 const SEEDS_SLOW_CLOCK: u64 = 200;
 const SEEDS_HANDED_OVER: u64 = 10;
@@ -15,7 +15,7 @@ const SEEDS_FULL_DISK: u64 = 20;
 const SEEDS_LEFT_BEHIND: u64 = 10;
 const SEEDS_WRONG_CLOCK: u64 = 8;
 
-/// Plays a schedule; in how many seeds its leader was tempted.
+/// Runs a schedule and returns how many seeds reached the dangerous state.
 fn play(seeds: u64, schedule: impl Fn(u64) -> Result<bool, String>) -> usize {
     let tempted = |seed: &u64| match schedule(*seed) {
         Ok(tempted) => tempted,

@@ -1,5 +1,6 @@
-//! The leader's wall clock is wrong by days, for longer than a jump is doubted. Then all machines
-//! lose their power, and that one leads as soon as it is back, with its clock still wrong.
+//! The leader's wall clock is wrong by days, for longer than a node distrusts a clock jump. Then
+//! all machines lose power, and the same node leads again as soon as it restarts, with its clock
+//! still wrong.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use crate::story::{Stage, settle};
 
 const DAY_MS: u64 = 86_400_000;
 
-/// Plays it.
+/// Runs the schedule.
 pub async fn play(seed: u64) -> Result<(), String> {
     let schedule = async |stage: &Arc<Stage>| {
         let now = stage.clocks().now();
@@ -37,7 +38,7 @@ pub async fn play(seed: u64) -> Result<(), String> {
         }
         stage.start(leader.id, false).await;
         sleep(Duration::from_secs(3)).await;
-        // The others reach only that one, so nobody else is elected.
+        // The others can reach only the old leader, so no other node can be elected.
         let mut others = stage.machines();
         others.retain(|id| *id != leader.id);
         for &id in &others {
@@ -79,8 +80,8 @@ async fn create(stage: &Arc<Stage>, id: &str, from: u64, to: u64) -> Result<Prom
     }
 }
 
-/// The sale of today sells, with the usual time to pay, and has its first order still; the later
-/// one has not begun.
+/// Checks that today's promotion sells with the normal payment deadline and still holds its first
+/// order, and that the later promotion has not started.
 async fn goes_by_the_true_time(
     stage: &Stage,
     process: &Process,
