@@ -152,7 +152,7 @@ impl Progress {
 }
 
 fn bar() -> ProgressBar {
-    let template = "{human_pos} of {human_len} flows [{bar:30}] {per_sec:.0}, {msg}";
+    let template = "{human_pos} of {human_len} flows [{bar:30}] {per_sec:0}, {msg}";
     let style = ProgressStyle::with_template(template)
         .expect("the template is well formed, as a test shows");
     let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
