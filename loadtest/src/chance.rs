@@ -1,16 +1,16 @@
-//! Numbers that look random and follow from a seed.
+//! A seeded pseudorandom number generator.
 //!
-//! Invariant: the same seed gives the same numbers on every machine and with every version of every
-//! library, so that a run can be repeated; general generators promise that only within one version.
+//! Invariant: a seed gives the same numbers on every machine and with every library version, so a
+//! run can be reproduced. General-purpose generators guarantee this only within one version.
 
 /// `SplitMix64` (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
 #[derive(Debug, Clone)]
 pub struct Chance(u64);
 
 impl Chance {
-    /// Numbers of `seed` for the `stream`-th user of it.
+    /// Creates the independent stream number `stream` of `seed`.
     pub fn new(seed: u64, stream: u64) -> Self {
-        // Mixed once, so that streams 1 and 2 of a seed are not each other's continuation.
+        // Mix the stream number, so that one stream is not the continuation of another.
         Self(mix(seed ^ mix(stream.wrapping_add(1))))
     }
 
@@ -20,9 +20,9 @@ impl Chance {
         mix(self.0)
     }
 
-    /// A number below `bound`, which is not 0.
+    /// A number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        // The high half of the product: unbiased enough for any bound far below 2^64.
+        // Take the high half of the product. The bias is negligible for bounds far below 2^64.
         ((u128::from(self.number()) * u128::from(bound)) >> 64) as u64
     }
 }

@@ -1,19 +1,18 @@
-//! How a command can fail, which is also how the process ends. Invariant: each kind has
-//! the exit code of the contract.
+//! The errors of a command. Each variant maps to a documented exit code.
 
-/// Exit code of wrong use.
+/// The exit code for invalid usage.
 pub(crate) const USAGE: u8 = 2;
 
-/// Exit code of an error of the server, or of this machine.
+/// The exit code for a failure of the server or of this machine.
 pub(crate) const SERVER: u8 = 5;
 
-/// Why a command did not do what it was asked.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// Wrong use, or values that cannot be: exit code 2.
+    /// Invalid arguments: exit code 2.
     #[error("{0}")]
     Usage(String),
-    /// No connection: exit code 3.
+    /// A target is unreachable: exit code 3.
     #[error("{0}")]
     Connect(String),
     /// The server, the disk or this machine failed: exit code 5.
@@ -22,8 +21,8 @@ pub enum Failure {
     /// The audit found a difference: exit code 6.
     #[error("{0}")]
     Audit(String),
-    /// Whoever read stdout has left (`qiang-load … | head`): not an error, exit code 0.
-    #[error("nobody reads the output")]
+    /// The reader of stdout closed the pipe (`qiang-load … | head`). Not an error: exit code 0.
+    #[error("stdout was closed")]
     ReaderGone,
 }
 
@@ -40,7 +39,7 @@ impl Failure {
     }
 }
 
-/// Writing data can fail in two ways: the reader left, or the disk behind stdout did.
+/// Converts an error from writing to stdout: either a closed pipe or a real I/O failure.
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
         if error.kind() == std::io::ErrorKind::BrokenPipe {

@@ -1,31 +1,30 @@
-//! The names a run gives to its promotions, orders and buyers.
+//! The ids of a run's promotions, orders and buyers.
 //!
-//! Invariant: every name is a function of the run and a number and can be read back, so that no
-//! name is ever stored: the audit of ten million orders needs ten million bytes.
+//! Invariant: every id is derived from the run id and a number, and can be parsed back. Ids are
+//! therefore never stored, and the ledger needs only one byte per order.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Digits of a run's name: 36⁷ milliseconds are two and a half years,
-/// after which names could come again.
+/// The length of a run id. Ids may repeat after 36⁷ milliseconds, about two and a half years.
 const DIGITS: usize = 7;
 
-/// The base of a run's name: digits and small letters.
+/// The radix of a run id, which uses digits and lowercase letters.
 const BASE: u64 = 36;
 
-/// What all names of a run begin with, so that runs against one cluster never meet.
+/// The prefix of a run's promotion and order ids. It keeps runs against one cluster apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RunId([u8; DIGITS]);
 
 impl RunId {
-    /// A run that begins now. Two runs that begin within one millisecond on two
-    /// machines would share a name; their promotions then exist already, and the second
-    /// one stops before its first order.
+    /// Creates a run id from the current time. Two runs that start in the same millisecond on
+    /// different machines could get the same id. The second then fails to create its promotions and
+    /// stops before its first order.
     pub fn now() -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         let millis = since.map_or(0, |since| since.as_millis());
-        // The number of the process keeps runs apart that one machine begins at once.
+        // The process id separates runs that start at the same time on one machine.
         let mixed = millis.wrapping_add(u128::from(std::process::id()) * 7919);
         Self::from_number(mixed as u64)
     }
@@ -39,17 +38,17 @@ impl RunId {
         Self(name)
     }
 
-    /// The name as text.
+    /// The run id as a string.
     pub fn as_str(&self) -> &str {
-        std::str::from_utf8(&self.0).expect("digits and letters are text")
+        std::str::from_utf8(&self.0).expect("a run id is ASCII")
     }
 
-    /// Appends the name of promotion number `promotion`: `RUN-pNUMBER`.
+    /// Appends the id of promotion number `promotion`: `RUN-pNUMBER`.
     pub fn push_promotion(&self, promotion: u32, out: &mut Vec<u8>) {
         self.push(b"-p", u64::from(promotion), out);
     }
 
-    /// Appends the name of order number `order`: `RUN-NUMBER`.
+    /// Appends the id of order number `order`: `RUN-NUMBER`.
     pub fn push_order(&self, order: u64, out: &mut Vec<u8>) {
         self.push(b"-", order, out);
     }
@@ -60,22 +59,22 @@ impl RunId {
         push_number(number, out);
     }
 
-    /// The name of a promotion.
+    /// The id of a promotion.
     pub fn promotion(&self, promotion: u32) -> String {
         format!("{self}-p{promotion}")
     }
 
-    /// The name of an order.
+    /// The id of an order.
     pub fn order(&self, order: u64) -> String {
         format!("{self}-{order}")
     }
 
-    /// The number of a promotion of this run; `None` for any other name.
+    /// Parses the number from a promotion id of this run. Returns `None` for any other id.
     pub fn parse_promotion(&self, name: &str) -> Option<u32> {
         number(self.own(name)?.strip_prefix('p')?)
     }
 
-    /// The number of an order of this run; `None` for any other name.
+    /// Parses the number from an order id of this run. Returns `None` for any other id.
     pub fn parse_order(&self, name: &str) -> Option<u64> {
         number(self.own(name)?)
     }
@@ -91,7 +90,7 @@ impl fmt::Display for RunId {
     }
 }
 
-/// Appends the buyer of order number `order`: each order is somebody else's.
+/// Appends the pin (buyer account) of order number `order`. Each order has a different buyer.
 pub fn push_pin(order: u64, out: &mut Vec<u8>) {
     out.push(b'b');
     push_number(order, out);
@@ -102,7 +101,8 @@ pub fn push_number(number: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// A number as [`push_number`] writes it: leading zeros would give one order two names.
+/// Parses a number as [`push_number`] writes it. Leading zeros are rejected, because they would
+/// give one order two ids.
 fn number<N: FromStr>(text: &str) -> Option<N> {
     let plain = text.bytes().all(|byte| byte.is_ascii_digit());
     let leading_zero = text.len() > 1 && text.starts_with('0');

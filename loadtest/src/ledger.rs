@@ -1,38 +1,38 @@
-//! What the client knows of every order it sent: one byte each.
+//! The client's record of every order that it sent, in one byte per order.
 //!
-//! Invariant: an acknowledgement is never forgotten. Later words about an order only add
-//! to what is known; a word that contradicts an acknowledgement is kept as a
-//! contradiction, for the audit to name.
+//! Invariant: an acknowledgement is never overwritten by a weaker result. A response that
+//! contradicts an acknowledgement is recorded as a contradiction, which the audit reports.
 
-/// What was learnt about the grab of an order.
+/// The combined result of all attempts to grab an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Grab {
-    /// It was never sent.
+    /// The grab was never sent.
     Unsent,
-    /// It was granted: the server's word.
+    /// The server acknowledged a grant.
     Granted,
     /// Every attempt was refused.
     Refused,
-    /// An attempt may have been granted: no answer, or one that says so.
+    /// An attempt may have been granted: it got no response, or its outcome was reported as
+    /// unknown.
     Unknown,
-    /// It was granted, and then told that it was not.
+    /// The server acknowledged a grant, and a later response denied it.
     Contradicted,
 }
 
-/// What was learnt about a confirm or a cancel.
+/// The combined result of all attempts to confirm, or to cancel, an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Word {
-    /// It was never asked for.
+    /// The request was never sent.
     Unasked,
-    /// It was done: the server's word.
+    /// The server acknowledged the request.
     Done,
-    /// It was refused.
+    /// The server refused the request.
     Refused,
-    /// It may have been done.
+    /// The request may have taken effect.
     Unknown,
 }
 
-/// One order: three bits for its grab, two for each of confirm and cancel.
+/// The record of one order: three bits for its grab, and two bits each for confirm and cancel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Entry(u8);
 
@@ -50,22 +50,22 @@ const CANCEL_SHIFT: u8 = 5;
 const WORD_MASK: u8 = 0b11;
 
 impl Entry {
-    /// What is known of the grab.
+    /// The result of the grab.
     pub fn grab(self) -> Grab {
         GRABS[usize::from(self.0 & GRAB_MASK)]
     }
 
-    /// What is known of the confirm.
+    /// The result of the confirm.
     pub fn confirm(self) -> Word {
         self.word(CONFIRM_SHIFT)
     }
 
-    /// What is known of the cancel.
+    /// The result of the cancel.
     pub fn cancel(self) -> Word {
         self.word(CANCEL_SHIFT)
     }
 
-    /// Adds what an attempt to grab ended with.
+    /// Merges in the result of a grab attempt.
     pub fn on_grab(&mut self, now: Grab) {
         let all = match (self.grab(), now) {
             (Grab::Contradicted, _) | (_, Grab::Contradicted) => Grab::Contradicted,
@@ -77,12 +77,12 @@ impl Entry {
         self.0 = (self.0 & !GRAB_MASK) | all as u8;
     }
 
-    /// Adds what a confirm ended with.
+    /// Merges in the result of a confirm attempt.
     pub fn on_confirm(&mut self, now: Word) {
         self.on_word(CONFIRM_SHIFT, now);
     }
 
-    /// Adds what a cancel ended with.
+    /// Merges in the result of a cancel attempt.
     pub fn on_cancel(&mut self, now: Word) {
         self.on_word(CANCEL_SHIFT, now);
     }
@@ -102,7 +102,8 @@ impl Entry {
     }
 }
 
-/// The orders of one worker: each numbers its own without asking the others.
+/// The ledger of one worker. Order numbers are striped over the workers, so they need no
+/// coordination.
 #[derive(Debug)]
 pub struct Stripe {
     worker: u64,
@@ -111,7 +112,7 @@ pub struct Stripe {
 }
 
 impl Stripe {
-    /// The orders of worker number `worker` of `workers`: it and every `workers`-th after it.
+    /// Creates the ledger for order number `worker` and every `workers`-th number after it.
     pub fn new(worker: u64, workers: u64) -> Self {
         assert!(worker < workers, "workers are numbered from 0");
         Self {
@@ -121,39 +122,39 @@ impl Stripe {
         }
     }
 
-    /// The next order's number.
+    /// Allocates the next order number.
     pub fn begin(&mut self) -> u64 {
         let number = self.entries.len() as u64 * self.workers + self.worker;
         self.entries.push(Entry::default());
         number
     }
 
-    /// How many orders were begun.
+    /// The number of orders allocated.
     pub fn begun(&self) -> u64 {
         self.entries.len() as u64
     }
 
-    /// What is known of an order of this worker.
+    /// The entry of one of this worker's orders.
     pub fn entry(&mut self, order: u64) -> &mut Entry {
         debug_assert_eq!(order % self.workers, self.worker);
         &mut self.entries[(order / self.workers) as usize]
     }
 }
 
-/// The orders of a run.
+/// The ledger of a whole run.
 #[derive(Debug)]
 pub struct Ledger {
     stripes: Vec<Stripe>,
 }
 
 impl Ledger {
-    /// All orders, from the stripes of all workers.
+    /// Combines the ledgers of all workers.
     pub fn new(mut stripes: Vec<Stripe>) -> Self {
         stripes.sort_by_key(|stripe| stripe.worker);
         Self { stripes }
     }
 
-    /// What is known of an order; an order that was never begun is unsent.
+    /// The entry of an order. An order number that was never allocated counts as unsent.
     pub fn entry(&self, order: u64) -> Entry {
         let workers = self.stripes.len() as u64;
         let stripe = &self.stripes[(order % workers) as usize];
@@ -161,7 +162,7 @@ impl Ledger {
         entry.copied().unwrap_or_default()
     }
 
-    /// Every order begun, with what is known of it.
+    /// All allocated orders with their entries.
     pub fn orders(&self) -> impl Iterator<Item = (u64, Entry)> {
         self.stripes.iter().flat_map(|stripe| {
             let numbers = (stripe.worker..).step_by(stripe.workers as usize);
@@ -169,7 +170,7 @@ impl Ledger {
         })
     }
 
-    /// One more than the greatest number begun.
+    /// An exclusive upper bound for the allocated order numbers.
     pub fn end(&self) -> u64 {
         let ends = self
             .stripes

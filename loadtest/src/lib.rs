@@ -1,16 +1,15 @@
-//! Load for qiang over HTTP, an audit of what was granted, and comparisons with
-//! what a shop would use instead.
+//! A load generator for qiang, with an audit of every order and benchmarks against Redis.
 //!
-//! Invariant: nothing here knows the inside of the product, and a figure is told only of a
-//! run whose orders were audited.
+//! Invariant: this crate uses only qiang's public interfaces, and reports results of qiang only for
+//! runs that were audited.
 //!
-//! - [`workload`] says what is asked for, [`client`] puts it on the wire, [`drive`] sends it
-//!   at a pace, [`record`] measures.
-//! - [`ledger`] keeps what the client was told of every order, [`audit`] compares that with
-//!   the server's flows and counters.
-//! - [`compare`] starts contenders and measures them in turns.
-//! - [`soak`] looks for what grows without end.
-//! - [`run`] composes a run, [`report`] prints it, [`cli`] is the command line.
+//! - [`workload`] defines the requests, [`client`] encodes them, [`drive`] schedules and sends
+//!   them, and [`record`] measures them.
+//! - [`ledger`] records the responses for every order, and [`audit`] compares them with the
+//!   server's flows and counters.
+//! - [`compare`] starts contenders and measures them alternately.
+//! - [`soak`] looks for resource leaks.
+//! - [`run`] puts a run together, [`report`] prints its results, and [`cli`] is the command line.
 
 pub mod audit;
 pub mod chance;

@@ -1,4 +1,4 @@
-//! The `qiang-load` binary: arguments in, exit code out. Everything else is in the library.
+//! The entry point of the `qiang-load` binary. All logic is in the library.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! How far a run is, on stderr: a bar with the live rate and p99 where a person watches, a
-//! line every few seconds otherwise.
+//! Shows the progress of a run on stderr. A terminal gets a bar with live throughput and p99.
+//! Otherwise a line is printed every few seconds.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
@@ -9,10 +9,10 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use crate::drive::{Limit, Watch};
 use crate::record::{Point, Seconds};
 
-/// Between lines where nobody watches a bar.
+/// The interval between progress lines when stderr is not a terminal.
 const LINE_EVERY_SECONDS: usize = 10;
 
-/// Shows one run.
+/// The progress display of one run.
 #[derive(Debug)]
 pub struct Progress {
     limit: Limit,
@@ -23,7 +23,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Progress of a run called `title`.
+    /// Creates the display for a run called `title`.
     pub fn new(title: &str, limit: Limit) -> Self {
         let bar = std::io::stderr()
             .is_terminal()
@@ -36,7 +36,7 @@ impl Progress {
         }
     }
 
-    /// Nothing is shown.
+    /// Creates a display that prints nothing.
     pub fn hidden(limit: Limit) -> Self {
         Self {
             limit,
@@ -46,7 +46,7 @@ impl Progress {
         }
     }
 
-    /// Takes the bar away.
+    /// Removes the progress bar.
     pub fn end(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
@@ -91,7 +91,7 @@ fn text(point: &Point) -> String {
 
 fn bar(title: &str, length: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{prefix} [{bar:30}] {percent:>3} % {msg}, {elapsed}")
-        .expect("the template is well formed, as a test shows");
+        .expect("the template is valid");
     let bar = ProgressBar::with_draw_target(Some(length), ProgressDrawTarget::stderr());
     bar.set_style(style);
     bar.set_prefix(title.to_owned());

@@ -1,7 +1,7 @@
-//! One run from its first look at the targets to its findings.
+//! One complete run: readiness check, setup, load and audit.
 //!
-//! Invariant: an order is sent only to promotions that this run created, and a run ends with an
-//! audit, also when it was ended early.
+//! Invariant: orders go only to promotions that this run created. Every run ends with an audit,
+//! even if it was stopped early.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,44 +17,44 @@ use crate::identity::RunId;
 use crate::sale;
 use crate::usage::{Usage, disk_written_bytes};
 
-/// What a run brought.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Its name.
+    /// The run id.
     pub run: RunId,
-    /// Orders, figures.
+    /// The ledger and the measurements.
     pub driven: Driven,
-    /// What the generator itself used while it drove: processor seconds.
+    /// The generator's CPU time during the load, in seconds.
     pub client_cpu_seconds: f64,
-    /// What the servers used meanwhile; absent where they are not watched.
+    /// The servers' resource usage during the load. `None` if they are not monitored.
     pub server: Option<Used>,
-    /// What the audit found.
+    /// The result of the audit.
     pub findings: Findings,
 }
 
-/// What the watched processes used while the workload was driven, the warm-up included.
+/// The resource usage of the monitored servers during the load, including the warm-up.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
 pub struct Used {
-    /// Processor time, in seconds.
+    /// CPU time, in seconds.
     pub cpu_seconds: f64,
-    /// Bytes written to the disk under their data, by whomever; absent
-    /// where the system does not tell.
+    /// Bytes that any process wrote to the disk that holds the servers' data. `None` if the kernel
+    /// does not report it.
     pub disk_bytes: Option<u64>,
-    /// Resident memory at the end above that at the start, in bytes.
+    /// The growth of resident memory, in bytes.
     pub resident_bytes: i64,
 }
 
-/// The servers whose costs are measured.
+/// The servers whose resource usage is measured.
 #[derive(Debug, Clone, Copy)]
 pub struct Watched<'a> {
-    /// Their processes.
+    /// Their process ids.
     pub pids: &'a [u32],
-    /// Where their data lies.
+    /// Their data directory.
     pub data: &'a Path,
 }
 
-/// Drives a plan and measures what it costs this process, in seconds of
-/// processor time, and the watched ones.
+/// Calls `drive`. Also returns this process's CPU time in seconds, and the resource usage of the
+/// monitored servers.
 ///
 /// # Errors
 /// As [`drive`].
@@ -79,11 +79,11 @@ pub fn measure(
     Ok((driven, client_cpu_seconds, used))
 }
 
-/// Checks the targets, creates the promotions, drives the plan, audits.
+/// Checks the targets, creates the promotions, runs the plan over HTTP, and audits the result.
 ///
 /// # Errors
-/// No connection, a target that is not ready, promotions that cannot be created, flows that cannot
-/// be read. Differences are not errors but findings.
+/// A target is unreachable or not ready, a promotion cannot be created, or the flows cannot be
+/// read. Differences are returned as findings, not as errors.
 pub fn run(
     runtime: &Runtime,
     targets: &[Address],
@@ -103,7 +103,7 @@ pub fn run(
     })
 }
 
-/// As [`run`], where `drive` sends the orders in a protocol of its own.
+/// Like [`run`], but the caller's `drive` sends the orders, in any protocol.
 ///
 /// # Errors
 /// As [`run`].
@@ -140,7 +140,7 @@ pub fn run_by(
     })
 }
 
-/// Answers a second.
+/// Responses per second.
 pub fn rate(answers: u64, measured: Duration) -> f64 {
     if measured.is_zero() {
         0.0

@@ -1,6 +1,6 @@
-//! Setting a run up: readiness of every node, and the run's own promotions.
+//! The setup and cleanup of a run: readiness checks, and the run's own promotions.
 //!
-//! Invariant: no order is sent before every promotion of the run is there, newly created.
+//! Invariant: all promotions of the run are newly created before the first order is sent.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use hyper::header::HeaderValue;
@@ -11,36 +11,36 @@ use crate::failure::Failure;
 use crate::identity::RunId;
 use crate::workload::Workload;
 
-/// Promotions created at a time.
+/// The number of promotions created or read concurrently.
 const CREATED_AT_ONCE: usize = 32;
 
-/// Promotions removed at a time: each has the leader look through orders.
+/// The number of promotions removed concurrently. Each removal makes the leader scan orders.
 const REMOVED_AT_ONCE: usize = 4;
 
-/// How often a step of cleaning up is repeated: a rehearsal may have just moved the leader.
+/// Retries of a cleanup step. A failover rehearsal may have just moved the leader.
 const REPEATS_MAX: u32 = 3;
 
-/// What a promotion's counters are, in units.
+/// A promotion's counters, in units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize)]
 pub struct Counters {
-    /// Offered at creation.
+    /// The quantity at creation.
     pub original: i64,
-    /// Added since.
+    /// Units added since creation.
     pub added: i64,
-    /// Still to be grabbed.
+    /// Units still available.
     pub remaining: i64,
-    /// Granted, neither paid nor given back.
+    /// Units that are granted and neither paid nor returned.
     pub held: i64,
-    /// Paid.
+    /// Units that are paid.
     pub confirmed: i64,
-    /// Ever granted.
+    /// All units ever granted.
     pub granted: i64,
-    /// Ever given back.
+    /// All units ever returned.
     pub returned: i64,
 }
 
 impl Counters {
-    /// The counters with their names in the contract.
+    /// The counters with their JSON field names.
     pub fn named(&self) -> [(&'static str, i64); 7] {
         [
             ("original", self.original),
@@ -66,10 +66,10 @@ impl Counters {
     }
 }
 
-/// Asks every target whether it is ready.
+/// Checks that every target is ready.
 ///
 /// # Errors
-/// A target cannot be reached, or is not ready; the message says which.
+/// A target is unreachable or not ready. The message names it.
 pub async fn check_ready(targets: &[Address]) -> Result<(), Failure> {
     for target in targets {
         Plain::new(target.clone()).get("/readyz").await?;
@@ -77,15 +77,15 @@ pub async fn check_ready(targets: &[Address]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The first target that is ready: a run may have outlived some of them.
+/// Returns a client for the first target that is ready. Some may have stopped during the run.
 ///
 /// # Errors
-/// None is; what the last one said.
+/// No target is ready. Returns the error of the last one.
 pub async fn first_ready(
     targets: &[Address],
     authorization: Option<&HeaderValue>,
 ) -> Result<Plain, Failure> {
-    let mut last = Failure::Usage("there is no target to ask".to_owned());
+    let mut last = Failure::Usage("no target was given".to_owned());
     for target in targets {
         let node = Plain::new(target.clone()).authorized(authorization);
         match node.get("/readyz").await {
@@ -111,10 +111,10 @@ pub async fn create(node: &Plain, run: &RunId, workload: &Workload) -> Result<()
     .await
 }
 
-/// Gives back all orders of the run's promotions, paid ones too, and deletes the promotions.
+/// Cancels all orders of the run's promotions, including paid ones, and deletes the promotions.
 ///
 /// # Errors
-/// The node failed at the same promotion several times in a row.
+/// Removing one promotion failed several times in a row.
 pub async fn clean_up(node: &Plain, run: &RunId, promotions: u32) -> Result<(), Failure> {
     let all = stream::iter(0..promotions).map(Ok);
     all.try_for_each_concurrent(REMOVED_AT_ONCE, |promotion| async move {
@@ -132,7 +132,8 @@ pub async fn clean_up(node: &Plain, run: &RunId, promotions: u32) -> Result<(), 
     .await
 }
 
-/// Gives back as many orders as one call does; whether that was all, and the promotion is deleted.
+/// Cancels as many orders as one `call-off` request can. If none remain, deletes the promotion and
+/// returns `true`.
 async fn remove_some(node: &Plain, path: &str) -> Result<bool, Failure> {
     let refund = json!({"refund": true});
     let view = node.post(&format!("{path}/call-off"), &refund).await?;
@@ -143,7 +144,7 @@ async fn remove_some(node: &Plain, path: &str) -> Result<bool, Failure> {
     node.delete(path).await.map(|_| true)
 }
 
-/// Reads the counters of the run's promotions, in their order.
+/// Reads the counters of the run's promotions, ordered by promotion number.
 ///
 /// # Errors
 /// A promotion could not be read.
@@ -159,7 +160,7 @@ pub async fn counters(
         Counters::from_view(&view).ok_or_else(|| {
             let address = node.address();
             Failure::Server(format!(
-                "{address} told a promotion without its counters: {view}"
+                "{address} returned a promotion without counters: {view}"
             ))
         })
     })

@@ -1,19 +1,19 @@
-//! What processes and disks did, as the system tells. Invariant: a figure that the system does
-//! not tell is absent, never zero.
+//! Resource usage of processes and disks, read from `/proc` and `/sys`. A value that the kernel
+//! does not report is `None`, never zero.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Bytes of a sector in the system's counts of blocks, whatever the disk's own are.
+/// The sector size in the kernel's block statistics, regardless of the disk's real sector size.
 const SECTOR_BYTES: u64 = 512;
 
-/// Bytes written since the start of the system to the disk that `path` lies on, by whomever; `None`
-/// where the file system is not on a disk of its own.
+/// Bytes that all processes have written since boot to the disk that holds `path`. `None` if the
+/// file system has no block device.
 ///
-/// A process's own count (`write_bytes` in `/proc/PID/io`) is of no use: a page that is written
-/// again counts with all of the memory it is part of, up to 2 MiB for a write of a few bytes on
-/// file systems with large folios.
+/// The per-process counter (`write_bytes` in `/proc/PID/io`) is not usable. It charges a whole
+/// folio for each rewritten page, which is up to 2 MiB for a write of a few bytes on file systems
+/// with large folios.
 pub fn disk_written_bytes(path: &Path) -> Option<u64> {
     let device = fs::metadata(path).ok()?.dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
@@ -21,27 +21,27 @@ pub fn disk_written_bytes(path: &Path) -> Option<u64> {
     sectors_written(&stat).map(|sectors| sectors * SECTOR_BYTES)
 }
 
-/// The seventh number of a block device's counts.
+/// Parses the sectors written, the seventh field of a block device's `stat` file.
 fn sectors_written(stat: &str) -> Option<u64> {
     stat.split_whitespace().nth(6)?.parse().ok()
 }
 
-/// What a process has used so far.
+/// The resource usage of a process so far.
 #[derive(Debug, Clone, Copy, PartialEq, Default, serde::Serialize)]
 pub struct Usage {
-    /// Processor time, in seconds: in user space, in the kernel, and of children that have ended.
+    /// CPU time in seconds: user, system, and that of exited children.
     pub cpu_seconds: f64,
     /// Resident memory, in bytes.
     pub resident_bytes: u64,
 }
 
 impl Usage {
-    /// This process.
+    /// The usage of this process.
     pub fn own() -> Option<Self> {
         Self::of(std::process::id())
     }
 
-    /// The process `pid`; `None` where there is no such process, or no `/proc`.
+    /// The usage of process `pid`. `None` if it does not exist or `/proc` is missing.
     pub fn of(pid: u32) -> Option<Self> {
         let home = format!("/proc/{pid}");
         let home = Path::new(&home);
@@ -53,7 +53,7 @@ impl Usage {
         })
     }
 
-    /// All of several processes.
+    /// The total usage of several processes.
     pub fn of_all(pids: &[u32]) -> Option<Self> {
         let mut all = Self::default();
         for pid in pids {
@@ -65,8 +65,8 @@ impl Usage {
     }
 }
 
-/// utime, stime, cutime, cstime: the 14th to 17th fields, counted from the name's
-/// end, since a name may hold spaces.
+/// Sums utime, stime, cutime and cstime, fields 14 to 17 of `/proc/PID/stat`. Fields are counted
+/// from the end of the process name, which may contain spaces.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let rest = &stat[stat.rfind(')')? + 1..];
     let times = rest.split_whitespace().skip(11).take(4);

@@ -1,129 +1,128 @@
-//! What the audit can find. Invariant: a difference names the order or promotion,
-//! and what either side says of it.
+//! The differences that the audit can find. Each names the order or promotion, and what the client
+//! and the server report about it.
 
 use std::fmt;
 
-/// Differences that are kept in full; further ones are counted.
+/// Maximum number of differences kept with their details. Further ones are only counted.
 const KEPT_MAX: usize = 20;
 
-/// Where the server's flows and counters do not agree with what it told
-/// the client, or with each other.
+/// A disagreement between the server's flows, its counters and its responses to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Difference {
     /// An acknowledged grant has no flow.
-    #[error("order {0} was granted to the client, and no flow says so: a loss")]
+    #[error("order {0} was granted to the client, but has no grant flow: a lost grant")]
     Lost(String),
     /// An order has two grants.
     #[error("order {order} is granted a second time by flow {cursor}: a double grant")]
     GrantedTwice {
-        /// The order.
+        /// The order id.
         order: String,
-        /// The second grant.
+        /// The cursor of the second grant.
         cursor: String,
     },
-    /// A promotion gave more than it had.
+    /// A promotion granted more units than it had.
     #[error("promotion {promotion} has {remaining} units after flow {cursor}: an oversell")]
     Oversold {
-        /// The promotion.
+        /// The promotion id.
         promotion: String,
-        /// What remains by the flows: less than nothing.
+        /// The remaining units according to the flows. Always negative.
         remaining: i64,
-        /// The flow that took too much.
+        /// The cursor of the flow that oversold.
         cursor: String,
     },
-    /// A counter is not what the flows fold to.
-    #[error("promotion {promotion}: {counter} is {told}, and its flows say {folded}")]
+    /// A counter differs from the value computed from the flows.
+    #[error("promotion {promotion}: {counter} is {told}, but its flows add up to {folded}")]
     CounterOff {
-        /// The promotion.
+        /// The promotion id.
         promotion: String,
-        /// The counter.
+        /// The counter's name.
         counter: &'static str,
-        /// What the server tells.
+        /// The value that the server reports.
         told: i64,
-        /// What the flows fold to.
+        /// The value computed by replaying the flows.
         folded: i64,
     },
-    /// An order that was refused, each time it was asked for, has a grant.
-    #[error("order {0} was refused to the client, and a flow grants it")]
+    /// A flow grants an order although every attempt was refused.
+    #[error("order {0} was refused to the client, but a flow grants it")]
     RefusedButGranted(String),
-    /// A grant of an order that nobody asked for.
-    #[error("order {order} was never sent, and flow {cursor} is about it")]
+    /// A flow refers to an order that the client never sent.
+    #[error("order {order} was never sent, but flow {cursor} refers to it")]
     Unasked {
-        /// The order.
+        /// The order id.
         order: String,
-        /// The flow.
+        /// The flow's cursor.
         cursor: String,
     },
-    /// A grant of something else than was asked for.
-    #[error("order {order} asked for {asked}, and flow {cursor} grants {granted}")]
+    /// The granted items differ from the requested items.
+    #[error("order {order} requested {asked}, but flow {cursor} grants {granted}")]
     OtherContent {
-        /// The order.
+        /// The order id.
         order: String,
-        /// What was asked for.
+        /// The requested items.
         asked: String,
-        /// What was granted.
+        /// The granted items.
         granted: String,
-        /// The flow.
+        /// The flow's cursor.
         cursor: String,
     },
-    /// The client was told both that an order is granted and that it is not.
+    /// The server granted an order, and a later response denied it.
     #[error("order {0} was granted to the client and then denied")]
     Contradicted(String),
     /// An acknowledged cancel did not happen.
-    #[error("the cancel of order {0} was acknowledged, and no flow returns it")]
+    #[error("the cancel of order {0} was acknowledged, but no flow returns it")]
     CancelLost(String),
     /// An acknowledged confirm did not happen.
-    #[error("the confirm of order {0} was acknowledged, and no flow confirms it")]
+    #[error("the confirm of order {0} was acknowledged, but no flow confirms it")]
     ConfirmLost(String),
-    /// An order was given back by nobody.
-    #[error("order {order} is returned by flow {cursor} ({reason}), and nobody cancelled it")]
+    /// An order was returned without a cancel request, and did not expire.
+    #[error("order {order} is returned by flow {cursor} ({reason}), but the client did not cancel it")]
     ReturnedUnasked {
-        /// The order.
+        /// The order id.
         order: String,
-        /// The flow.
+        /// The flow's cursor.
         cursor: String,
-        /// The reason it gives.
+        /// The reason in the flow.
         reason: String,
     },
-    /// An order was confirmed by nobody.
-    #[error("order {order} is confirmed by flow {cursor}, and nobody confirmed it")]
+    /// An order was confirmed without a confirm request.
+    #[error("order {order} is confirmed by flow {cursor}, but the client did not confirm it")]
     ConfirmedUnasked {
-        /// The order.
+        /// The order id.
         order: String,
-        /// The flow.
+        /// The flow's cursor.
         cursor: String,
     },
-    /// A flow that cannot follow those before it.
-    #[error("order {order} is {verb} by flow {cursor} though it was {state} before")]
+    /// A flow is not valid in the order's current state.
+    #[error("order {order} is {verb} by flow {cursor}, but its previous state was: {state}")]
     OutOfTurn {
-        /// The order.
+        /// The order id.
         order: String,
-        /// What the flow does.
+        /// The flow's action, such as "confirmed".
         verb: &'static str,
-        /// What the order was.
+        /// The order's state before the flow.
         state: &'static str,
-        /// The flow.
+        /// The flow's cursor.
         cursor: String,
     },
-    /// The shards do not agree about an order.
+    /// The shards disagree about an order.
     #[error("the shards do not agree about order {order}: {told}")]
     PartsDisagree {
-        /// The order.
+        /// The order id.
         order: String,
-        /// What each says.
+        /// The order's state on each shard.
         told: String,
     },
-    /// A flow is about a promotion that was not created.
-    #[error("flow {cursor} is about promotion {promotion} before its creation")]
+    /// A flow refers to a promotion that has not been created.
+    #[error("flow {cursor} refers to promotion {promotion} before its creation")]
     NoPromotion {
-        /// The promotion.
+        /// The promotion id.
         promotion: String,
-        /// The flow.
+        /// The flow's cursor.
         cursor: String,
     },
 }
 
-/// The first differences, and how many there are.
+/// The first differences found, and the total count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Differences {
     kept: Vec<Difference>,
@@ -131,7 +130,7 @@ pub struct Differences {
 }
 
 impl Differences {
-    /// Adds one.
+    /// Records a difference.
     pub fn push(&mut self, difference: Difference) {
         self.count += 1;
         if self.kept.len() < KEPT_MAX {
@@ -139,12 +138,12 @@ impl Differences {
         }
     }
 
-    /// How many there are.
+    /// The total number of differences.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// The first ones.
+    /// The first differences, with their details.
     pub fn first(&self) -> &[Difference] {
         &self.kept
     }

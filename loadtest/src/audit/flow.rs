@@ -1,5 +1,5 @@
-//! One flow as the server tells it. Invariant: only what the audit compares is read, and what it
-//! does not know it lets pass, as the contract asks of readers.
+//! One flow (change event) as the server returns it. Only the fields that the audit compares are
+//! parsed. Unknown fields are ignored, as the API requires of clients.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -17,28 +17,28 @@ pub(super) struct Flow<'a> {
     pub(super) add_quantity: Option<i64>,
     #[serde(default, borrow)]
     pub(super) items: Vec<FlowItem<'a>>,
-    /// Of a sealed order, on the shard of its first item: all of it.
+    /// All items of a sealed order. Present only on the shard of the order's first item.
     #[serde(default, borrow)]
     pub(super) order_items: Vec<FlowItem<'a>>,
-    /// Why an order was returned; why a promotion was closed.
+    /// Why an order was returned or a promotion was closed.
     pub(super) reason: Option<&'a str>,
-    /// What an order was before it was returned.
+    /// The order's state before it was returned.
     pub(super) from: Option<&'a str>,
-    /// There where a part of an order over several shards is only set aside.
+    /// Present when the flow only tentatively reserves one part of a multi-shard order.
     pub(super) cart: Option<IgnoredAny>,
 }
 
-/// Units of a promotion.
+/// A quantity of one promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub(super) struct FlowItem<'a> {
     pub(super) promotion_id: &'a str,
     pub(super) quantity: i64,
 }
 
-/// Reads a line.
+/// Parses one line of the response.
 pub(super) fn parse(line: &[u8]) -> Result<Flow<'_>, String> {
     serde_json::from_slice(line).map_err(|error| {
         let line = String::from_utf8_lossy(line);
-        format!("a flow cannot be read: {error}: {line}")
+        format!("an invalid flow: {error}: {line}")
     })
 }

@@ -1,8 +1,7 @@
-//! Folding the flows of a run, and judging the fold.
+//! Replays the flows of a run and checks the result.
 //!
-//! Invariant: nothing is taken on trust from the server: counters and the state of every
-//! order are computed here from single flows, in commit order, and every flow must be one
-//! that can follow those before it.
+//! Invariant: the audit does not trust the server. It computes all counters and order states from
+//! the individual flows, in commit order, and checks that each flow is a valid state transition.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,43 +13,43 @@ use crate::ledger::{Entry, Grab, Ledger, Word};
 use crate::sale::Counters;
 use crate::workload::Workload;
 
-/// What is known of a run on the client's side.
+/// The client's record of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Client<'a> {
-    /// The run.
+    /// The run's id.
     pub run: &'a RunId,
-    /// What its orders asked for.
+    /// Determines the items of each order.
     pub workload: &'a Workload,
-    /// What they were answered.
+    /// The responses received for each order.
     pub ledger: &'a Ledger,
 }
 
-/// An order over several shards.
+/// An order that spans several shards.
 #[derive(Debug, Default)]
 struct Cart {
-    /// What it is on each shard; few.
+    /// The order's state on each of its shards.
     parts: BTreeMap<u16, Part>,
-    /// Units set aside or held by its parts, by promotion.
+    /// Units that its parts reserve (tentatively or not), by promotion.
     units: BTreeMap<u32, i64>,
-    /// Whether its first shard has sealed it.
+    /// Whether the shard of its first item has sealed (committed) it.
     sealed: bool,
 }
 
-/// The flows of a run, folded so far.
+/// The state computed from the flows replayed so far.
 #[derive(Debug)]
 pub struct Fold<'a> {
     client: Client<'a>,
     promotions: Vec<Option<Counters>>,
-    /// Orders on one shard, by number.
+    /// Single-shard orders, indexed by order number.
     orders: Vec<Part>,
-    /// Orders on several.
+    /// Multi-shard orders, by order number.
     carts: HashMap<u64, Cart>,
     differences: Differences,
     flows: u64,
 }
 
 impl<'a> Fold<'a> {
-    /// Nothing yet.
+    /// Creates an empty replay.
     pub fn new(client: Client<'a>) -> Self {
         Self {
             client,
@@ -62,17 +61,17 @@ impl<'a> Fold<'a> {
         }
     }
 
-    /// How many flows of the run were folded.
+    /// The number of this run's flows that were replayed.
     pub fn flows(&self) -> u64 {
         self.flows
     }
 
-    /// Folds a line of `GET /v1/flows`. Lines of other runs are passed over.
+    /// Replays one line of `GET /v1/flows`. Lines of other runs are skipped.
     ///
     /// # Errors
-    /// It is not a flow.
+    /// The line is not a valid flow.
     pub fn line(&mut self, line: &[u8]) -> Result<(), String> {
-        // Cheaper than reading the line: a server may have sold for long before this run.
+        // Searching is cheaper than parsing, and the server may hold many flows of earlier sales.
         if memchr::memmem::find(line, self.client.run.as_str().as_bytes()).is_none() {
             return Ok(());
         }
@@ -118,8 +117,8 @@ impl<'a> Fold<'a> {
         }
     }
 
-    /// Folds a flow about an order of this run; one about an order that
-    /// was never sent is a difference.
+    /// Applies a flow about an order of this run. A flow about an order that was never sent is
+    /// recorded as a difference.
     fn on_order(&mut self, flow: &Flow<'_>, fold: fn(&mut Self, &Flow<'_>, u64, Entry)) {
         let number = flow.order_id.and_then(|id| self.client.run.parse_order(id));
         let Some(number) = number else {
@@ -184,7 +183,7 @@ impl<'a> Fold<'a> {
     fn on_returned(&mut self, flow: &Flow<'_>, number: u64, entry: Entry) {
         let reason = flow.reason.unwrap_or_default();
         let unasked = reason != "expired" && entry.cancel() == Word::Unasked;
-        // A part that was only set aside may be given back without anybody's wish.
+        // The server may release a tentative reservation without a cancel request.
         if unasked && flow.from != Some("tentative") {
             self.differences.push(Difference::ReturnedUnasked {
                 order: self.client.run.order(number),
@@ -210,7 +209,7 @@ impl<'a> Fold<'a> {
     }
 
     fn on_undone(&mut self, flow: &Flow<'_>, number: u64, _: Entry) {
-        // A try that was undone before it came has set nothing aside.
+        // An attempt that was aborted before it reached the shard reserved nothing.
         if flow.items.is_empty() {
             return;
         }
@@ -229,7 +228,7 @@ impl<'a> Fold<'a> {
         });
     }
 
-    /// Moves an order's part on the flow's shard, if that can follow.
+    /// Changes the order's state on the flow's shard, or records an invalid transition.
     fn step(&mut self, flow: &Flow<'_>, number: u64, verb: &'static str, to: State) {
         let part = match self.carts.get_mut(&number) {
             Some(cart) => cart.parts.entry(flow.shard).or_default(),
@@ -270,7 +269,7 @@ impl<'a> Fold<'a> {
         }
     }
 
-    /// Changes a promotion's counters; less than nothing remaining is an oversell.
+    /// Changes a promotion's counters. A negative `remaining` is recorded as an oversell.
     fn change(&mut self, id: &str, flow: &Flow<'_>, change: impl FnOnce(&mut Counters)) {
         let number = self.client.run.parse_promotion(id);
         let found = number.and_then(|number| self.promotions.get_mut(number as usize)?.as_mut());
@@ -320,8 +319,8 @@ impl<'a> Fold<'a> {
         });
     }
 
-    /// Compares what was folded with the client's side and with the counters that the server
-    /// tells, in the promotions' order.
+    /// Compares the replayed state with the client's ledger and with the counters that the server
+    /// reports. `reported` is indexed by promotion number.
     pub fn judge(&self, told: &[Counters]) -> Differences {
         let mut found = self.differences.clone();
         for (number, entry) in self.client.ledger.orders() {
@@ -363,8 +362,8 @@ impl<'a> Fold<'a> {
         }
     }
 
-    /// An order as a whole: as its only shard has it, or, over several, as any part that
-    /// got furthest once it was sealed.
+    /// The overall state of an order. For a sealed multi-shard order, this is the state of its most
+    /// advanced part.
     fn whole(&self, number: u64) -> Part {
         match self.carts.get(&number) {
             None => self.orders[number as usize],
@@ -376,7 +375,7 @@ impl<'a> Fold<'a> {
         }
     }
 
-    /// All parts of an order must have come to the same, and together be all of it.
+    /// Checks that all parts of an order have the same state and together cover all its items.
     fn judge_parts(&self, number: u64, cart: &Cart, found: &mut Differences) {
         let mut states = cart.parts.values().map(|part| part.state());
         let same = if cart.sealed {
@@ -403,7 +402,7 @@ impl<'a> Fold<'a> {
     }
 }
 
-/// Whether nothing at all was sent about an order.
+/// Whether the client sent neither a grab nor a cancel for the order.
 fn is_unsent(entry: Entry) -> bool {
     entry.grab() == Grab::Unsent && entry.cancel() == Word::Unasked
 }

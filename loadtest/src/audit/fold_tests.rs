@@ -1,5 +1,5 @@
-//! Forged flows and counters: what a broken server would tell. Each
-//! forgery must be found, and named.
+//! Feeds the audit forged flows and counters, as a faulty server would report them. The audit must
+//! detect and describe each fault.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use super::*;
 use crate::ledger::Stripe;
 use crate::workload::Name;
 
-/// A run of which the client's side and the server's side are made up.
+/// A run in which the test controls both the client's ledger and the server's flows.
 struct Story {
     run: RunId,
     workload: Workload,
@@ -17,7 +17,7 @@ struct Story {
 }
 
 impl Story {
-    /// Two promotions of `quantity`.
+    /// Creates two promotions with `quantity` units each.
     fn new(name: Name, quantity: u32) -> Self {
         let mut workload = Workload::new(name, 1);
         (workload.promotions, workload.quantity) = (2, quantity);
@@ -43,7 +43,7 @@ impl Story {
         self.flows.push(line);
     }
 
-    /// The client sends an order and hears this.
+    /// The client sends a new order and receives `result`.
     fn sends(&mut self, heard: Grab) -> u64 {
         let order = self.stripe.begin();
         self.stripe.entry(order).on_grab(heard);
@@ -64,22 +64,22 @@ impl Story {
         format!("[{text}]")
     }
 
-    /// The server's flow about an order, with its items and what else there is to say.
+    /// Adds a flow for an order, with its items and the extra JSON fields in `more`.
     fn tells(&mut self, order: u64, kind: &str, more: &str) {
         let (id, items) = (self.run.order(order), self.items(order));
         let body = format!(r#""order_id":"{id}","items":{items}{more}"#);
         self.flow(3, kind, &body);
     }
 
-    /// An order that was granted and is told so.
+    /// Adds an order that both the ledger and the flows show as granted.
     fn granted(&mut self) -> u64 {
         let order = self.sends(Grab::Granted);
         self.tells(order, "granted", "");
         order
     }
 
-    /// What is found when the server's counters are `told`, or what the flows
-    /// fold to where nothing is said.
+    /// Returns the audit's differences. The server's counters equal the replayed ones, unless
+    /// `reported` changes them.
     fn judged(self, told: impl FnOnce(&mut Vec<Counters>)) -> Vec<String> {
         let ledger = Ledger::new(vec![self.stripe]);
         let client = Client {
@@ -116,7 +116,7 @@ fn assert_found(found: &[String], expected: &[&str]) {
             .all(|(found, part)| found.contains(part));
     assert!(
         fits,
-        "{expected:?} were expected, and found were {found:#?}"
+        "expected {expected:?}, found {found:#?}"
     );
 }
 
@@ -131,7 +131,7 @@ fn a_clean_run_has_no_differences() {
     let expired = story.granted();
     story.tells(expired, "returned", r#","reason":"expired","from":"held""#);
     story.sends(Grab::Refused);
-    // Either is right of what nobody knows.
+    // An order with an unknown outcome may or may not be granted.
     story.sends(Grab::Unknown);
     let unknown = story.sends(Grab::Unknown);
     story.tells(unknown, "granted", "");
@@ -161,7 +161,7 @@ fn a_dropped_flow_is_a_loss() {
     assert_found(
         &story.found(),
         &[&format!(
-            "order {name} was granted to the client, and no flow says so"
+            "order {name} was granted to the client, but has no grant flow"
         )],
     );
 }
@@ -207,7 +207,7 @@ fn a_refused_order_must_not_be_granted() {
     story.tells(order, "granted", "");
     assert_found(
         &story.found(),
-        &["was refused to the client, and a flow grants it"],
+        &["was refused to the client, but a flow grants it"],
     );
 }
 
@@ -226,7 +226,7 @@ fn a_denied_grant_is_found() {
 fn nobody_is_granted_what_nobody_asked_for() {
     let mut story = Story::new(Name::Spread, 100);
     story.tells(77, "granted", "");
-    assert_found(&story.found(), &["-77 was never sent, and flow"]);
+    assert_found(&story.found(), &["-77 was never sent, but flow"]);
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn a_cancel_that_was_acknowledged_must_have_happened() {
     story.stripe.entry(order).on_cancel(Word::Done);
     assert_found(
         &story.found(),
-        &["was acknowledged, and no flow returns it"],
+        &["was acknowledged, but no flow returns it"],
     );
 }
 
@@ -258,7 +258,7 @@ fn a_confirm_that_was_acknowledged_must_have_happened() {
     story.stripe.entry(order).on_confirm(Word::Done);
     assert_found(
         &story.found(),
-        &["was acknowledged, and no flow confirms it"],
+        &["was acknowledged, but no flow confirms it"],
     );
 }
 
@@ -270,7 +270,7 @@ fn an_order_is_closed_only_by_its_buyer_or_by_time() {
     story.tells(two, "confirmed", r#","from":"held""#);
     assert_found(
         &story.found(),
-        &["nobody cancelled it", "nobody confirmed it"],
+        &["the client did not cancel it", "the client did not confirm it"],
     );
 }
 
@@ -311,13 +311,13 @@ fn what_is_no_flow_is_an_error() {
     assert!(
         fold.line(line.as_bytes())
             .unwrap_err()
-            .contains("cannot be read")
+            .contains("an invalid flow")
     );
-    // What others sold before is passed over unread.
+    // Flows of other runs are skipped without being parsed.
     assert_eq!(fold.line(b"no flow of this run"), Ok(()));
 }
 
-/// An order of two promotions on two shards, told by `home` and `guest`.
+/// Adds the flow of one shard for one item of a multi-shard order.
 fn cart(story: &mut Story, order: u64, shard: u16, kind: &str, item: usize, more: &str) {
     let id = story.run.order(order);
     let item = story.workload.items(order)[item];
@@ -355,7 +355,7 @@ fn a_cart_is_granted_by_its_sealing() {
     let mut story = Story::new(Name::Cart, 100);
     let order = granted_cart(&mut story, Grab::Granted);
     sealed(&mut story, order, &[1, 2]);
-    // One that was undone, tried again and refused.
+    // This order is aborted, retried twice, and finally refused.
     let order = granted_cart(&mut story, Grab::Refused);
     for _ in 0..2 {
         cart(&mut story, order, 1, "undone", 0, "");
@@ -387,7 +387,7 @@ fn a_cart_that_was_only_set_aside_is_lost() {
     let mut story = Story::new(Name::Cart, 100);
     granted_cart(&mut story, Grab::Granted);
     let found = story.found();
-    assert_found(&found, &["a loss", "shard 1 set aside, shard 2 set aside"]);
+    assert_found(&found, &["a lost grant", "shard 1 tentative, shard 2 tentative"]);
 }
 
 #[test]
@@ -395,7 +395,7 @@ fn a_cart_of_which_one_shard_knows_nothing_is_found() {
     let mut story = Story::new(Name::Cart, 100);
     let order = granted_cart(&mut story, Grab::Granted);
     sealed(&mut story, order, &[1]);
-    assert_found(&story.found(), &["shard 1 held, shard 2 set aside"]);
+    assert_found(&story.found(), &["shard 1 held, shard 2 tentative"]);
 }
 
 #[test]

@@ -1,8 +1,10 @@
-//! The audit after a run: what the client was told against the server's flows and counters.
+//! The audit after a run. It compares the responses that the client received with the server's
+//! flows and counters.
 //!
-//! Invariant: every acknowledged grant has exactly one grant among the flows, no
-//! promotion gave more than it had, and the counters are what the flows fold to;
-//! whatever is not so is found and named.
+//! It reports every violation of these rules:
+//! - Every acknowledged grant has exactly one grant flow.
+//! - No promotion is oversold.
+//! - The counters equal the result of replaying the flows.
 
 mod difference;
 mod flow;
@@ -18,35 +20,35 @@ use crate::client::Plain;
 use crate::failure::Failure;
 use crate::sale;
 
-/// Shards of a cluster, by the contract.
+/// The number of shards in a cluster, which the API fixes.
 const SHARDS: u16 = 16;
 
-/// Flows asked for at a time, by the contract at most.
+/// Flows requested per page. This is the API's maximum.
 const PAGE: usize = 10_000;
 
-/// How long differences may still go away: a request of a lost connection may be on its way, and
-/// another node may be behind.
+/// How long the audit waits for differences to disappear. A request from a lost connection may
+/// still be in flight, and the queried node may lag.
 const SETTLE_WITHIN: Duration = Duration::from_secs(15);
 
-/// Between two looks while there are differences.
+/// Pause between two checks while differences remain.
 const SETTLE_PAUSE: Duration = Duration::from_millis(200);
 
-/// What an audit found.
+/// The result of an audit.
 #[derive(Debug, Clone)]
 pub struct Findings {
-    /// Flows of the run.
+    /// The number of flows that belong to the run.
     pub flows: u64,
-    /// Differences; none in a clean run.
+    /// The differences. Empty for a clean run.
     pub differences: Differences,
-    /// How long it took.
+    /// The duration of the audit.
     pub took: Duration,
 }
 
-/// Where the reading of each shard stands.
+/// The read position in each shard's flows.
 struct Cursors([Option<String>; SHARDS as usize]);
 
 impl Cursors {
-    /// Folds everything that was not read yet.
+    /// Reads and replays all new flows.
     async fn read(&mut self, node: &Plain, fold: &mut Fold<'_>) -> Result<(), Failure> {
         for shard in 0..SHARDS {
             while self.read_page(node, shard, fold).await? {}
@@ -54,7 +56,7 @@ impl Cursors {
         Ok(())
     }
 
-    /// Folds the next page of a shard; whether there may be more.
+    /// Replays the next page of a shard. Returns whether more pages may follow.
     async fn read_page(
         &mut self,
         node: &Plain,
@@ -66,7 +68,7 @@ impl Cursors {
         let after = after.unwrap_or_default();
         let path = format!("/v1/flows?shard={shard}&limit={PAGE}{after}");
         let body = node.get(&path).await?;
-        let wrong = |what: String| Failure::Server(format!("{} told {what}", node.address()));
+        let wrong = |what: String| Failure::Server(format!("{} returned {what}", node.address()));
         let mut lines = 0;
         let mut last = None;
         for line in body
@@ -84,10 +86,10 @@ impl Cursors {
     }
 }
 
-/// Compares a run's client side with the flows and counters of `node`.
+/// Compares the client's record of a run with the flows and counters of `node`.
 ///
 /// # Errors
-/// The flows or counters could not be read. What they say is no error here, but a finding.
+/// The flows or counters could not be read. Differences are returned as findings, not as errors.
 pub async fn run(node: &Plain, client: Client<'_>) -> Result<Findings, Failure> {
     let began = Instant::now();
     let mut fold = Fold::new(client);

@@ -1,19 +1,19 @@
-//! What an order is on one shard: one byte. Invariant: it moves only
-//! along the arrows of [`Part::step`].
+//! An order's state on one shard, packed into one byte. [`OrderPart::step`] defines the valid
+//! transitions.
 
-/// The state of an order on a shard. Later states are greater.
+/// The state of an order on a shard. Later states compare greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) enum State {
-    /// Not there, or undone.
+    /// The order does not exist, or was aborted.
     #[default]
     Nothing,
-    /// Set aside for an order over several shards.
+    /// Tentatively reserved for a multi-shard order.
     Tentative,
-    /// Granted.
+    /// Granted and unpaid.
     Held,
     /// Paid.
     Confirmed,
-    /// Given back; or never to be granted, since its cancel came first.
+    /// Released, or cancelled before its grab and therefore never to be granted.
     Returned,
 }
 
@@ -21,7 +21,7 @@ impl State {
     pub(super) fn as_str(self) -> &'static str {
         match self {
             State::Nothing => "nothing",
-            State::Tentative => "set aside",
+            State::Tentative => "tentative",
             State::Held => "held",
             State::Confirmed => "confirmed",
             State::Returned => "returned",
@@ -40,7 +40,7 @@ const STATE_MASK: u8 = 0b111;
 const GRANTED: u8 = 1 << 3;
 const CONFIRMED: u8 = 1 << 4;
 
-/// An order on a shard, and what it has been.
+/// An order's current state on a shard, and whether it was ever granted or confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Part(u8);
 
@@ -59,7 +59,7 @@ impl Part {
         self.0 & CONFIRMED != 0
     }
 
-    /// Moves on; refuses what cannot follow and stays.
+    /// Changes the state. An invalid transition returns an error and changes nothing.
     pub(super) fn step(&mut self, to: State) -> Result<(), ()> {
         let may = matches!(
             (self.state(), to),

@@ -1,5 +1,5 @@
-//! `qiang-load compare`. Invariant: targets are printed beside what was reached, and
-//! never decide how the process ends.
+//! `qiang-load compare`. Performance goals are printed beside the results and never affect the exit
+//! code.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -18,32 +18,32 @@ use crate::failure::Failure;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  qiang-load compare                       everything: about an hour
-  qiang-load compare --quick               a first look: about five minutes
+  qiang-load compare                       all rows: about an hour
+  qiang-load compare --quick               shorter runs: about five minutes
   qiang-load compare --only grabs-64 --only batch --rounds 3
   qiang-load compare --qiang target/release/qiang --data-dir /mnt/disk -o json
 
-Servers are started here, on free ports, in a directory below --data-dir, one contender at a time, and stopped. Redis is
-left out where it is not installed (apt-get install redis-server).")]
+The command starts and stops the servers itself, one contender at a time, on free ports and in a subdirectory of
+--data-dir. Redis is skipped if it is not installed (apt-get install redis-server).")]
 pub(super) struct CompareArgs {
-    /// qiang's binary; unless given $QIANG_BINARY, target/release/qiang, the one
-    /// beside this program, the one in PATH
+    /// Path of the qiang binary. Default: $QIANG_BINARY, then target/release/qiang, then the
+    /// directory of qiang-load, then PATH
     #[arg(long, value_name = "PATH")]
     qiang: Option<PathBuf>,
-    /// Only this row; give it again for more
+    /// Measure only this row; may be repeated
     #[arg(long, value_name = "ROW", value_parser = row_names())]
     only: Vec<String>,
-    /// Shorter and fewer measurements
+    /// Take fewer and shorter measurements
     #[arg(long)]
     quick: bool,
-    /// Turns of each contender; 5, or 2 with --quick
+    /// Measurements per contender. Default: 5, or 2 with --quick
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: Option<u32>,
-    /// Where servers keep their data, on the disk that is to be measured;
-    /// unless given, that of temporary files, or /var/tmp where that is in memory
+    /// Directory for the servers' data, on the disk to be measured. Default: the temporary
+    /// directory, or /var/tmp if that is a tmpfs
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
-    /// How figures are printed
+    /// Output format
     #[arg(short = 'o', long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
     output: Format,
 }
@@ -71,14 +71,13 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), Failure> {
         Format::Table => print(&tables(&compared)),
         Format::Json => {
             let json =
-                serde_json::to_string(&compared).expect("all keys of a comparison are texts");
+                serde_json::to_string(&compared).expect("all keys of a comparison are strings");
             print(&json)
         }
     }
 }
 
-/// Where temporary files go, if that is a disk: on some systems it is memory, where a sync costs
-/// nothing.
+/// The temporary directory, or `/var/tmp` if that is a tmpfs, where fsync would cost nothing.
 pub(super) fn default_directory() -> PathBuf {
     const TMPFS: i128 = 0x0102_1994;
     let directory = std::env::temp_dir();
@@ -107,7 +106,7 @@ fn chosen(args: &CompareArgs) -> Vec<Row> {
     rows().into_iter().filter(chosen).collect()
 }
 
-/// The binary that was named, or the nearest one.
+/// Returns the qiang binary that the user specified, or searches the default locations.
 pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, Failure> {
     let named = named
         .cloned()
@@ -118,7 +117,7 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, Failure> {
         } else {
             let named = named.display();
             Err(Failure::Usage(format!(
-                "{named} is not a file: name qiang's binary with --qiang"
+                "{named} is not a file: pass the path of the qiang binary with --qiang"
             )))
         };
     }
@@ -130,13 +129,13 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, Failure> {
     let mut places = places.chain(beside).chain(in_path);
     places.find(|place| place.is_file()).ok_or_else(|| {
         Failure::Usage(
-            "there is no qiang here: run ./dev optimize, then give --qiang target/optimized/qiang"
+            "cannot find the qiang binary: run ./dev optimize, then pass --qiang target/optimized/qiang"
                 .to_owned(),
         )
     })
 }
 
-/// Ctrl-C and SIGTERM end the load; the servers then stop with the values that hold them.
+/// Makes Ctrl-C and SIGTERM stop the load. The servers stop when their handles are dropped.
 pub(super) fn stop_on_signals(runtime: &Runtime, stop: &Arc<AtomicBool>) -> Result<(), Failure> {
     let _entered = runtime.enter();
     let listened = (
@@ -145,7 +144,7 @@ pub(super) fn stop_on_signals(runtime: &Runtime, stop: &Arc<AtomicBool>) -> Resu
     );
     let (Ok(mut interrupt), Ok(mut terminate)) = listened else {
         return Err(Failure::Server(
-            "this machine refused to watch for signals".to_owned(),
+            "cannot install the signal handlers".to_owned(),
         ));
     };
     let stop = Arc::clone(stop);
@@ -160,7 +159,7 @@ pub(super) fn stop_on_signals(runtime: &Runtime, stop: &Arc<AtomicBool>) -> Resu
     Ok(())
 }
 
-/// Says on stderr what is measured.
+/// Shows the current measurement on stderr.
 struct Told {
     bar: Option<ProgressBar>,
     rounds: usize,
@@ -184,7 +183,7 @@ impl Listen for Told {
         let text = format!("{row}: {case}, round {round} of {}", self.rounds);
         match &self.bar {
             Some(bar) => {
-                // The measurement that begins is not done yet.
+                // Advance the bar for the previous measurement, if there was one.
                 if !bar.message().is_empty() {
                     bar.inc(1);
                 }
@@ -204,7 +203,7 @@ impl Listen for Told {
 
 fn bar(measurements: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("[{bar:30}] {pos}/{len} {msg}, {elapsed}")
-        .expect("the template is well formed, as a test shows");
+        .expect("the template is valid");
     let bar = ProgressBar::with_draw_target(Some(measurements), ProgressDrawTarget::stderr());
     bar.set_style(style);
     bar

@@ -1,7 +1,6 @@
-//! The command line: arguments in, data on stdout, everything else on stderr, an
-//! exit code of the contract out.
+//! The command line. Results go to stdout, and progress and errors go to stderr.
 //!
-//! Invariant: the exit code follows from the kind of [`Failure`] alone.
+//! Invariant: the exit code depends only on the variant of [`LoadError`].
 
 mod compare;
 mod run;
@@ -16,12 +15,12 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::failure::{self, Failure};
 
-/// The top of the command line.
+/// The top-level arguments.
 #[derive(Debug, Parser)]
 #[command(
     name = "qiang-load",
     version,
-    about = "Load for qiang, with an audit after every run, and comparisons",
+    about = "Load generator and benchmarks for qiang, with an audit of every order",
     after_help = "Example:\n  qiang demo &\n  qiang-load run spread --target 127.0.0.1:7400 --duration-s 10 --html report.html",
     arg_required_else_help = true
 )]
@@ -32,32 +31,30 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Drive a workload against running nodes, then audit what they granted
+    /// Run a workload against running nodes, then audit every order
     Run(run::RunArgs),
-    /// Measure qiang beside Redis and a bare HTTP server on this machine
+    /// Benchmark qiang against Redis and a bare HTTP server on this machine
     Compare(compare::CompareArgs),
-    /// Keep four nodes under mixed load, and fail if what they hold does not level off
+    /// Run four nodes under mixed load, and fail if their resource usage keeps growing
     Soak(soak::SoakArgs),
-    /// The bare HTTP server of `compare`, as a process of its own
+    /// Run the bare HTTP server that `compare` starts as a child process
     #[command(hide = true)]
     Answer,
 }
 
-/// How data is printed.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     Table,
     Json,
 }
 
-/// Runs the command line `arguments`, the program's name first, and
-/// says how the process should end.
+/// Runs the command line and returns the exit code. `arguments` starts with the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version go to stdout with code 0, wrong use to stderr
-            // with code 2: clap knows which.
+            // clap prints help and version to stdout (code 0), and usage errors to stderr (code 2).
             let code = u8::try_from(error.exit_code()).unwrap_or(failure::USAGE);
             return match error.print() {
                 Ok(()) => ExitCode::from(code),
@@ -81,18 +78,19 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Lets this process, and what it starts, open as many files as it may: each connection is one.
+/// Raises the open-file limit of this process and its children to the hard limit, because each
+/// connection needs a file descriptor.
 fn open_many_files() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,
         ..limit
     };
-    // If it stays as it is, a connection that finds no place says so.
+    // Ignore a failure: a connection that later exceeds the limit reports its own error.
     let _ = setrlimit(Resource::Nofile, raised);
 }
 
-/// Prints data.
+/// Prints a result to stdout.
 fn print(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{text}")?;

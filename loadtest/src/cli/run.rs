@@ -1,5 +1,5 @@
-//! `qiang-load run`. Invariant: the report is printed also when the audit found
-//! something; the exit code then says so.
+//! `qiang-load run`. The report is printed even if the audit found differences. The exit code then
+//! shows the failure.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,38 +19,38 @@ use crate::report::{Summary, page, report};
 use crate::workload::{Name, Workload};
 use crate::{run, sale};
 
-/// Grabs in one request, by the contract at most.
+/// The API's maximum number of grabs in one request.
 const BATCH_MAX: i64 = 8_192;
 
-/// Promotions in one order, by the contract.
+/// The API's maximum number of items in one order.
 const CART_ITEMS_MAX: i64 = 32;
 
-/// Units of a promotion, by the contract at most.
+/// The API's maximum quantity of a promotion.
 const QUANTITY_MAX: i64 = 1 << 31;
 
-/// Promotions of a run: each is created one by one.
+/// Maximum number of promotions in a run. Each is created by a separate request.
 const PROMOTIONS_MAX: i64 = 1_000_000;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   qiang-load run spread                                  64 connections, 10 s, closed loop
-  qiang-load run hot --connections 64 --pipeline 16      16 requests under way on each
-  qiang-load run spread --rate 20000 --html report.html  open loop: latency from when each was due
+  qiang-load run hot --connections 64 --pipeline 16      16 requests in flight per connection
+  qiang-load run spread --rate 20000 --html report.html  open loop at a fixed request rate
   qiang-load run cart --target 127.0.0.1:7400 --target 127.0.0.1:7401 --count 100000
   qiang-load run stampede --count 1000000 -o json")]
 pub(super) struct RunArgs {
-    /// What is asked for
+    /// The workload to run
     #[arg(value_enum)]
     workload: Name,
-    /// A node to ask; give it again for more, and connections take turns over them
+    /// Address of a node; repeat it to spread the connections over several nodes
     #[arg(
         long = "target",
         value_name = "ADDRESS",
         default_value = "127.0.0.1:7400"
     )]
     targets: Vec<Address>,
-    /// Token to show where nodes ask for one, an admin's, for a run creates
-    /// promotions; @FILE for the first in a file
+    /// Admin token, if the nodes require tokens (a run creates promotions); @FILE reads the first
+    /// token in a file
     #[arg(
         long,
         env = "QIANG_TOKEN",
@@ -58,53 +58,53 @@ pub(super) struct RunArgs {
         value_name = "TOKEN"
     )]
     token: Option<String>,
-    /// Connections, over all targets; 64 unless given, 8 for `batch`
+    /// Total number of connections over all targets. Default: 64, or 8 for `batch`
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=60_000))]
     connections: Option<u32>,
-    /// Requests under way on one connection, at most
+    /// Maximum number of requests in flight on one connection
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pipeline: u32,
-    /// Open loop: so many requests a second are due, whatever the answers do;
-    /// latency counts from when each was due
+    /// Open loop: schedule this many requests per second, regardless of responses. Latency is
+    /// measured from each request's scheduled time
     #[arg(long, value_name = "PER_SECOND", value_parser = parse_rate)]
     rate: Option<f64>,
-    /// How long to measure, in seconds
+    /// Duration of the measurement, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 10, conflicts_with = "count", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     duration_s: u64,
-    /// End after so many orders instead
+    /// Stop after this many orders instead of after a duration
     #[arg(long, value_name = "ORDERS", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     count: Option<u64>,
-    /// Before measuring, in seconds; these orders are audited, too
+    /// Warm-up before the measurement, in seconds; its orders are audited too
     #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=3_600))]
     warm_up_s: u64,
-    /// What all choices follow from
+    /// Seed for all random choices
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     seed: u64,
-    /// Promotions on sale; the workload's own number unless given
+    /// Number of promotions; the default depends on the workload
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=PROMOTIONS_MAX))]
     promotions: Option<u32>,
-    /// Units of each promotion; the workload's own number unless given
+    /// Units of each promotion; the default depends on the workload
     #[arg(long, value_name = "UNITS", value_parser = clap::value_parser!(u32).range(1..=QUANTITY_MAX))]
     quantity: Option<u32>,
-    /// Grabs in one request of `batch`
+    /// Grabs per request in the `batch` workload
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=BATCH_MAX))]
     batch: u32,
-    /// Promotions to an order of `cart`, 2 to 5 unless given
+    /// Items per order in the `cart` workload. Default: 2 to 5
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=CART_ITEMS_MAX))]
     items: Option<u32>,
-    /// Threads that send
+    /// Number of threads that send requests
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
     threads: u32,
-    /// How long an answer may take before its connection is given up, in milliseconds
+    /// Response timeout, in milliseconds; a connection that times out is closed and reopened
     #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     timeout_ms: u64,
-    /// How figures are printed
+    /// Output format
     #[arg(short = 'o', long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
     output: Format,
-    /// Write a page with plots to this file
+    /// Write an HTML report with plots to this file
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// After a clean audit, give all orders of this run back and delete its promotions
+    /// After a clean audit, cancel all orders of this run and delete its promotions
     #[arg(long)]
     clean_up: bool,
 }
@@ -112,7 +112,7 @@ pub(super) struct RunArgs {
 fn parse_rate(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(rate) if (0.01..=10_000_000.0).contains(&rate) => Ok(rate),
-        _ => Err("give requests a second, from 0.01 to 10000000".to_owned()),
+        _ => Err("expected requests per second, from 0.01 to 10000000".to_owned()),
     }
 }
 
@@ -130,7 +130,7 @@ pub(super) fn run(args: &RunArgs) -> Result<(), Failure> {
     if let Some(path) = &args.html {
         std::fs::write(path, page(&summary)).map_err(|error| {
             Failure::Server(format!(
-                "cannot write the page to {}: {error}",
+                "cannot write the HTML report to {}: {error}",
                 path.display()
             ))
         })?;
@@ -138,7 +138,7 @@ pub(super) fn run(args: &RunArgs) -> Result<(), Failure> {
     match args.output {
         Format::Table => print(&report(&summary))?,
         Format::Json => {
-            let json = serde_json::to_string(&summary).expect("all keys of a summary are texts");
+            let json = serde_json::to_string(&summary).expect("all keys of a summary are strings");
             print(&json)?;
         }
     }
@@ -151,7 +151,7 @@ pub(super) fn run(args: &RunArgs) -> Result<(), Failure> {
             let node = sale::first_ready(&args.targets, plan.authorization.as_ref()).await?;
             sale::clean_up(&node, &outcome.run, plan.workload.promotions).await
         })?;
-        eprintln!("cleaned up: the orders of this run are given back, its promotions deleted");
+        eprintln!("cleaned up: cancelled the orders of this run and deleted its promotions");
     }
     match summary.broken {
         Some(broken) => Err(Failure::Server(broken)),
@@ -179,7 +179,7 @@ fn plan(args: &RunArgs) -> Result<Plan, Failure> {
         connections: connections as usize,
         pipeline: args.pipeline as usize,
         pace: args.rate.map_or(Pace::Closed, |rate| Pace::Open { rate }),
-        // A thread without a connection has nothing to do.
+        // More threads than connections would be idle.
         workers: args.threads.min(connections) as usize,
         warm_up: Duration::from_secs(args.warm_up_s),
         limit: args.count.map_or(
@@ -191,7 +191,7 @@ fn plan(args: &RunArgs) -> Result<Plan, Failure> {
     })
 }
 
-/// The header that shows a token, which may be in a file.
+/// Builds the `Authorization` header from a token or from `@FILE`.
 fn authorization(token: &str) -> Result<HeaderValue, Failure> {
     let text = match token.strip_prefix('@') {
         None => token.to_owned(),
@@ -201,27 +201,27 @@ fn authorization(token: &str) -> Result<HeaderValue, Failure> {
     let mut lines = text.lines().map(str::trim);
     let token = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
     let mut value = HeaderValue::from_str(&format!("Bearer {}", token.unwrap_or_default()))
-        .map_err(|_| Failure::Usage("the token has characters that none has".to_owned()))?;
+        .map_err(|_| Failure::Usage("the token contains invalid characters".to_owned()))?;
     value.set_sensitive(true);
     Ok(value)
 }
 
-/// What the admin requests and the audit run on; the load has runtimes of its own.
+/// The runtime for admin requests and the audit. Each load worker has its own runtime.
 pub(super) fn runtime() -> Result<Runtime, Failure> {
     let built = Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build();
-    built.map_err(|error| Failure::Server(format!("this machine refused a runtime: {error}")))
+    built.map_err(|error| Failure::Server(format!("cannot create the async runtime: {error}")))
 }
 
-/// Ctrl-C ends the load; what was done until then is reported and audited.
-/// A second one ends the process.
+/// The first Ctrl-C stops the load, and the run is then audited and reported. A second Ctrl-C exits
+/// at once.
 pub(super) fn end_on_interrupt(runtime: &Runtime, stop: Arc<AtomicBool>) {
     runtime.spawn(async move {
         if tokio::signal::ctrl_c().await.is_ok() {
             stop.store(true, Ordering::Relaxed);
-            eprintln!("ending early; press Ctrl-C again to leave without an audit");
+            eprintln!("stopping early; press Ctrl-C again to exit without an audit");
         }
         if tokio::signal::ctrl_c().await.is_ok() {
             const INTERRUPTED: i32 = 130;

@@ -1,4 +1,4 @@
-//! `qiang-load soak`: its arguments.
+//! The arguments of `qiang-load soak`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use crate::soak::{SETTLING_MINUTES, Soak};
 
 #[derive(Debug, Args)]
 pub(super) struct SoakArgs {
-    /// How long; the first two minutes are not judged
+    /// Duration in minutes; the first two are excluded from the growth check
     #[arg(long, value_name = "N", default_value_t = 5)]
     #[arg(value_parser = value_parser!(u64).range(SETTLING_MINUTES + 2..=100_000))]
     minutes: u64,
-    /// Orders a second
+    /// Orders per second
     #[arg(long, value_name = "N", default_value_t = 400)]
     #[arg(value_parser = value_parser!(u64).range(10..=10_000))]
     rate: u64,
-    /// qiang's binary; unless given, the nearest one
+    /// Path of the qiang binary; by default it is searched for as in `compare`
     #[arg(long, value_name = "FILE")]
     qiang: Option<PathBuf>,
-    /// The first node's port, as with `qiang demo`; unless given, a free one
+    /// Port of the first node, as in `qiang demo`. Default: a free port
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
 }

@@ -1,5 +1,4 @@
-//! Where a node listens. Invariant: an address has a host and a port; what is wrong with one
-//! is said before anything is sent.
+//! The address of a target node. It is validated (host and port) before any request is sent.
 
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -12,22 +11,22 @@ use crate::failure::Failure;
 pub struct Address(String);
 
 impl Address {
-    /// The address as it goes into a `Host` header.
+    /// The address as sent in the `Host` header.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The socket's address.
+    /// Resolves the address.
     ///
     /// # Errors
-    /// [`Failure::Connect`]: the host's name is not known.
+    /// [`LoadError::Connect`] if the host name cannot be resolved.
     pub fn resolve(&self) -> Result<SocketAddr, Failure> {
         let found = self.0.to_socket_addrs().map(|mut found| found.next());
         match found {
             Ok(Some(address)) => Ok(address),
-            Ok(None) => Err(Failure::Connect(format!("{self}: the name has no address"))),
+            Ok(None) => Err(Failure::Connect(format!("cannot resolve {self}: the host name has no address"))),
             Err(error) => Err(Failure::Connect(format!(
-                "{self}: the name is not known: {error}"
+                "cannot resolve {self}: {error}"
             ))),
         }
     }
@@ -52,14 +51,14 @@ impl FromStr for Address {
         let bare = text.strip_prefix("http://").unwrap_or(text);
         let bare = bare.strip_suffix('/').unwrap_or(bare);
         if bare.starts_with("https://") {
-            return Err("https is not spoken by this version; give host:port".to_owned());
+            return Err("https is not supported; use host:port".to_owned());
         }
         let authority: hyper::http::uri::Authority = bare
             .parse()
             .map_err(|_| format!("{text:?} is not host:port"))?;
         if authority.port_u16().is_none() || authority.host().is_empty() {
             return Err(format!(
-                "{text:?} has no port: give host:port, such as 127.0.0.1:7400"
+                "{text:?} has no port: use host:port, such as 127.0.0.1:7400"
             ));
         }
         Ok(Self(bare.to_owned()))
@@ -84,7 +83,7 @@ mod tests {
             ":7400",
             "n:1/v1",
         ] {
-            assert!(address(wrong).is_err(), "{wrong:?} was taken");
+            assert!(address(wrong).is_err(), "{wrong:?} was accepted");
         }
     }
 

@@ -1,8 +1,8 @@
-//! What a request was answered. Invariant: an answer is two bytes and a number, and its code's name
-//! is looked up only for reports.
+//! The status and code of a response, in a compact form. A code's name is looked up only for
+//! reports.
 
-/// Codes that are counted under their own name. The most frequent come
-/// first: they are searched in order.
+/// The codes that are counted under their own name. The search is linear, so the most frequent come
+/// first.
 const NAMES: [&str; 43] = [
     "granted",
     "sold_out",
@@ -49,43 +49,43 @@ const NAMES: [&str; 43] = [
     "other",
 ];
 
-/// How many codes there are.
+/// The number of known codes.
 pub(crate) const CODES: usize = NAMES.len();
 
-/// A stable code.
+/// A result code of the API, stored as an index into the known codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Code(u8);
 
 impl Code {
     /// A grab was granted.
     pub const GRANTED: Code = Code(0);
-    /// Fewer units remain than asked for.
+    /// Fewer units remain than were requested.
     pub const SOLD_OUT: Code = Code(1);
-    /// A grab was granted before.
+    /// An idempotent replay of an earlier grant.
     pub const REPLAYED: Code = Code(2);
-    /// Anything but a grab was done.
+    /// A request other than a grab succeeded.
     pub const OK: Code = Code(3);
-    /// No answer came.
+    /// No response arrived.
     pub const NO_ANSWER: Code = Code(31);
-    /// Fewer replicas than asked for have it (Redis).
+    /// Redis only: too few replicas acknowledged the write.
     pub const NOT_REPLICATED: Code = Code(32);
-    /// Redis answered with an error.
+    /// Redis replied with an error.
     pub const REDIS_ERROR: Code = Code(41);
-    /// A code that is not in the contract.
+    /// A code that is not in the list of known codes.
     pub const OTHER: Code = Code(42);
 
-    /// The code of this name.
+    /// Looks up a code by name.
     pub fn of(name: &[u8]) -> Self {
         let at = NAMES.iter().position(|known| known.as_bytes() == name);
         at.map_or(Self::OTHER, |at| Code(at as u8))
     }
 
-    /// Its name.
+    /// The code's name.
     pub fn as_str(self) -> &'static str {
         NAMES[self.index()]
     }
 
-    /// Its place in a table of all codes.
+    /// The code's index in a table of all codes.
     pub(crate) fn index(self) -> usize {
         usize::from(self.0)
     }
@@ -96,36 +96,36 @@ impl Code {
     }
 }
 
-/// The answer to one request, or to one grab of a batch.
+/// The result of one request, or of one grab in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer {
-    /// The HTTP status, or what it would be.
+    /// The HTTP status, or its equivalent for a Redis reply.
     pub status: u16,
-    /// The code.
+    /// The result code.
     pub code: Code,
 }
 
 impl Answer {
-    /// No answer came, and none will.
+    /// The connection was lost before a response arrived.
     pub const NONE: Answer = Answer {
         status: 0,
         code: Code::NO_ANSWER,
     };
 
-    /// Whether it was done.
+    /// Whether the request succeeded.
     pub fn is_success(self) -> bool {
         (200..300).contains(&self.status)
     }
 
-    /// Whether nobody knows if it was done: no answer, `outcome_unknown`, or an error in the midst
-    /// of it. `unavailable` says that nothing was done.
+    /// Whether the request may or may not have taken effect: there was no response, or a 5xx status
+    /// such as `outcome_unknown`. The exception is `unavailable`, which guarantees no effect.
     pub fn is_unknown(self) -> bool {
         self.status == 0 || (self.status >= 500 && self.code != Code::of(b"unavailable"))
     }
 
-    /// Whether it denies that the order is known: an order that was granted before
-    /// must not be answered so. The promotion's state, its channels and its window
-    /// are looked at before the order.
+    /// Whether the response implies that the order does not exist. An order that was granted must
+    /// never get such a response. Refusals for the promotion's state, channel or rate limit are not
+    /// included, because the server checks those before it looks up the order.
     pub fn denies_the_order(self) -> bool {
         const DENIALS: [&str; 6] = [
             "sold_out",

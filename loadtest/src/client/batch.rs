@@ -1,20 +1,21 @@
-//! The answer to a batch, read in one pass.
+//! Parses the response to a batch in one pass.
 //!
-//! Invariant: as many results as grabs, each success about the grab in the same place. A general
-//! JSON reader would cost the generator more than a grab costs the server, so only members are
-//! looked for; a quote inside a text is escaped, so none of them can be found inside one.
+//! It checks that there is one result per grab, and that each success names the order at the same
+//! position in the request.
+//!
+//! A full JSON parse would cost the generator more CPU than a grab costs the server, so this only
+//! searches for field names. A field name cannot match inside a string, where quotes are escaped.
 
 use super::members::{Members, names};
 use super::{Answer, Broken};
 
-/// What stands between a success's status and the order's id.
+/// The bytes between the status and the order id in a successful result.
 const GRANT: &[u8] = b",\"order_id\":\"";
 
-/// Digits of a status.
+/// The length of an HTTP status code.
 const STATUS_DIGITS: usize = 3;
 
-/// Reads `count` results; `expected` appends the id of the order that
-/// the result of an index is about.
+/// Parses `count` results. `expected` appends the order id that the result at an index must have.
 pub(super) fn read_batch(
     body: &[u8],
     count: u32,
@@ -32,13 +33,13 @@ pub(super) fn read_batch(
         let digits = std::str::from_utf8(digits).ok();
         let status: u16 = digits
             .and_then(|digits| digits.parse().ok())
-            .ok_or_else(|| Broken("a result whose status is no number".to_owned()))?;
+            .ok_or_else(|| Broken("the status of a batch result is not a number".to_owned()))?;
         let code = if status == 200 {
             order.clear();
             expected(index, &mut order);
             if !names(rest, GRANT, &order) {
                 let order = String::from_utf8_lossy(&order);
-                return Err(Broken(format!("result {index} is not about order {order}")));
+                return Err(Broken(format!("result {index} does not name order {order}")));
             }
             members.grant(rest)
         } else {

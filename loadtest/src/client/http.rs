@@ -1,6 +1,6 @@
-//! Steps as HTTP/1.1 requests, and their answers.
+//! Encodes steps as HTTP/1.1 requests and decodes their responses.
 //!
-//! Invariant: an answer is taken for a grant only if it is about the order that was asked for.
+//! Invariant: a response counts as a grant only if it names the requested order.
 
 use std::sync::Arc;
 
@@ -12,31 +12,31 @@ use super::{Answer, Broken, Code, Protocol};
 use crate::identity::{RunId, push_number, push_pin};
 use crate::workload::{Item, Step, Workload};
 
-/// Headers of an answer, at most.
+/// Maximum number of headers in a response.
 const HEADERS_MAX: usize = 32;
 
-/// How the body of a grant begins, up to the order's id.
+/// The start of a grant's body, up to the order id.
 const GRANT: &[u8] = b"{\"order_id\":\"";
 
-/// Digits left free for a request's length: bodies are below 1 MiB.
+/// Digits reserved for a request's `content-length`. Bodies are smaller than 1 MiB.
 const LENGTH_DIGITS: usize = 7;
 
-/// HTTP/1.1 of one connection.
+/// The HTTP/1.1 encoder and decoder of one connection.
 #[derive(Debug)]
 pub struct Http {
     run: RunId,
     workload: Arc<Workload>,
-    /// The header lines of every request.
+    /// The header lines sent with every request.
     headers: Vec<u8>,
-    /// The order id an answer must name.
+    /// Buffer for the order id that a response must contain.
     order: Vec<u8>,
     members: Members,
-    /// Whether a grant must name its order.
+    /// Whether to check the order id of each grant.
     checks_names: bool,
 }
 
 impl Http {
-    /// HTTP to the node at `host`.
+    /// Creates a codec for the node at `host`.
     pub fn new(run: RunId, workload: Arc<Workload>, host: &str) -> Self {
         Self {
             run,
@@ -48,7 +48,7 @@ impl Http {
         }
     }
 
-    /// The same with this `Authorization` header, if there is one.
+    /// Adds the `Authorization` header, if one is given.
     #[must_use]
     pub fn authorized(mut self, authorization: Option<&HeaderValue>) -> Self {
         if let Some(value) = authorization {
@@ -58,15 +58,15 @@ impl Http {
         self
     }
 
-    /// The same to a server that answers everybody alike.
+    /// Disables the order id check, for a server that sends a constant response.
     #[must_use]
     pub fn to_anyone(mut self) -> Self {
         self.checks_names = false;
         self
     }
 
-    /// A request whose body `write` appends. The length's digits are left
-    /// blank in front, which HTTP allows.
+    /// Appends a POST request whose body `write` produces. The length is filled in afterwards,
+    /// padded with leading spaces, which HTTP allows.
     fn post(
         &self,
         path: impl FnOnce(&mut Vec<u8>),
@@ -132,7 +132,7 @@ impl Http {
                 if self.checks_names && !names(body, GRANT, &self.order) {
                     let (run, body) = (self.run, String::from_utf8_lossy(body));
                     return Err(Broken(format!(
-                        "order {run}-{order} was asked for, and this came: {body}"
+                        "expected a grant of order {run}-{order}, but received: {body}"
                     )));
                 }
                 self.members.grant(body)
@@ -213,7 +213,7 @@ impl Protocol for Http {
         let mut head = httparse::Response::new(&mut headers);
         let parsed = head
             .parse(input)
-            .map_err(|error| Broken(format!("the head of an answer: {error}")))?;
+            .map_err(|error| Broken(format!("cannot parse the headers: {error}")))?;
         let httparse::Status::Complete(body_at) = parsed else {
             return Ok(None);
         };
@@ -224,7 +224,7 @@ impl Protocol for Http {
             .find(|header| header.name.eq_ignore_ascii_case("content-length"))
             .and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok());
         let length: usize =
-            length.ok_or_else(|| Broken("an answer without its length".to_owned()))?;
+            length.ok_or_else(|| Broken("the content-length header is missing or invalid".to_owned()))?;
         let end = body_at + length;
         let Some(body) = input.get(body_at..end) else {
             return Ok(None);
@@ -232,12 +232,12 @@ impl Protocol for Http {
         match step {
             Step::Batch { count, .. } if status == 200 => {
                 let expected = |index: usize, out: &mut Vec<u8>| {
-                    let order = step.order(index).expect("a batch is about orders");
+                    let order = step.order(index).expect("a batch has orders");
                     self.run.push_order(order, out);
                 };
                 read_batch(body, *count, expected, &self.members, answers)?;
             }
-            // A batch refused as a whole is refused for every grab in it.
+            // If the whole batch was refused, every grab in it gets the same result.
             Step::Batch { count, .. } => {
                 let code = self.members.code(body);
                 answers.extend((0..*count).map(|_| Answer { status, code }));

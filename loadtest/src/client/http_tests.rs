@@ -130,7 +130,7 @@ fn a_grant_of_another_order_is_no_answer() {
     let body = format!("{{\"order_id\":\"{}\"}}", http.run.order(50));
     let text = answer("200 OK", &body);
     let read = http.decode(&Step::Grab { order: 5 }, text.as_bytes(), &mut Vec::new());
-    assert!(read.unwrap_err().to_string().contains("-5 was asked for"));
+    assert!(read.unwrap_err().to_string().contains("-5, but received"));
 }
 
 #[test]
@@ -154,6 +154,6 @@ fn what_is_not_http_is_no_answer() {
     let step = Step::Grab { order: 5 };
     for text in ["SSH-2.0-x\r\n", "HTTP/1.1 200 OK\r\n\r\n"] {
         let read = http.decode(&step, text.as_bytes(), &mut Vec::new());
-        assert!(read.is_err(), "{text:?} was taken");
+        assert!(read.is_err(), "{text:?} was accepted");
     }
 }

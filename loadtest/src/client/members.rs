@@ -1,13 +1,12 @@
-//! Members of answers that decide what an answer means, found without reading all of it.
+//! Finds the relevant JSON fields of a response without parsing all of it.
 //!
-//! Invariant: nothing inside a text is taken for a member, because a
-//! quote inside a text is escaped.
+//! A field name cannot match inside a string, because quotes in strings are escaped.
 
 use memchr::memmem::Finder;
 
 use super::Code;
 
-/// Where members begin; prepared once, since a search takes less time than its preparation.
+/// Searchers for the field names. They are built once, because building costs more than a search.
 #[derive(Debug)]
 pub(super) struct Members {
     code: Finder<'static>,
@@ -26,7 +25,7 @@ impl Default for Members {
 }
 
 impl Members {
-    /// The code of a problem.
+    /// The `code` field of an error response.
     pub(super) fn code(&self, problem: &[u8]) -> Code {
         let Some(at) = self.code.find(problem) else {
             return Code::OTHER;
@@ -36,7 +35,7 @@ impl Members {
         Code::of(&rest[..end])
     }
 
-    /// Whether a grant is the one that was given before.
+    /// Tells a new grant from a replayed one.
     pub(super) fn grant(&self, granted: &[u8]) -> Code {
         if self.replayed.find(granted).is_some() {
             Code::REPLAYED
@@ -46,7 +45,7 @@ impl Members {
     }
 }
 
-/// Whether `text` begins with `before`, the order's id and a quote.
+/// Whether `text` starts with `before`, followed by the order id and a quote.
 pub(super) fn names(text: &[u8], before: &[u8], order: &[u8]) -> bool {
     let rest = text.strip_prefix(before);
     let rest = rest.and_then(|rest| rest.strip_prefix(order));

@@ -1,8 +1,8 @@
-//! What goes over the wire.
+//! The wire protocols.
 //!
-//! Invariant: on the way of a request nothing is allocated: it is written into the connection's
-//! buffer, and its answer is read where it arrived. The generator shares the machine with what it
-//! measures, so its own work must be small.
+//! Invariant: sending a request allocates nothing. It is written into the connection's buffer, and
+//! the response is parsed in place. The generator shares the machine with the server that it
+//! measures, so it must use little CPU.
 
 mod address;
 mod answer;
@@ -22,16 +22,16 @@ pub use resp::{Resp, Script as RedisScript};
 
 use crate::workload::Step;
 
-/// A way to say steps and to read their answers.
+/// Encodes steps as requests and decodes their responses.
 pub trait Protocol {
-    /// Appends the request of a step.
+    /// Appends the request for a step.
     fn encode(&mut self, step: &Step, out: &mut Vec<u8>);
 
-    /// Reads the answer of a step from the beginning of `input`: pushes as many answers as the step
-    /// has and says how many bytes they took; `None` if the rest has not arrived yet.
+    /// Decodes the response to `step` from the start of `input`. Pushes one result per operation in
+    /// the step and returns the bytes consumed, or `None` if the response is incomplete.
     ///
     /// # Errors
-    /// What came is no answer to this step; the connection is of no use any more.
+    /// The input is not a valid response to this step. The connection must be closed.
     fn decode(
         &mut self,
         step: &Step,
@@ -40,7 +40,7 @@ pub trait Protocol {
     ) -> Result<Option<usize>, Broken>;
 }
 
-/// What came was no answer to what was asked.
+/// A response is malformed or does not match its request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("what came is no answer to what was asked: {0}")]
+#[error("unexpected response: {0}")]
 pub struct Broken(pub String);

@@ -1,6 +1,7 @@
-//! Ordinary requests with JSON: setting a sale up, readiness, flows, counters.
+//! A general HTTP client for requests outside the measured load: setup, readiness, flows and
+//! counters.
 //!
-//! Invariant: whatever goes wrong is a [`Failure`] of the right kind that names the node asked.
+//! Every error is a [`LoadError`] of the matching variant that names the node.
 
 use std::time::Duration;
 
@@ -16,17 +17,17 @@ use serde_json::Value;
 use super::Address;
 use crate::failure::Failure;
 
-/// How long connecting may take. A node of the same network answers in milliseconds or not at all.
+/// Connect timeout. A node on the same network accepts within milliseconds, or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long an answer may take: above what a node itself allows a request.
+/// Response timeout. It is longer than the node's own request timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long an idle connection is kept: less than a node keeps one, so
-/// that no request meets its end.
+/// Idle timeout of pooled connections. It is shorter than the node's, so that no request is sent on
+/// a connection that the node is closing.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 
-/// A client of one node.
+/// An HTTP client for one node.
 #[derive(Debug, Clone)]
 pub struct Plain {
     http: legacy::Client<HttpConnector, Full<Bytes>>,
@@ -35,7 +36,7 @@ pub struct Plain {
 }
 
 impl Plain {
-    /// A client of the node at `address`; nothing is connected yet.
+    /// Creates a client for the node at `address`. It connects on the first request.
     pub fn new(address: Address) -> Self {
         let mut connector = HttpConnector::new();
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
@@ -50,41 +51,41 @@ impl Plain {
         }
     }
 
-    /// The same with this `Authorization` header, if there is one.
+    /// Adds the `Authorization` header, if one is given.
     #[must_use]
     pub fn authorized(mut self, authorization: Option<&HeaderValue>) -> Self {
         self.authorization = authorization.cloned();
         self
     }
 
-    /// The node asked.
+    /// The node's address.
     pub fn address(&self) -> &Address {
         &self.address
     }
 
-    /// `GET`: the body of a success.
+    /// Sends a `GET` request and returns the response body.
     ///
     /// # Errors
-    /// No connection, no answer, or no success.
+    /// The connection failed, the request timed out, or the status is not 2xx.
     pub async fn get(&self, path: &str) -> Result<Bytes, Failure> {
         self.send(Method::GET, path, None).await
     }
 
-    /// `GET` of JSON.
+    /// Sends a `GET` request and parses the response as JSON.
     ///
     /// # Errors
-    /// As [`Self::get`], or what came is not JSON.
+    /// As [`Self::get`], or the body is not JSON.
     pub async fn get_json(&self, path: &str) -> Result<Value, Failure> {
         let body = self.get(path).await?;
         serde_json::from_slice(&body).map_err(|error| {
             let address = &self.address;
             Failure::Server(format!(
-                "{address} answered {path} with what is not JSON: {error}"
+                "{address} returned invalid JSON for {path}: {error}"
             ))
         })
     }
 
-    /// `POST` of JSON.
+    /// Sends a `POST` request with a JSON body.
     ///
     /// # Errors
     /// As [`Self::get`].
@@ -92,7 +93,7 @@ impl Plain {
         self.send(Method::POST, path, Some(body)).await
     }
 
-    /// `PUT` of JSON.
+    /// Sends a `PUT` request with a JSON body.
     ///
     /// # Errors
     /// As [`Self::get`].
@@ -100,7 +101,7 @@ impl Plain {
         self.send(Method::PUT, path, Some(body)).await
     }
 
-    /// `DELETE`.
+    /// Sends a `DELETE` request.
     ///
     /// # Errors
     /// As [`Self::get`].
@@ -123,14 +124,14 @@ impl Plain {
         }
         let request = request
             .body(Full::new(Bytes::from(body)))
-            .map_err(|error| Failure::Usage(format!("cannot ask for {path}: {error}")))?;
+            .map_err(|error| Failure::Usage(format!("cannot build the request for {path}: {error}")))?;
         let address = &self.address;
         let exchange = async {
             let asked = self.http.request(request).await;
             let response = asked.map_err(|error| self.unsent(path, &error))?;
             let status = response.status();
             let body = response.into_body().collect().await.map_err(|error| {
-                Failure::Server(format!("{address} broke off its answer to {path}: {error}"))
+                Failure::Server(format!("cannot read the response of {address} to {path}: {error}"))
             })?;
             Ok::<_, Failure>((status, body.to_bytes()))
         };
@@ -138,7 +139,7 @@ impl Plain {
         let (status, body) = answered.map_err(|_| {
             let seconds = ANSWER_TIMEOUT.as_secs();
             Failure::Server(format!(
-                "{address} did not answer {path} within {seconds} s"
+                "{address} did not respond to {path} within {seconds} s"
             ))
         })??;
         if status.is_success() {
@@ -146,7 +147,7 @@ impl Plain {
         } else {
             let told = String::from_utf8_lossy(&body);
             Err(Failure::Server(format!(
-                "{address} answered {path} with status {}: {told}",
+                "{address} responded to {path} with status {}: {told}",
                 status.as_u16()
             )))
         }
@@ -157,15 +158,15 @@ impl Plain {
         let cause = innermost(error);
         if error.is_connect() {
             Failure::Connect(format!(
-                "cannot connect to {address}: {cause}; is a node running there? Name another with --target"
+                "cannot connect to {address}: {cause}; is a node running there? Use --target to choose another address"
             ))
         } else {
-            Failure::Server(format!("{address} gave no answer to {path}: {cause}"))
+            Failure::Server(format!("{address} did not respond to {path}: {cause}"))
         }
     }
 }
 
-/// The first cause of an error: hyper's own messages only say where it arose.
+/// The root cause of an error. hyper's own messages only name the phase that failed.
 fn innermost(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(deeper) = cause.source() {

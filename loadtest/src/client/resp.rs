@@ -1,7 +1,7 @@
-//! Grabs as calls of a script in Redis, for `compare`.
+//! Encodes grabs as Redis script calls, for `compare`.
 //!
-//! Invariant: the opponent is asked for the same order, pin, ip and promotion as qiang would be,
-//! and where grabs are to be replicated, what too few replicas have by the end of a round shows.
+//! Invariant: Redis gets the same order id, pin, IP address and promotion as qiang would. With
+//! replication, each round of grabs ends with `WAIT`, and too few acknowledgements are reported.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,48 +10,48 @@ use super::{Answer, Broken, Code, Protocol};
 use crate::identity::{RunId, push_number, push_pin};
 use crate::workload::{Step, Workload};
 
-/// Attempts in a window, units of a pin and of an ip: as large as in qiang's promotions, so that
-/// the checks are made and never fail.
+/// The rate limit, per-pin limit and per-IP limit. As in qiang's promotions, they are so high that
+/// the checks run but never fail.
 const ATTEMPTS: u64 = 1 << 40;
 const PIN_LIMIT: u64 = 1_000;
 const IP_LIMIT: u64 = 1_000_000_000;
 
-/// Milliseconds a grab may wait for its replicas.
+/// The timeout of `WAIT`, in milliseconds.
 const WAIT_MS: u64 = 5_000;
 
-/// Which script decides.
+/// The Lua script that decides a grab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Script {
-    /// `q.lua`: four hashes.
+    /// `q.lua`, which uses four hashes.
     Whole,
-    /// `q_min.lua`: one hash, the fewest calls.
+    /// `q_min.lua`, which uses one hash and the fewest calls.
     Fewest,
 }
 
-/// Redis of one connection.
+/// The RESP encoder and decoder of one connection.
 #[derive(Debug)]
 pub struct Resp {
     run: RunId,
     workload: Arc<Workload>,
     script: Script,
     sha: String,
-    /// Replicas that are waited for at the end of a round.
+    /// The number of replicas to wait for at the end of a round.
     replicas: Option<u64>,
-    /// Grabs of a round: as many as are under way at a time.
+    /// Grabs per round, which equals the pipeline depth.
     round: usize,
-    /// Grabs of the present round that were sent, and that were answered.
+    /// The numbers of grabs sent and replies received in the current round.
     sent: usize,
     answered: usize,
-    /// The part of the next command that is being written.
+    /// Buffer for the command argument that is being built.
     part: Vec<u8>,
-    /// The callers' unix time: `q_min.lua` is told it.
+    /// The cached Unix time, which `q_min.lua` takes as an argument.
     seconds: u64,
-    /// Commands until the clock is read again.
+    /// Commands left until the cached time is refreshed.
     clock_in: u32,
 }
 
 impl Resp {
-    /// Grabs by the loaded script `sha`.
+    /// Creates a codec that calls the loaded script `sha`.
     pub fn new(
         run: RunId,
         workload: Arc<Workload>,
@@ -75,7 +75,7 @@ impl Resp {
         }
     }
 
-    /// The keys of a promotion, by the scripts' headers.
+    /// The Redis keys of a promotion, as documented in the scripts' header comments.
     pub fn keys(run: &RunId, script: Script, promotion: u32) -> Vec<String> {
         let ends: &[&str] = match script {
             Script::Whole => &["S", "P", "I", "R"],
@@ -130,7 +130,7 @@ fn push_bulk(part: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// A command for Redis, whole.
+/// Encodes a complete Redis command.
 pub(crate) fn command(parts: &[&[u8]]) -> Vec<u8> {
     let mut out = Vec::new();
     out.push(b'*');
@@ -145,7 +145,7 @@ pub(crate) fn command(parts: &[&[u8]]) -> Vec<u8> {
 impl Protocol for Resp {
     fn encode(&mut self, step: &Step, out: &mut Vec<u8>) {
         let Step::Grab { order } = *step else {
-            unreachable!("compare asks Redis for plain grabs only");
+            unreachable!("compare sends only single grabs to Redis");
         };
         let item = self.workload.items(order)[0];
         let whole = self.script == Script::Whole;
@@ -217,7 +217,8 @@ impl Protocol for Resp {
     }
 }
 
-/// An integer, or an error as `None`, at the beginning of `input`, and its length.
+/// Parses the reply at the start of `input`. Returns its integer (`None` for an error reply) and
+/// its length, or `None` if it is incomplete.
 fn reply(input: &[u8]) -> Result<Option<(Option<i64>, usize)>, Broken> {
     let Some(end) = memchr::memchr(b'\n', input) else {
         return Ok(None);
@@ -227,10 +228,10 @@ fn reply(input: &[u8]) -> Result<Option<(Option<i64>, usize)>, Broken> {
     match (line.chars().next(), line.get(1..)) {
         (Some(':'), Some(digits)) => match digits.parse() {
             Ok(number) => Ok(Some((Some(number), end + 1))),
-            Err(_) => Err(Broken(format!("a number from Redis: {line}"))),
+            Err(_) => Err(Broken(format!("invalid integer in a Redis reply: {line}"))),
         },
         (Some('-'), _) => Ok(Some((None, end + 1))),
-        _ => Err(Broken(format!("a reply from Redis: {line}"))),
+        _ => Err(Broken(format!("unsupported Redis reply: {line}"))),
     }
 }
 

@@ -1,6 +1,5 @@
-//! A bare hyper server that answers every request alike: the ceiling of what any
-//! HTTP/1.1 server on this machine and in this language reaches. Invariant: it reads
-//! each request whole and does nothing else.
+//! A bare hyper server that reads each request completely and sends a constant response. It shows
+//! the upper bound for a Rust HTTP/1.1 server on this machine.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -18,14 +17,14 @@ use tokio::runtime::Builder;
 
 use crate::failure::Failure;
 
-/// As long as the answer to a grab.
+/// The constant response body. It is as long as the response to a grab.
 const BODY: &[u8] = br#"{"order_id":"o-1234567-1234567","outcome":"granted","replayed":false,"pay_by":"2026-06-18T00:20:00.000Z","items":[{"promotion_id":"A-1234567","quantity":1,"remaining":99}]}"#;
 
-/// Serves until the process is ended; prints its address first.
+/// Prints the listen address, then serves until the process is killed.
 pub fn serve() -> Result<(), Failure> {
     let runtime = Builder::new_multi_thread().enable_all().build();
     let served = runtime.and_then(|runtime| runtime.block_on(accept()));
-    served.map_err(|error| Failure::Server(format!("the bare server cannot serve: {error}")))
+    served.map_err(|error| Failure::Server(format!("the bare HTTP server failed: {error}")))
 }
 
 async fn accept() -> std::io::Result<()> {
@@ -42,7 +41,7 @@ async fn run_connection(stream: TcpStream) {
     let connection = http1::Builder::new()
         .pipeline_flush(true)
         .serve_connection(TokioIo::new(stream), service_fn(answer));
-    // How it ends is the client's affair.
+    // Connection errors are ignored here, because the client reports them.
     drop(connection.await);
 }
 

@@ -1,8 +1,7 @@
-//! Who is compared, and one measurement of one of them.
+//! The servers that are compared, and how one measurement is taken.
 //!
-//! Invariant: every measurement begins with a server that was just started and has
-//! sold nothing, in a directory of its own; nothing of one reaches the next, and while
-//! one is measured no other runs.
+//! Invariant: every measurement uses a freshly started server with an empty data directory. No
+//! state carries over, and only one contender runs at a time.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,67 +22,67 @@ use crate::identity::RunId;
 use crate::progress::Progress;
 use crate::run::{Used, Watched, measure, run, run_by};
 
-/// Who is measured.
+/// A server setup to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Contender {
     /// qiang on one node.
     One,
     /// qiang on four nodes.
     Four {
-        /// How many of them the connections go to; the first leads all shards when it starts.
+        /// How many of the nodes get connections. The first node is the leader at startup.
         asked: usize,
     },
-    /// qiang on one node, asked by the published script.
+    /// qiang on one node, called through the published Redis script.
     OneByScript,
-    /// qiang on four nodes, of which the first is asked by the published script.
+    /// qiang on four nodes. The first is called through the published Redis script.
     FourByScript,
-    /// Redis with a script.
+    /// Redis with a Lua script.
     Redis(Settings),
     /// A bare HTTP server.
     Bare,
 }
 
-/// What all measurements share.
+/// The environment shared by all measurements.
 pub struct Ground {
-    /// qiang's binary.
+    /// The path of the qiang binary.
     pub qiang: PathBuf,
-    /// Where servers keep their data.
+    /// The parent directory of the servers' data directories.
     pub directory: PathBuf,
-    /// For admin requests and audits.
+    /// The runtime for admin requests and audits.
     pub runtime: Runtime,
-    /// Set to end early.
+    /// Set to stop early.
     pub stop: Arc<AtomicBool>,
 }
 
-/// A contender that runs.
+/// A running contender.
 pub struct Running {
     servers: Servers,
     contender: Contender,
     targets: Vec<SocketAddr>,
-    /// Where qiang is asked in Redis's protocol, if it is.
+    /// qiang's Redis address, if the load uses the Redis protocol.
     by_script: Option<SocketAddr>,
-    /// The processes that do the work.
+    /// The server processes whose resource usage is measured.
     pids: Vec<u32>,
 }
 
 /// One measurement.
 #[derive(Debug)]
 pub struct Sample {
-    /// Orders and figures.
+    /// The ledger and the measurements.
     pub driven: Driven,
-    /// What the servers used.
+    /// The servers' resource usage.
     pub server: Option<Used>,
-    /// What the generator used, in seconds of processor time.
+    /// The generator's CPU time, in seconds.
     pub client_cpu_seconds: f64,
-    /// The disk just before.
+    /// The disk's sync latency just before the measurement.
     pub disk: Disk,
 }
 
 impl Contender {
-    /// Starts it.
+    /// Starts the contender's servers.
     ///
     /// # Errors
-    /// It did not come up.
+    /// A server failed to start.
     pub fn start(self, ground: &Ground) -> Result<Running, Failure> {
         let mut servers = Servers::new(&ground.directory, Arc::clone(&ground.stop))?;
         let mut by_script = None;
@@ -120,7 +119,8 @@ impl Contender {
 }
 
 impl Running {
-    /// Drives a plan against it; the plan's targets are replaced. qiang is audited afterwards.
+    /// Runs a plan against this contender, replacing the plan's targets. qiang is audited
+    /// afterwards.
     ///
     /// # Errors
     /// The run failed, or the audit found a difference.
@@ -161,7 +161,7 @@ impl Running {
         }
         if let Some(broken) = &driven.record.broken {
             return Err(Failure::Server(format!(
-                "{:?} answered with what could not be understood: {broken}",
+                "{:?} sent an invalid response: {broken}",
                 self.contender
             )));
         }
@@ -206,10 +206,10 @@ impl Running {
         Ok((outcome.driven, outcome.client_cpu_seconds, outcome.server))
     }
 
-    /// A number that qiang's first node tells among its metrics.
+    /// Reads a metric from qiang's first node.
     ///
     /// # Errors
-    /// It cannot be asked, or has no such number.
+    /// The request failed, or the node has no such metric.
     pub fn metric(&self, ground: &Ground, name: &str) -> Result<f64, Failure> {
         let node = Plain::new(self.targets[0].into());
         let body = ground.runtime.block_on(node.get("/metrics"))?;
@@ -217,10 +217,10 @@ impl Running {
         let value = text
             .lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
-        value.ok_or_else(|| Failure::Server(format!("{} has no {name}", node.address())))
+        value.ok_or_else(|| Failure::Server(format!("{} has no metric {name}", node.address())))
     }
 
-    /// Bytes of all its files.
+    /// The total size of the contender's files, in bytes.
     pub fn stored_bytes(&self) -> u64 {
         self.servers.stored_bytes()
     }
@@ -228,7 +228,7 @@ impl Running {
 
 type Started = (Vec<SocketAddr>, Vec<u32>);
 
-/// Starts a node; also where it serves Redis clients.
+/// Starts a single node. Also returns its Redis address.
 fn start_one(servers: &mut Servers, ground: &Ground) -> Result<(Started, SocketAddr), Failure> {
     let port = free_ports(3);
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
@@ -244,10 +244,10 @@ fn start_one(servers: &mut Servers, ground: &Ground) -> Result<(Started, SocketA
     Ok(((vec![address(port)], servers.pids()), address(port + 2)))
 }
 
-/// Peer ports of a demo are this much above the public ones.
+/// The offset of a demo's peer ports from its HTTP ports.
 const PEER_PORT_OFFSET: u16 = 100;
 
-/// Starts a demo, on this port or any, with these variables for its nodes.
+/// Starts a four-node demo on `port` or on any free port, with `settings` as environment variables.
 pub fn start_four(
     servers: &mut Servers,
     ground: &Ground,
@@ -284,7 +284,7 @@ pub fn start_four(
         .collect();
     let (Some(targets), Some(pids)) = (targets, pids) else {
         return Err(Failure::Server(format!(
-            "qiang demo told of its nodes: {told}"
+            "cannot read the nodes from the output of qiang demo: {told}"
         )));
     };
     servers.also(&pids);
@@ -292,17 +292,17 @@ pub fn start_four(
     Ok((targets, pids))
 }
 
-/// Where the first node of a demo that runs serves Redis clients.
+/// The Redis address of a running demo's first node.
 fn redis_of_demo(servers: &Servers) -> Result<SocketAddr, Failure> {
     let told = super::process::json_in(servers.home()).unwrap_or_default();
     let address = told["nodes"][0]["redis"].as_str();
     let address = address.and_then(|address| address.parse().ok());
-    address.ok_or_else(|| Failure::Server(format!("qiang demo told of no Redis port: {told}")))
+    address.ok_or_else(|| Failure::Server(format!("the output of qiang demo has no Redis port: {told}")))
 }
 
 fn start_bare(servers: &mut Servers) -> Result<Started, Failure> {
     let own = std::env::current_exe().map_err(|error| {
-        Failure::Server(format!("this program's own file is not known: {error}"))
+        Failure::Server(format!("cannot find the path of qiang-load: {error}"))
     })?;
     servers.start(Command::new(own).arg("answer"))?;
     let home = servers.home().to_owned();

@@ -1,7 +1,7 @@
-//! What the disk itself does: appending 4 KiB and syncing them, to a file that grows and
-//! to one that was written before.
+//! Measures the raw disk: a 4 KiB write plus `fdatasync`, to a growing file and to a file that is
+//! overwritten in place.
 //!
-//! Invariant: the probe's files lie where the servers' data lies, so that it is the same disk.
+//! The probe files are in the servers' data directory, so that they are on the same disk.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -11,25 +11,25 @@ use std::time::{Duration, Instant};
 
 use crate::failure::Failure;
 
-/// Bytes of one write: a page, as little as a disk writes.
+/// The size of one write: one page, the smallest unit that a disk writes.
 const WRITE_BYTES: usize = 4 << 10;
 
-/// Blocks of the recycled file.
+/// The size of the recycled file, in blocks.
 const RECYCLED_BLOCKS: u64 = 256;
 
-/// How long each file is tried: short beside a measurement.
+/// How long each file is probed. This is short compared with a measurement.
 const PROBED_FOR: Duration = Duration::from_millis(150);
 
-/// Median times of one write and fdatasync, in microseconds.
+/// Median latencies of one write plus `fdatasync`, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 pub struct Disk {
-    /// To a file that grows.
+    /// When appending to a file.
     pub growing_us: u64,
-    /// To a file whose blocks were written before.
+    /// When overwriting existing blocks.
     pub recycled_us: u64,
 }
 
-/// Probes the disk below `directory`.
+/// Probes the disk that holds `directory`.
 pub fn probe(directory: &Path) -> Result<Disk, Failure> {
     probed(directory).map_err(|error| {
         let directory = directory.display();
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn a_disk_takes_some_time() {
         let disk = probe(&std::env::temp_dir()).unwrap();
-        // A file system in memory syncs within a microsecond; none takes a minute.
+        // A tmpfs syncs in under a microsecond, so only an upper bound can be asserted.
         assert!(disk.growing_us < 60_000_000 && disk.recycled_us < 60_000_000);
     }
 

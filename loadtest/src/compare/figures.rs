@@ -1,5 +1,5 @@
-//! Figures of single measurements, and what several of them come to. Invariant: a figure that was
-//! not measured is not a number, and is printed as a dash.
+//! The figures of single measurements, and their aggregation. A figure that was not measured is NaN
+//! and is printed as a dash.
 
 use serde::Serialize;
 
@@ -7,36 +7,35 @@ use super::contender::Sample;
 use super::disk::Disk;
 use crate::run::{Used, rate};
 
-/// One measurement.
+/// The figures of one measurement.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Figures {
-    /// The row's figure, in its unit.
+    /// The row's main figure, in the row's unit.
     pub value: f64,
-    /// Answers a second.
+    /// Responses per second.
     pub rate: f64,
     /// Median latency, in milliseconds.
     pub p50_ms: f64,
-    /// 99 of 100 requests took at most so long, in milliseconds.
+    /// 99th percentile latency, in milliseconds.
     pub p99_ms: f64,
-    /// The longest request, in milliseconds.
+    /// Maximum latency, in milliseconds.
     pub max_ms: f64,
-    /// Processor time of the servers for an answer, in microseconds; equally seconds for a million.
+    /// Server CPU time per response, in microseconds (equal to seconds per million responses).
     pub server_cpu_us: f64,
-    /// The same of the generator.
+    /// Generator CPU time per response, in microseconds.
     pub client_cpu_us: f64,
-    /// Bytes written to the disk for an answer, by the servers and by
-    /// whoever else used it meanwhile.
+    /// Bytes written to the disk per response. This includes writes by other processes.
     pub written_bytes: f64,
-    /// Bytes of a grab's record in qiang's log.
+    /// The size of a grab's record in qiang's log, in bytes.
     pub record_bytes: f64,
-    /// Bytes of the servers' files at the end, for an answer.
+    /// The final size of the servers' files per response, in bytes.
     pub stored_bytes: f64,
-    /// The disk just before.
+    /// The disk's sync latency just before the measurement.
     pub disk: Disk,
 }
 
 impl Figures {
-    /// The figures of a sample, with the rate as the row's.
+    /// Computes the figures of a sample, with throughput as the main figure.
     pub fn of(sample: &Sample) -> Self {
         let record = &sample.driven.record;
         let latency = record.latency();
@@ -65,19 +64,19 @@ impl Figures {
     }
 }
 
-/// The middle of several numbers, and their ends.
+/// The minimum, median and maximum of several numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Spread {
-    /// The least.
+    /// The minimum.
     pub min: f64,
-    /// The middle one; of an even number the average of the two.
+    /// The median. For an even count, the mean of the two middle values.
     pub median: f64,
-    /// The greatest.
+    /// The maximum.
     pub max: f64,
 }
 
 impl Spread {
-    /// The spread of some numbers; not a number if there are none.
+    /// Summarizes the numbers, ignoring NaN. All fields are NaN if no number remains.
     pub fn of(numbers: impl Iterator<Item = f64>) -> Self {
         let mut sorted: Vec<f64> = numbers.filter(|number| !number.is_nan()).collect();
         sorted.sort_by(f64::total_cmp);

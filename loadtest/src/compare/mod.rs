@@ -1,7 +1,7 @@
-//! Comparing qiang with what a shop would use instead, on this machine.
+//! Benchmarks qiang against the usual alternatives on this machine.
 //!
-//! Invariant: contenders take turns (A B A B …), so that a slow minute of the machine falls on all
-//! of them; a figure of qiang counts only after a clean audit of that very run.
+//! Invariant: contenders alternate (A B A B …), so that a slow period of the machine affects all of
+//! them. A result of qiang counts only if the audit of that same run is clean.
 
 mod bare;
 pub(crate) mod contender;
@@ -29,27 +29,27 @@ use crate::drive::{Limit, Pace, Plan};
 use crate::failure::Failure;
 use crate::workload::Workload;
 
-/// How long an answer may take.
+/// The response timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The counter of a node's metrics that tells the bytes of its log's entries.
+/// The metric that counts the bytes of a node's log entries.
 const RECORD_BYTES: &str = "qiang_storage_bytes_total";
 
-/// How much is measured.
+/// The number and length of the measurements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Effort {
-    /// Turns of each contender.
+    /// Measurements per contender.
     pub rounds: usize,
-    /// Before each measurement.
+    /// The warm-up before each measurement.
     pub warm_up: Duration,
-    /// Each measurement.
+    /// The duration of each measurement.
     pub measured: Duration,
-    /// Orders where a number of them is measured.
+    /// The number of orders, for rows that measure a fixed count instead of a duration.
     pub orders: u64,
 }
 
 impl Effort {
-    /// For figures that are to be told to others.
+    /// For results that will be published.
     pub const WHOLE: Effort = Effort {
         rounds: 5,
         warm_up: Duration::from_secs(2),
@@ -57,7 +57,7 @@ impl Effort {
         orders: 1_000_000,
     };
 
-    /// For a first look.
+    /// For a quick estimate.
     pub const QUICK: Effort = Effort {
         rounds: 2,
         warm_up: Duration::from_secs(1),
@@ -66,18 +66,18 @@ impl Effort {
     };
 }
 
-/// What the comparison tells while it goes on.
+/// Receives progress events from a comparison.
 pub trait Listen {
-    /// A measurement begins.
+    /// Called when a measurement starts.
     fn on_case(&mut self, row: &str, case: &str, round: usize);
-    /// Something that the reader should know.
+    /// Called with a notice for the user.
     fn on_note(&mut self, note: &str);
 }
 
-/// Compares the rows, one after the other.
+/// Measures the rows in order.
 ///
 /// # Errors
-/// A server did not come up, a run failed, an audit found a difference, or the user interrupted.
+/// A server failed to start, a run failed, an audit found a difference, or the user interrupted.
 pub fn compare(
     ground: &Ground,
     rows: Vec<Row>,
@@ -87,7 +87,7 @@ pub fn compare(
     let has_redis = redis::is_installed();
     if !has_redis && rows.iter().flat_map(|row| &row.cases).any(is_redis) {
         listen.on_note(
-            "Redis is not installed, so it is left out. To compare with it: apt-get install redis-server",
+            "Redis is not installed, so it is skipped. To compare with it: apt-get install redis-server",
         );
     }
     let mut compared = Vec::new();
@@ -136,7 +136,7 @@ fn figures(
         }
         Method::Memory => {
             let plan = by_orders(plan, effort.orders);
-            // What is of a fixed size, such as buffers and caches, is filled by then.
+            // A first run fills fixed-size buffers and caches, so that they are not counted.
             running.sample(ground, &plan)?;
             let sample = running.sample(ground, &plan)?;
             let mut figures = Figures::of(&sample);
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
     use crate::workload::Name;
 
-    /// Its scripts know plain grabs of one promotion only.
+    /// The Redis scripts support only single-item grabs.
     fn redis_can(workload: Name) -> bool {
         matches!(workload, Name::Spread | Name::Hot | Name::Stampede)
     }

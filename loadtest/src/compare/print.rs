@@ -1,5 +1,5 @@
-//! The comparison for people and for programs. Invariant: a goal is printed beside what was
-//! reached, whether it was reached or not.
+//! The results of a comparison, as tables and as JSON. Each goal is printed beside its result,
+//! whether it was met or not.
 
 use serde::Serialize;
 
@@ -7,47 +7,47 @@ use super::figures::{Figures, Spread};
 use super::rows::{Goal, Method, Row};
 use crate::report::{table, thousands};
 
-/// One contender of a row.
+/// The results of one contender in a row.
 #[derive(Debug, Clone, Serialize)]
 pub struct ComparedCase {
-    /// What it is called.
+    /// The contender's label.
     pub label: &'static str,
-    /// The row's figure.
+    /// The row's main figure over all rounds.
     pub figure: Spread,
     /// Every measurement, in order.
     pub samples: Vec<Figures>,
 }
 
-/// A goal and what became of it.
+/// A goal and its result.
 #[derive(Debug, Clone, Serialize)]
 pub struct Judged {
-    /// What was to be reached, in words.
+    /// A description of the goal.
     pub goal: String,
-    /// The target.
+    /// The target value.
     pub target: f64,
-    /// What was reached: of a ratio the median over the rounds, otherwise the median.
+    /// The measured value over all rounds. Its median is compared with the target.
     pub reached: Spread,
-    /// Whether it was reached.
+    /// Whether the goal was met.
     pub is_reached: bool,
 }
 
-/// A row that was compared.
+/// The results of one row.
 #[derive(Debug, Clone, Serialize)]
 pub struct Compared {
-    /// Its name.
+    /// The row's name.
     pub row: &'static str,
-    /// What it is.
+    /// The row's description.
     pub title: &'static str,
-    /// The unit of its figure.
+    /// The unit of the main figure.
     pub unit: &'static str,
-    /// Who ran.
+    /// The contenders that ran.
     pub cases: Vec<ComparedCase>,
-    /// The goals that could be judged.
+    /// The goals whose contenders all ran.
     pub goals: Vec<Judged>,
 }
 
 impl Compared {
-    /// A row with the measurements of each case.
+    /// Aggregates the samples of each case in a row.
     pub(super) fn new(row: &Row, samples: Vec<Vec<Figures>>) -> Self {
         let cases = row.cases.iter().zip(samples).filter_map(|(case, samples)| {
             (!samples.is_empty()).then(|| ComparedCase {
@@ -72,12 +72,12 @@ impl Compared {
     }
 }
 
-/// What became of a goal; `None` where somebody it needs did not run.
+/// Evaluates a goal. Returns `None` if a contender that it needs did not run.
 fn reached<'a>(goal: Goal, find: impl Fn(usize) -> Option<&'a ComparedCase>) -> Option<Judged> {
     match goal {
         Goal::Times { of, to, least } => {
             let (of, to) = (find(of)?, find(to)?);
-            // Neighbours in time are compared, so that a slow minute falls on both.
+            // Compare samples of the same round, so that a slow period affects both sides.
             let pairs = of.samples.iter().zip(&to.samples);
             let ratios = Spread::of(pairs.map(|(of, to)| of.value / to.value));
             Some(Judged {
@@ -115,7 +115,7 @@ fn reached<'a>(goal: Goal, find: impl Fn(usize) -> Option<&'a ComparedCase>) -> 
     }
 }
 
-/// All rows as tables.
+/// Formats all rows as tables.
 pub fn tables(compared: &[Compared]) -> String {
     let tables: Vec<String> = compared.iter().map(one).collect();
     tables.join("\n\n")
@@ -195,7 +195,7 @@ fn goal(goal: &Judged) -> Vec<String> {
     ]
 }
 
-/// A number with as many digits as say something; a dash for none.
+/// Formats a number with a precision that suits its size, and NaN as a dash.
 fn number(number: f64) -> String {
     if number.is_nan() {
         "-".to_owned()
@@ -244,7 +244,7 @@ mod tests {
         let samples = samples.map(|values| values.map(figures).to_vec()).to_vec();
         let compared = Compared::new(&row("grabs-x16"), samples);
         let ratio = &compared.goals[0];
-        // Each round five times as fast, although the machine was ten times slower in the second.
+        // The ratio is 5 in each round, although the machine was ten times slower in the second.
         assert_eq!((ratio.reached.min, ratio.reached.max), (5.0, 5.0));
         assert!(ratio.is_reached);
         let by_script = &compared.goals[1];

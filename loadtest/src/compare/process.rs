@@ -1,6 +1,7 @@
-//! Servers that a comparison starts: processes in a directory of their own, on ports of their own.
+//! The server processes that a comparison starts, with a temporary directory and free ports.
 //!
-//! Invariant: no server outlives its value, and what it said is shown when it did not come up.
+//! Invariant: dropping [`Servers`] kills the processes. If a server fails to start, the error
+//! includes its output.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -15,36 +16,35 @@ use tempfile::TempDir;
 
 use crate::failure::Failure;
 
-/// How long a server may take to come up: a cluster of four forms in seconds, on
-/// a busy machine in tens of them.
+/// Startup timeout. A four-node cluster forms in seconds, or in tens of seconds on a busy machine.
 const UP_WITHIN: Duration = Duration::from_mins(1);
 
-/// Between two looks at a server that comes up.
+/// The polling interval while waiting for a server to start or exit.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// How long processes may take to end after the one that started them was
-/// killed: the system ends them at once.
+/// How long to wait for grandchildren to exit after their parent was killed. The kernel normally
+/// ends them at once.
 const GONE_WITHIN: Duration = Duration::from_secs(5);
 
-/// Bytes of a server's output that are shown when it did not come up.
+/// How many trailing bytes of a server's output are shown if it fails to start.
 const SHOWN_BYTES: usize = 2_000;
 
-/// Servers of one contender.
+/// The server processes of one contender.
 #[derive(Debug)]
 pub struct Servers {
     children: Vec<Child>,
-    /// Processes that the children started, and that end with them.
+    /// Processes that the children started. They exit with their parents.
     others: Vec<u32>,
     home: TempDir,
     stop: std::sync::Arc<AtomicBool>,
 }
 
 impl Servers {
-    /// None yet, and a directory for them below `parent`.
+    /// Creates an empty set of servers with a temporary directory in `parent`.
     pub fn new(parent: &Path, stop: std::sync::Arc<AtomicBool>) -> Result<Self, Failure> {
         let home = TempDir::with_prefix_in("qiang-load-", parent).map_err(|error| {
             let parent = parent.display();
-            Failure::Server(format!("cannot make a directory in {parent}: {error}"))
+            Failure::Server(format!("cannot create a directory in {parent}: {error}"))
         })?;
         Ok(Self {
             children: Vec::new(),
@@ -54,20 +54,20 @@ impl Servers {
         })
     }
 
-    /// Their directory.
+    /// The servers' temporary directory.
     pub fn home(&self) -> &Path {
         self.home.path()
     }
 
-    /// Makes a directory in theirs.
+    /// Creates a subdirectory in the temporary directory.
     pub fn directory(&self, name: &str) -> Result<PathBuf, Failure> {
         let path = self.home().join(name);
         fs::create_dir_all(&path)
-            .map_err(|error| Failure::Server(format!("cannot make {}: {error}", path.display())))?;
+            .map_err(|error| Failure::Server(format!("cannot create {}: {error}", path.display())))?;
         Ok(path)
     }
 
-    /// Starts one more; its output goes to a file.
+    /// Starts a server and redirects its output to a log file.
     pub fn start(&mut self, command: &mut Command) -> Result<(), Failure> {
         let failed = |error: std::io::Error, what: &str| {
             Failure::Server(format!("cannot start {what}: {error}"))
@@ -81,9 +81,10 @@ impl Servers {
             .stdout(log)
             .stderr(errors)
             .env("NO_COLOR", "1")
-            // A Ctrl-C at the terminal is for this program alone, which then stops its servers.
+            // A separate process group keeps Ctrl-C from reaching the servers. qiang-load stops
+            // them.
             .process_group(0);
-        // What the caller set for nodes of their own must not change what is measured.
+        // The user's `QIANG_*` variables must not affect the measurement.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"QIANG_") {
                 command.env_remove(name);
@@ -94,20 +95,20 @@ impl Servers {
         Ok(())
     }
 
-    /// Processes of a child that must be gone, too, before the directory is removed.
+    /// Registers grandchildren that must exit before the directory is removed.
     pub fn also(&mut self, pids: &[u32]) {
         self.others.extend_from_slice(pids);
     }
 
-    /// The processes started here.
+    /// The pids of the direct children.
     pub fn pids(&self) -> Vec<u32> {
         self.children.iter().map(Child::id).collect()
     }
 
-    /// Looks until `up` says something.
+    /// Polls `up` until it returns a value.
     ///
     /// # Errors
-    /// A server ended, too much time passed, or the comparison was interrupted.
+    /// A server exited, the timeout passed, or the comparison was interrupted.
     pub fn wait<T>(&mut self, what: &str, mut up: impl FnMut() -> Option<T>) -> Result<T, Failure> {
         let deadline = Instant::now() + UP_WITHIN;
         loop {
@@ -121,16 +122,16 @@ impl Servers {
             let why = if self.stop.load(Ordering::Relaxed) {
                 return Err(interrupted());
             } else if ended {
-                "it ended".to_owned()
+                "the process exited".to_owned()
             } else if Instant::now() > deadline {
-                format!("nothing after {} s", UP_WITHIN.as_secs())
+                format!("not ready after {} s", UP_WITHIN.as_secs())
             } else {
                 thread::sleep(LOOK_EVERY);
                 continue;
             };
             let said = self.said();
             return Err(Failure::Server(format!(
-                "{what} did not come up: {why}. It said:\n{said}"
+                "{what} failed to start: {why}. Its output:\n{said}"
             )));
         }
     }
@@ -144,7 +145,7 @@ impl Servers {
         logs.collect::<Vec<_>>().join("\n")
     }
 
-    /// Bytes of all files below their directory.
+    /// The total size of all files in the temporary directory, in bytes.
     pub fn stored_bytes(&self) -> u64 {
         bytes_below(self.home())
     }
@@ -153,7 +154,7 @@ impl Servers {
 impl Drop for Servers {
     fn drop(&mut self) {
         for child in &mut self.children {
-            // Its data is temporary, so nothing is lost; one that has ended already is no error.
+            // The data is temporary, so killing loses nothing. The child may have exited already.
             drop(child.kill());
             drop(child.wait());
         }
@@ -164,7 +165,7 @@ impl Drop for Servers {
     }
 }
 
-/// Whether a process runs; one that has ended and that nobody has asked after does not.
+/// Whether a process is running. A zombie is not.
 fn runs(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat
@@ -174,22 +175,22 @@ fn runs(pid: u32) -> bool {
     state.is_some_and(|state| !matches!(state, 'Z' | 'X'))
 }
 
-/// The first line that the first server of this directory printed, once it is whole.
+/// The first line that the first server printed, once the line is complete.
 pub fn line_in(home: &Path) -> Option<String> {
     let text = fs::read_to_string(home.join("log-0")).ok()?;
     text.split_once('\n').map(|(line, _)| line.to_owned())
 }
 
-/// The first line with which the first server of this directory told what it is in JSON.
+/// The first JSON line that the first server printed.
 pub fn json_in(home: &Path) -> Option<serde_json::Value> {
     let text = fs::read_to_string(home.join("log-0")).ok()?;
     let line = text.lines().find(|line| line.starts_with('{'))?;
     serde_json::from_str(line).ok()
 }
 
-/// The comparison was ended by its user.
+/// The error for a comparison that the user interrupted.
 pub fn interrupted() -> Failure {
-    Failure::Server("interrupted; the servers it started were stopped".to_owned())
+    Failure::Server("interrupted; the servers were stopped".to_owned())
 }
 
 fn bytes_below(directory: &Path) -> u64 {
@@ -206,9 +207,9 @@ fn bytes_below(directory: &Path) -> u64 {
         .sum()
 }
 
-/// A port that nothing listens on just now, nor on the `count` − 1 after it.
+/// Finds `count` consecutive free ports and returns the first.
 ///
-/// They come from below the range of outgoing connections, of which a load has thousands.
+/// The ports are below the ephemeral range, of which a load test uses thousands.
 pub fn free_ports(count: u16) -> u16 {
     const FIRST: u16 = 12_000;
     const COUNT: u16 = 16_000;
@@ -251,6 +252,6 @@ mod tests {
         servers.start(&mut command).unwrap();
         let failure = servers.wait("the thing", || None::<()>).unwrap_err();
         let text = failure.to_string();
-        assert!(text.contains("the thing did not come up: it ended") && text.contains("no disk"));
+        assert!(text.contains("the thing failed to start: the process exited") && text.contains("no disk"));
     }
 }

@@ -1,8 +1,8 @@
-//! Redis as an opponent: started with the persistence asked for, its
-//! script loaded, its promotions set.
+//! Starts Redis as a contender with the requested persistence, loads its script and creates its
+//! promotions.
 //!
-//! Invariant: it is given what it needs to be fast and nothing that it would not have in a shop: no
-//! snapshots to disk beside the log, everything else as its makers set it.
+//! Redis is configured for speed, but only as a production shop would configure it: RDB snapshots
+//! are off, and other settings keep their defaults.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -15,19 +15,19 @@ use crate::failure::Failure;
 use crate::identity::RunId;
 use crate::workload::Workload;
 
-/// `q.lua`, the whole grab.
+/// `q.lua`, the complete grab.
 const WHOLE: &str = include_str!("../../peers/redis/q.lua");
 
-/// `q_min.lua`, the fewest calls.
+/// `q_min.lua`, the variant with the fewest calls.
 const FEWEST: &str = include_str!("../../peers/redis/q_min.lua");
 
-/// The published script, which qiang knows. It is called as `q.lua` is.
+/// The published script that qiang recognizes. It takes the same arguments as `q.lua`.
 const PUBLISHED: &str = include_str!("../../../docs/redis/grab.lua");
 
-/// How long a command of the set-up may take.
+/// The timeout of a setup command.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// What is written before a grab is answered.
+/// What Redis persists before it replies to a grab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Persistence {
     /// Nothing.
@@ -36,27 +36,28 @@ pub enum Persistence {
     Always,
 }
 
-/// How Redis is started.
+/// The configuration of a Redis contender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// The script that decides.
+    /// The script that decides a grab.
     pub script: RedisScript,
-    /// What is written.
+    /// The persistence mode.
     pub persistence: Persistence,
-    /// Replicas beside the master; with any, a grab waits for two of them.
+    /// The number of replicas besides the master. If there are any, a grab waits for two of them.
     pub replicas: u16,
 }
 
-/// Replicas that must have a grab: with the master three of four, as qiang's majority.
+/// Replicas that must acknowledge a grab. With the master that is three of four, like qiang's
+/// quorum.
 pub const WAITED_FOR: u64 = 2;
 
-/// Whether there is a Redis on this machine.
+/// Whether `redis-server` is installed.
 pub fn is_installed() -> bool {
     let asked = Command::new("redis-server").arg("--version").output();
     asked.is_ok_and(|output| output.status.success())
 }
 
-/// Starts Redis and waits until it and its replicas are ready; its address.
+/// Starts Redis, waits until its replicas are online, and returns the master's address.
 pub fn start(servers: &mut Servers, settings: Settings) -> Result<SocketAddr, Failure> {
     let first = free_ports(1 + settings.replicas);
     for number in 0..=settings.replicas {
@@ -71,7 +72,7 @@ pub fn start(servers: &mut Servers, settings: Settings) -> Result<SocketAddr, Fa
             .args(["--bind", "127.0.0.1", "--save", ""])
             .args(["--port", &(first + number).to_string()])
             .args(["--appendonly", appendonly, "--appendfsync", "always"])
-            // Replicas are waited for before anything is measured; sooner is no advantage.
+            // This only shortens the setup. The measurement starts after the replicas are online.
             .args(["--repl-diskless-sync-delay", "0"]);
         if number > 0 {
             command.args(["--replicaof", "127.0.0.1", &first.to_string()]);
@@ -90,7 +91,7 @@ pub fn start(servers: &mut Servers, settings: Settings) -> Result<SocketAddr, Fa
     Ok(address)
 }
 
-/// Loads the script and sets the run's promotions; the script's name for calls.
+/// Loads the script and creates the run's promotions. Returns the script's SHA-1.
 pub fn prepare(
     address: SocketAddr,
     script: RedisScript,
@@ -124,14 +125,14 @@ pub fn prepare(
     prepared.map_err(|error| Failure::Server(format!("Redis at {address}: {error}")))
 }
 
-/// Loads the published script into qiang; its name for calls.
+/// Loads the published script into qiang and returns its SHA-1.
 pub fn load_published(address: SocketAddr) -> Result<String, Failure> {
     let load = |mut setup: Setup| setup.ask(&[b"SCRIPT", b"LOAD", PUBLISHED.as_bytes()]);
     let loaded = Setup::connect(address).and_then(load);
     loaded.map_err(|error| Failure::Server(format!("qiang's Redis port {address}: {error}")))
 }
 
-/// A connection for setting up: one command, one reply.
+/// A blocking connection for setup commands, without pipelining.
 struct Setup {
     stream: TcpStream,
     input: Vec<u8>,
@@ -146,7 +147,8 @@ impl Setup {
         Ok(Self { stream, input })
     }
 
-    /// The text of a simple reply, a number or a bulk.
+    /// Sends a command and returns its reply, which must be a simple string, an integer or a bulk
+    /// string.
     fn ask(&mut self, parts: &[&[u8]]) -> std::io::Result<String> {
         self.stream.write_all(&command(parts))?;
         let line = self.line()?;

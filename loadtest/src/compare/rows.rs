@@ -1,6 +1,6 @@
-//! What is compared: the rows of the comparison, who runs in each, and what is to be reached.
+//! The rows of the comparison, with their contenders and goals.
 //!
-//! Invariant: everybody in a row is asked for the same, by the same generator, one after the other.
+//! Invariant: all contenders in a row get the same load from the same generator, one at a time.
 
 use super::contender::Contender;
 use super::figures::Figures;
@@ -8,16 +8,17 @@ use super::redis::{Persistence, Settings};
 use crate::client::RedisScript;
 use crate::workload::Name;
 
-/// What is measured of a case.
+/// What a row measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method {
-    /// Answers a second in a closed loop.
+    /// Responses per second in a closed loop.
     Rate,
-    /// p99 in milliseconds in an open loop at half of the rate that a closed loop just reached.
+    /// p99 latency in milliseconds, in an open loop at half the throughput of a preceding closed
+    /// loop.
     HalfOfSaturation,
-    /// Resident bytes an order, of a number of orders that are granted after as many others.
+    /// Resident bytes per order, measured after an equal number of warm-up orders.
     Memory,
-    /// Bytes written to the disk for a grab.
+    /// Bytes written to disk per grab.
     Written,
 }
 
@@ -33,49 +34,49 @@ impl Method {
     }
 }
 
-/// One contender at one load.
+/// One contender under one load.
 #[derive(Debug, Clone, Copy)]
 pub struct Case {
-    /// What it is called.
+    /// The label in the results.
     pub label: &'static str,
-    /// Who.
+    /// The server setup.
     pub contender: Contender,
-    /// What is asked for.
+    /// The workload.
     pub workload: Name,
-    /// Connections.
+    /// The number of connections.
     pub connections: usize,
-    /// Requests under way on each.
+    /// Requests in flight on each connection.
     pub pipeline: usize,
 }
 
-/// What is to be reached, of the case with this number.
+/// A performance goal. Cases are identified by their index in the row.
 #[derive(Debug, Clone, Copy)]
 pub enum Goal {
-    /// So many times the figure of another case.
+    /// A minimum ratio between the main figures of two cases.
     Times {
-        /// The case.
+        /// The case in the numerator.
         of: usize,
-        /// The other one.
+        /// The case in the denominator.
         to: usize,
-        /// At least.
+        /// The minimum ratio.
         least: f64,
     },
-    /// A figure of at least so much.
+    /// A minimum for the main figure.
     Least {
         /// The case.
         of: usize,
-        /// At least.
+        /// The minimum.
         least: f64,
     },
-    /// Something else at most so much.
+    /// A maximum for any figure.
     Most {
         /// The case.
         of: usize,
-        /// What, in words.
+        /// A description of the figure.
         what: &'static str,
-        /// The figure.
+        /// Extracts the figure from a measurement.
         figure: fn(&Figures) -> f64,
-        /// At most, and that in words.
+        /// Computes the maximum, which may depend on the measurement.
         most: fn(&Figures) -> f64,
     },
 }
@@ -83,15 +84,15 @@ pub enum Goal {
 /// A row of the comparison.
 #[derive(Debug, Clone)]
 pub struct Row {
-    /// Its name, for `--only`.
+    /// The name used with `--only`.
     pub name: &'static str,
-    /// What it is.
+    /// The row's description.
     pub title: &'static str,
-    /// How it is measured.
+    /// What the row measures.
     pub method: Method,
-    /// Who runs.
+    /// The contenders and their loads.
     pub cases: Vec<Case>,
-    /// What is to be reached.
+    /// The performance goals.
     pub goals: Vec<Goal>,
 }
 
@@ -130,7 +131,7 @@ fn case(label: &'static str, contender: Contender, workload: Name, connections: 
     }
 }
 
-/// One node, and what grabs are compared with.
+/// The cases of a single-node row: qiang, two Redis setups and the bare server.
 fn grabs(workload: Name, connections: usize) -> Vec<Case> {
     vec![
         case("qiang, one node", Contender::One, workload, connections),
@@ -200,7 +201,7 @@ fn one_node() -> Vec<Row> {
     ]
 }
 
-/// As clients that send the next grabs before the last are answered.
+/// The rows in which clients pipeline their requests.
 fn pipelined() -> Vec<Row> {
     let case = |label, contender| Case {
         pipeline: 16,
@@ -248,8 +249,8 @@ fn pipelined() -> Vec<Row> {
     ]
 }
 
-/// The first case is by HTTP and the third by the script; both are compared with Redis, which runs
-/// between them.
+/// Goals for case 0 (HTTP) and case 2 (the Redis script). Both are compared with Redis, which runs
+/// between them as case 1.
 fn by_both_protocols(least: f64) -> Vec<Goal> {
     Vec::from([0, 2].map(|of| Goal::Times { of, to: 1, least }))
 }
@@ -272,7 +273,7 @@ fn four_nodes() -> Vec<Row> {
                 Name::Spread,
                 connections,
             ),
-            // As Redis is: its clients know where its master is.
+            // This matches Redis, whose clients all connect to the master.
             case(
                 "qiang, four nodes, all connections to the first",
                 Contender::Four { asked: 1 },
@@ -349,7 +350,7 @@ fn costs() -> Vec<Row> {
             name: "p99",
             title: "p99 at half of saturation, open loop, 64 connections, one node",
             method: Method::HalfOfSaturation,
-            // Each at half of its own saturation.
+            // Each contender runs at half of its own maximum throughput.
             cases: grabs(Name::Spread, 64),
             goals: vec![
                 Goal::Most {

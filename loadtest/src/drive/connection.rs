@@ -1,8 +1,7 @@
-//! One connection: steps out, answers in, in order.
+//! One connection. It sends steps and reads their responses in order.
 //!
-//! Invariant: every step sent is answered once to the worker, with what came or
-//! with [`Answer::NONE`] when the connection was lost; so no order is ever left
-//! without an entry in the ledger.
+//! Invariant: every step that was sent is reported to the worker exactly once, with its response or
+//! with [`ResponseStatus::NONE`] if the connection was lost. So every order has a ledger entry.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,61 +21,62 @@ use crate::client::{Answer, Protocol};
 use crate::failure::Failure;
 use crate::workload::{Behaviour, Script, Step};
 
-/// Bytes read at a time at first; the buffer of a connection grows with its answers.
+/// The initial size of the read buffer. It grows to fit larger responses.
 const READ_BYTES: usize = 8 << 10;
 
-/// Between attempts to connect again.
+/// The pause between reconnect attempts.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long a target that is gone is waited for: longer than a node takes to start again.
+/// How long to keep reconnecting to a target. This is longer than a node takes to restart.
 const RECONNECT_WITHIN: Duration = Duration::from_mins(1);
 
-/// How long connecting may take.
+/// The connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a buyer that misses the answer waits for it to come.
+/// How long a buyer that disconnects without reading the response waits for it to arrive.
 const MISSED_WITHIN: Duration = Duration::from_secs(1);
 
-/// A step under way.
+/// A request that awaits its response.
 struct Flight {
     step: Step,
-    /// From when its latency counts.
+    /// The time from which its latency is measured.
     started: Instant,
     /// When it was sent.
     sent: Instant,
 }
 
-/// How a conversation ended.
+/// Why the exchange on a socket ended.
 enum End {
     /// There is nothing more to send.
     Over,
-    /// The workload gives the connection up.
+    /// The workload closes the connection on purpose.
     Left,
-    /// The other side, or the line, ended it; what was wrong with its last answer.
+    /// The connection failed, timed out or was closed by the server. Holds the error if a response
+    /// was invalid.
     Lost(Option<String>),
 }
 
-/// A connection of a worker.
+/// One of a worker's connections.
 pub(super) struct Connection<P> {
     worker: Rc<Worker>,
     target: SocketAddr,
     protocol: P,
     script: Script,
-    /// Told when something is due in an open loop.
+    /// Notified when a request is due in an open loop.
     wake: Rc<Notify>,
-    /// Whether the worker knows that this connection waits.
+    /// Whether this connection is in the worker's queue of idle connections.
     waits: bool,
     flights: VecDeque<Flight>,
     answers: Vec<Answer>,
     out: Vec<u8>,
-    /// Bytes of `out` that were written.
+    /// The number of bytes of `out` that have been written.
     written: usize,
     input: Vec<u8>,
-    /// Bytes of `input` that were read.
+    /// The number of valid bytes in `input`.
     filled: usize,
 }
 
-/// Connects without waiting for small packets to be gathered.
+/// Connects with `TCP_NODELAY`.
 pub(super) async fn connect(target: SocketAddr) -> Result<TcpStream, Failure> {
     let connecting = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await;
     let connected = connecting.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
@@ -102,13 +102,14 @@ impl<P: Protocol> Connection<P> {
         }
     }
 
-    /// Sends and reads until the run is over; connects again when the connection is lost.
+    /// Sends requests and reads responses until the run is over. Reconnects if the connection is
+    /// lost.
     pub(super) async fn run(mut self, mut stream: TcpStream) {
         loop {
             let end = self.converse(&mut stream).await;
             match end {
                 End::Over => return,
-                // No trace in the system's table of closed connections: there would be thousands.
+                // Close with a reset. Otherwise thousands of sockets would stay in TIME_WAIT.
                 End::Left => drop(stream.set_zero_linger()),
                 End::Lost(broken) => self.worker.on_lost(broken),
             }
@@ -121,7 +122,7 @@ impl<P: Protocol> Connection<P> {
         }
     }
 
-    /// Connects again; `None` when there is nothing more to send, or nobody there for too long.
+    /// Reconnects. Returns `None` if there is nothing left to send or the target stays unreachable.
     async fn reconnect(&self) -> Option<TcpStream> {
         let give_up_at = Instant::now() + RECONNECT_WITHIN;
         while Instant::now() < give_up_at {
@@ -180,17 +181,17 @@ impl<P: Protocol> Connection<P> {
         }
     }
 
-    /// Writes as many steps into the buffer as may start now.
+    /// Encodes as many steps into the output buffer as may start now.
     fn fill(&mut self) -> Turn {
         if self.written == self.out.len() {
             self.out.clear();
             self.written = 0;
         }
-        // One look at the clock for all: writing a request takes a fraction of a microsecond.
+        // Read the clock once, because encoding a request takes less than a microsecond.
         let now = Instant::now();
         let mut desk = self.worker.desk();
         loop {
-            // A buyer who leaves takes nobody else along more than need be.
+            // Send nothing after a buyer who will disconnect, so that few other requests are lost.
             let full = self.flights.len() >= self.worker.pipeline() || self.leaves().is_some();
             if full {
                 return Turn::Wait;
@@ -219,7 +220,7 @@ impl<P: Protocol> Connection<P> {
         }
     }
 
-    /// Writes until the buffer is empty or the socket takes no more.
+    /// Writes until the buffer is empty or the socket would block.
     fn write(&mut self, write: &WriteHalf<'_>) -> io::Result<()> {
         while self.written < self.out.len() {
             match write.try_write(&self.out[self.written..]) {
@@ -231,7 +232,7 @@ impl<P: Protocol> Connection<P> {
         Ok(())
     }
 
-    /// Reads all answers that are there.
+    /// Decodes all complete responses in the input buffer.
     fn read_answers(&mut self) -> Result<(), String> {
         let now = Instant::now();
         let mut at = 0;
@@ -251,7 +252,7 @@ impl<P: Protocol> Connection<P> {
             self.on_answers(&flight, Some(now));
         }
         if self.flights.is_empty() && at < self.filled {
-            return Err("an answer that nobody asked for".to_owned());
+            return Err("received a response without a request".to_owned());
         }
         self.input.copy_within(at..self.filled, 0);
         self.filled -= at;
@@ -261,8 +262,8 @@ impl<P: Protocol> Connection<P> {
         Ok(())
     }
 
-    /// Tells the worker and the script what a step was answered;
-    /// `None` for a step that will not be.
+    /// Reports a step's results to the worker and the step generator. `now` is `None` if no
+    /// response arrived.
     fn on_answers(&mut self, flight: &Flight, now: Option<Instant>) {
         let ending = self
             .worker
@@ -270,7 +271,7 @@ impl<P: Protocol> Connection<P> {
         self.script.on_end(&flight.step, ending);
     }
 
-    /// The behaviour of the buyer in flight that is about to leave.
+    /// The behaviour of the last buyer in flight, if that buyer will disconnect.
     fn leaves(&self) -> Option<Behaviour> {
         let Step::Grab { order } = self.flights.back()?.step else {
             return None;
@@ -292,7 +293,7 @@ impl<P: Protocol> Connection<P> {
         }
     }
 
-    /// What is under way on a lost connection will not be answered.
+    /// Reports all requests in flight on a lost connection as having no response.
     fn give_up(&mut self) {
         while let Some(flight) = self.flights.pop_front() {
             self.answers.clear();

@@ -1,7 +1,7 @@
-//! Driving a workload: workers with their connections, from one start to one end.
+//! Runs a workload on worker threads, each with its own connections.
 //!
-//! Invariant: the clock starts when every connection is there, so
-//! that connecting is never measured.
+//! Invariant: the clock starts after all connections are established, so connecting is never
+//! measured.
 
 mod connection;
 mod pace;
@@ -33,34 +33,35 @@ use crate::ledger::{Ledger, Stripe};
 use crate::record::{Record, Recorder, Second, Seconds, Window};
 use crate::workload::{Orders, Script, Workload};
 
-/// How often whoever watches is told.
+/// The interval between progress updates.
 const TOLD_EVERY: Duration = Duration::from_millis(100);
 
-/// From the last connection to the first request: every worker must have heard of it.
+/// The delay between the last connection and the first request, so that every worker learns the
+/// start time first.
 const LEAD: Duration = Duration::from_millis(20);
 
-/// How a workload is driven.
+/// The parameters of a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// What is asked for.
+    /// The workload.
     pub workload: Arc<Workload>,
-    /// Where; connections take turns over them.
+    /// The target addresses. Connections are assigned to them round-robin.
     pub targets: Vec<SocketAddr>,
-    /// The value of the `Authorization` header, where the targets ask for a token.
+    /// The value of the `Authorization` header, if the targets require a token.
     pub authorization: Option<HeaderValue>,
-    /// Connections, over all targets and workers.
+    /// The total number of connections over all targets and workers.
     pub connections: usize,
-    /// Requests under way on one connection, at most.
+    /// The maximum number of requests in flight on one connection.
     pub pipeline: usize,
-    /// How requests follow each other.
+    /// Closed or open loop.
     pub pace: Pace,
-    /// Threads that send.
+    /// The number of worker threads.
     pub workers: usize,
-    /// Before anything is measured.
+    /// The warm-up before the measurement.
     pub warm_up: Duration,
-    /// When it ends.
+    /// When the run ends.
     pub limit: Limit,
-    /// How long an answer may take before its connection is given up.
+    /// The response timeout. A connection that times out is closed and reopened.
     pub timeout: Duration,
     /// Set to end the run early.
     pub stop: Arc<AtomicBool>,
@@ -69,44 +70,45 @@ pub struct Plan {
 /// When a run ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Limit {
-    /// After this time, the warm-up not counted.
+    /// After this duration, excluding the warm-up.
     Duration(Duration),
     /// After this many orders.
     Orders(u64),
 }
 
-/// What a run brought.
+/// The result of running a workload.
 #[derive(Debug)]
 pub struct Driven {
-    /// What is known of every order.
+    /// The client's record of every order.
     pub ledger: Ledger,
-    /// The figures.
+    /// The measurements of the whole run.
     pub record: Record,
-    /// The same by the second.
+    /// The measurements per second.
     pub seconds: Seconds,
     /// The length of the measured window.
     pub measured: Duration,
 }
 
-/// What the caller learns while a run goes on.
+/// Receives progress updates during a run.
 pub trait Watch {
-    /// The measured window begins at `from`.
+    /// Called with the time at which the measured window starts.
     fn on_start(&mut self, from: Instant);
-    /// So far this was measured.
+    /// Called periodically with the measurements so far.
     fn on_seconds(&mut self, seconds: &Seconds);
 }
 
-/// Drives the plan; `protocol` makes what speaks to a target.
+/// Runs the plan. `protocol` creates the codec for each connection to a target.
 ///
 /// # Errors
-/// No connection at the start, or this machine refused a thread or a timer.
+/// An initial connection failed, or a runtime or timer could not be created.
 pub fn drive<P: Protocol + 'static>(
     plan: &Plan,
     protocol: &(impl Fn(SocketAddr) -> P + Sync),
     watch: &mut impl Watch,
 ) -> Result<Driven, Failure> {
     let start = OnceLock::new();
-    // The workers and this thread: once when all are connected, once when the start is known.
+    // The workers and this thread meet twice: when all are connected, and when the start time is
+    // set.
     let barrier = Barrier::new(plan.workers + 1);
     let (past, seconds) = channel();
     thread::scope(|scope| {
@@ -122,7 +124,7 @@ pub fn drive<P: Protocol + 'static>(
             let run = move || share.run(protocol);
             let named = thread::Builder::new().name(format!("load-{number}"));
             let handle = named.spawn_scoped(scope, run);
-            workers.push(handle.expect("this machine allows a few threads more"));
+            workers.push(handle.expect("a worker thread can be spawned"));
         }
         drop(past);
         barrier.wait();
@@ -153,8 +155,8 @@ pub fn drive<P: Protocol + 'static>(
         let record = record.expect("there is a worker");
         let answered = record.last.unwrap_or(from) - from;
         let measured = match plan.limit {
-            // Shorter only if it was ended early, and longer if what was due was answered later.
-            // Time without answers counts, too.
+            // The window is shorter if the run was stopped early, and longer if scheduled requests
+            // got late responses. Time without responses counts too.
             Limit::Duration(duration) => duration.min(from.elapsed()).max(answered),
             Limit::Orders(_) => answered,
         };
@@ -167,7 +169,7 @@ pub fn drive<P: Protocol + 'static>(
     })
 }
 
-/// What one worker is given.
+/// The inputs of one worker thread.
 struct Share<'a> {
     plan: &'a Plan,
     number: usize,
@@ -184,7 +186,7 @@ impl Share<'_> {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
             Failure::Server(format!(
-                "this machine refused a worker its runtime: {error}"
+                "cannot create a worker's async runtime: {error}"
             ))
         });
         let local = LocalSet::new();
@@ -192,7 +194,8 @@ impl Share<'_> {
             let streams = local.block_on(&runtime, self.connect_all())?;
             Ok((runtime, streams))
         });
-        // Whoever could not connect still meets the others, or they would wait for ever.
+        // A worker that failed to connect must still pass the barriers, or the others would block
+        // for ever.
         self.barrier.wait();
         self.barrier.wait();
         let (runtime, streams) = streams?;
@@ -261,7 +264,7 @@ impl Share<'_> {
         if let Some(clock) = clock {
             clock.abort();
             if let Ok(Err(error)) = clock.await {
-                let message = format!("this machine refused a timer: {error}");
+                let message = format!("the request timer failed: {error}");
                 return Err(Failure::Server(message));
             }
         }

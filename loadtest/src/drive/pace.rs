@@ -1,19 +1,19 @@
-//! When the next request may start.
+//! Decides when the next request may start.
 //!
-//! Invariant: in an open loop a request's start is the moment it was due, however late
-//! it could be sent: a stall of the server, or of this program, is in the latencies
-//! and not hidden by sending less.
+//! Invariant: in an open loop, latency is measured from a request's scheduled time, even if it is
+//! sent late. A stall of the server or of the generator therefore shows up in the latencies. This
+//! avoids coordinated omission.
 
 use std::time::{Duration, Instant};
 
-/// How requests follow each other.
+/// How requests are scheduled.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Pace {
-    /// Each connection asks again when it was answered.
+    /// Each connection sends its next request when it gets a response.
     Closed,
-    /// So many requests a second, over all connections, whatever the answers do.
+    /// A fixed request rate over all connections, regardless of responses.
     Open {
-        /// Requests a second.
+        /// Requests per second.
         rate: f64,
     },
 }
@@ -21,27 +21,27 @@ pub enum Pace {
 /// What a connection may do now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
-    /// Start a request; its latency counts from here.
+    /// Start a request, and measure its latency from this time.
     Start(Instant),
-    /// Nothing is due yet.
+    /// No request is due yet.
     Wait,
     /// The run is over.
     Over,
 }
 
-/// The pace of one worker.
+/// The request schedule of one worker.
 #[derive(Debug)]
 pub struct Pacer {
     from: Instant,
     until: Option<Instant>,
-    /// Between requests of this worker; `None` in a closed loop.
+    /// The interval between this worker's requests. `None` in a closed loop.
     interval: Option<Duration>,
     started: u64,
     over: bool,
 }
 
 impl Pacer {
-    /// The pace of one of `workers` from `from` until `until`.
+    /// Creates the schedule for worker number `worker` of `workers`, from `from` until `until`.
     pub fn new(
         pace: Pace,
         worker: u64,
@@ -53,7 +53,7 @@ impl Pacer {
             Pace::Closed => None,
             Pace::Open { rate } => Some(Duration::from_secs_f64(workers as f64 / rate)),
         };
-        // Workers take turns instead of asking all at once.
+        // Stagger the workers, so that they do not all send at the same time.
         let offset = interval.map_or(Duration::ZERO, |interval| {
             interval.mul_f64(worker as f64 / workers as f64)
         });
@@ -66,11 +66,11 @@ impl Pacer {
         }
     }
 
-    /// Whether a request may start now. One that does is told by [`Self::on_start`].
+    /// Whether a request may start now. Call [`Self::on_start`] after starting one.
     pub fn turn(&self, now: Instant) -> Turn {
         match (self.until, self.next_due()) {
             _ if self.over => Turn::Over,
-            // What was due before the end is still sent when there is a connection for it.
+            // A request that was due before the end is still sent once a connection is free.
             (Some(until), Some(due)) if due >= until => Turn::Over,
             (Some(until), None) if now >= until => Turn::Over,
             (_, Some(due)) if due > now => Turn::Wait,
@@ -79,12 +79,12 @@ impl Pacer {
         }
     }
 
-    /// A request was started.
+    /// Records that a request was started.
     pub fn on_start(&mut self) {
         self.started += 1;
     }
 
-    /// No request is to start any more.
+    /// Prevents further requests from starting.
     pub fn end(&mut self) {
         self.over = true;
     }
@@ -92,7 +92,7 @@ impl Pacer {
     /// When the next request is due; `None` in a closed loop.
     fn next_due(&self) -> Option<Instant> {
         let interval = self.interval?;
-        // From the beginning, not from the one before: lateness of one must not move what follows.
+        // Compute from the start of the run, so that a late request does not delay later ones.
         let nanos = interval.as_nanos() * u128::from(self.started);
         Some(self.from + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
     }
@@ -107,7 +107,7 @@ impl Pacer {
         Some(self.from + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
     }
 
-    /// How many requests are due by `now`.
+    /// The number of requests that are due by `now` and have not started.
     pub fn due(&self, now: Instant) -> u64 {
         let Some(interval) = self.interval else {
             return 0;
@@ -136,7 +136,7 @@ mod tests {
         assert_eq!(pacer.turn(at(0)), Turn::Start(at(0)));
         pacer.on_start();
         assert_eq!(pacer.turn(at(5)), Turn::Wait);
-        // A stall of 25 ms: what was due meanwhile starts late and counts from then.
+        // After a stall of 25 ms, overdue requests start late but keep their scheduled times.
         assert_eq!(pacer.due(at(30)), 3);
         assert_eq!(pacer.turn(at(30)), Turn::Start(at(10)));
         pacer.on_start();

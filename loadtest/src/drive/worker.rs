@@ -1,6 +1,6 @@
-//! One worker: a thread with its connections, orders, pace and figures.
+//! A worker: one thread with its own connections, orders, schedule and measurements.
 //!
-//! Invariant: a worker shares nothing with another while the run goes on, except the wish to stop.
+//! Invariant: during a run, the stop flag is the only mutable state that workers share.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::VecDeque;
@@ -25,23 +25,23 @@ use crate::ledger::{Entry, Grab, Word};
 use crate::record::Recorder;
 use crate::workload::{Ending, Orders, Step, Workload};
 
-/// The shortest time between two looks at what is due: a request is sent at most this late, and
-/// waking up for each of 100,000 requests a second would cost more than sending them.
+/// The minimum interval between checks for due requests, and so the maximum delay that it adds.
+/// Waking up for each of 100,000 requests per second would cost more than sending them.
 const DUE_RESOLUTION: Duration = Duration::from_micros(50);
 
-/// The longest time between two looks, so that a wish to stop is heard.
+/// The maximum interval between checks, so that the stop flag is noticed.
 const DUE_LOOK_MAX: Duration = Duration::from_millis(100);
 
-/// What connections of a worker share.
+/// The mutable state that a worker's connections share.
 pub(super) struct Desk {
     pub(super) orders: Orders,
     pub(super) recorder: Recorder,
     pub(super) pacer: Pacer,
-    /// Connections that wait for something to be due, longest first.
+    /// Connections that wait for a request to become due, in FIFO order.
     pub(super) idle: VecDeque<Rc<Notify>>,
 }
 
-/// A worker.
+/// The state and settings of one worker thread.
 pub(super) struct Worker {
     desk: RefCell<Desk>,
     workload: Arc<Workload>,
@@ -70,7 +70,7 @@ impl Worker {
         }
     }
 
-    /// What the connections share; a connection never waits while it has it.
+    /// Borrows the shared state. The borrow must not be held across an `await`.
     pub(super) fn desk(&self) -> RefMut<'_, Desk> {
         let mut desk = self.desk.borrow_mut();
         if self.stop.load(Ordering::Relaxed) {
@@ -91,12 +91,12 @@ impl Worker {
         self.pipeline
     }
 
-    /// How long an answer may take.
+    /// The response timeout.
     pub(super) fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// Whether nothing is to be sent any more.
+    /// Whether the run has ended or was stopped.
     pub(super) fn is_over(&self) -> bool {
         let past = self.until.is_some_and(|until| Instant::now() >= until);
         past || self.stop.load(Ordering::Relaxed)
@@ -106,7 +106,7 @@ impl Worker {
         self.desk.borrow_mut().recorder.on_lost(broken);
     }
 
-    /// Records what a step was answered, in the figures and in the ledger.
+    /// Records the results of a step in the measurements and in the ledger.
     pub(super) fn on_answers(
         &self,
         step: &Step,
@@ -115,7 +115,7 @@ impl Worker {
         answers: &[Answer],
     ) -> Ending {
         let mut desk = self.desk.borrow_mut();
-        // A step without an answer has no latency, but it is counted.
+        // A step without a response is still counted. It ends when its connection is lost.
         let ended = now.unwrap_or_else(Instant::now);
         desk.recorder
             .on_answers(step.kind(), started, ended, answers);
@@ -135,11 +135,10 @@ impl Worker {
         ending
     }
 
-    /// Wakes connections when something is due, until the run is over.
+    /// Wakes idle connections when requests become due, until the run is over.
     pub(super) async fn run_clock(&self) -> io::Result<()> {
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK)?;
-        // A timer is read like a pipe; the runtime's own wrapper for
-        // any descriptor is unsafe to call.
+        // Read the timerfd as a pipe, because tokio's generic `AsyncFd` wrapper is unsafe to call.
         let timer_in = Receiver::from_file_unchecked(File::from(timer.try_clone()?))?;
         loop {
             let now = Instant::now();
@@ -151,7 +150,8 @@ impl Worker {
                     };
                     idle.notify_one();
                 }
-                // What is due and found no connection is taken by the next one that is free.
+                // A due request that finds no idle connection is sent by the next one that becomes
+                // free.
                 desk.pacer.next_after(now)
             };
             if self.is_over() {
@@ -161,7 +161,7 @@ impl Worker {
             let ahead = ahead.clamp(DUE_RESOLUTION, DUE_LOOK_MAX);
             wait(&timer, &timer_in, ahead).await?;
         }
-        // Those that still wait learn that it is over.
+        // Wake the remaining idle connections, so that they see that the run is over.
         for idle in self.desk().idle.drain(..) {
             idle.notify_one();
         }
@@ -169,7 +169,7 @@ impl Worker {
     }
 }
 
-/// Waits to the microsecond; the runtime's own timers go by the millisecond.
+/// Waits with microsecond resolution. tokio's timers only have millisecond resolution.
 async fn wait(timer: &OwnedFd, timer_in: &Receiver, ahead: Duration) -> io::Result<()> {
     let once = Itimerspec {
         it_interval: Timespec {
@@ -193,7 +193,7 @@ async fn wait(timer: &OwnedFd, timer_in: &Receiver, ahead: Duration) -> io::Resu
     }
 }
 
-/// Enters what a step about an order was answered.
+/// Records the response to a step in the order's ledger entry.
 fn enter(entry: &mut Entry, step: &Step, answer: Answer) {
     let word = if answer.is_success() {
         Word::Done

@@ -1,8 +1,10 @@
-//! What is measured: latencies, answers by code, and both by the second.
+//! The measurements of a run: latencies and response counts by code, in total and per second.
 //!
-//! Invariant: only answers inside the measured window count, or where requests have a time at which
-//! they are due, those due inside it; and each counts once. Workers record for themselves and hand
-//! over each second when it is past, so that nothing is shared between them while they measure.
+//! Invariant: a response is counted once, and only if it falls inside the measured window. In an
+//! open loop, the request's scheduled time decides that.
+//!
+//! Each worker records on its own and sends completed seconds over a channel, so workers share no
+//! state while they measure.
 
 mod seconds;
 
@@ -16,27 +18,27 @@ pub use seconds::{Point, Second, Seconds};
 use crate::client::{Answer, CODES, Code};
 use crate::workload::Kind;
 
-/// The longest latency told apart, in microseconds: ten minutes, far beyond any timeout.
+/// The highest latency that the histogram tracks, in microseconds. Ten minutes covers any timeout.
 const LATENCY_MAX_US: u64 = 600_000_000;
 
-/// Digits of a latency that are kept.
+/// The significant digits of a recorded latency.
 const LATENCY_DIGITS: u8 = 3;
 
-/// Latencies in microseconds.
+/// Creates an empty histogram of latencies in microseconds.
 pub fn latencies() -> Histogram<u64> {
     Histogram::new_with_max(LATENCY_MAX_US, LATENCY_DIGITS)
-        .expect("the bounds are valid, as a test shows")
+        .expect("the histogram bounds are valid")
 }
 
-/// When answers count.
+/// The period in which responses are counted.
 #[derive(Debug, Clone, Copy)]
 pub struct Window {
     /// The end of the warm-up.
     pub from: Instant,
-    /// The end of the run; `None` where a number of orders ends it.
+    /// The end of the run. `None` if the run ends after a number of orders.
     pub until: Option<Instant>,
-    /// Whether requests count by when they were due, and not by their answers: one that was due
-    /// within the window counts however late it is answered.
+    /// Whether a request counts by its scheduled time instead of its response time. If so, a
+    /// request that was due inside the window counts however late its response arrives.
     pub by_due: bool,
 }
 
@@ -46,7 +48,7 @@ impl Window {
     }
 }
 
-/// Answers by code.
+/// Response counts by code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counts([u64; CODES]);
 
@@ -57,24 +59,24 @@ impl Default for Counts {
 }
 
 impl Counts {
-    /// Counts one answer.
+    /// Counts one response.
     pub fn add(&mut self, code: Code) {
         self.0[code.index()] += 1;
     }
 
-    /// Counts another's answers too.
+    /// Adds the counts of `other`.
     pub fn merge(&mut self, other: &Counts) {
         for (count, other) in self.0.iter_mut().zip(other.0) {
             *count += other;
         }
     }
 
-    /// How many answers had this code.
+    /// The number of responses with this code.
     pub fn of(&self, code: Code) -> u64 {
         self.0[code.index()]
     }
 
-    /// The codes that came at all, most frequent first.
+    /// The codes that occurred, most frequent first.
     pub fn by_frequency(&self) -> Vec<(Code, u64)> {
         let mut found: Vec<_> = Code::all()
             .map(|code| (code, self.of(code)))
@@ -84,35 +86,36 @@ impl Counts {
         found
     }
 
-    /// All answers.
+    /// The total number of responses.
     pub fn total(&self) -> u64 {
         self.0.iter().sum()
     }
 }
 
-/// Figures of one kind of request.
+/// The measurements of one kind of request.
 #[derive(Debug, Clone)]
 pub struct KindRecord {
-    /// Latency of requests.
+    /// The request latencies.
     pub latency: Histogram<u64>,
-    /// Their answers; a batch has many.
+    /// The response counts. A batch counts once per grab.
     pub answers: Counts,
 }
 
-/// Figures of one worker, or of all.
+/// The measurements of one worker, or of all workers.
 #[derive(Debug)]
 pub struct Record {
-    /// By kind, in the order of [`Kind::ALL`]; `None` where there were none.
+    /// The measurements per request kind, in the order of [`RequestKind::ALL`]. `None` for a kind
+    /// that did not occur.
     pub kinds: [Option<Box<KindRecord>>; Kind::ALL.len()],
-    /// Requests that ended at all, the warm-up included.
+    /// All completed requests, including those outside the measured window.
     pub requests_ever: u64,
-    /// Answers to them; a batch has many.
+    /// All responses, including those outside the measured window. A batch counts once per grab.
     pub answers_ever: u64,
-    /// Connections that were lost, except those a workload gives up on purpose.
+    /// Lost connections, excluding those that the workload closes on purpose.
     pub connections_lost: u64,
-    /// What was wrong with the last answer that could not be understood.
+    /// The error of the last invalid response.
     pub broken: Option<String>,
-    /// The last answer that counted.
+    /// The time of the last response that was counted.
     pub last: Option<Instant>,
 }
 
@@ -137,7 +140,7 @@ impl Record {
         })
     }
 
-    /// Adds another worker's figures.
+    /// Adds another worker's measurements.
     pub fn merge(&mut self, other: Record) {
         for (kind, other) in Kind::ALL.into_iter().zip(other.kinds) {
             if let Some(other) = other {
@@ -153,7 +156,7 @@ impl Record {
         self.last = self.last.max(other.last);
     }
 
-    /// Latencies of all requests.
+    /// The latencies of all request kinds.
     pub fn latency(&self) -> Histogram<u64> {
         let mut all = latencies();
         for kind in self.kinds.iter().flatten() {
@@ -162,7 +165,7 @@ impl Record {
         all
     }
 
-    /// Answers to all requests.
+    /// The response counts of all request kinds.
     pub fn answers(&self) -> Counts {
         let mut all = Counts::default();
         for kind in self.kinds.iter().flatten() {
@@ -172,7 +175,7 @@ impl Record {
     }
 }
 
-/// Records for one worker.
+/// Collects the measurements of one worker.
 #[derive(Debug)]
 pub struct Recorder {
     window: Window,
@@ -182,7 +185,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// A recorder that hands its past seconds to `past`.
+    /// Creates a recorder that sends each completed second to `past`.
     pub fn new(window: Window, past: Sender<Second>) -> Self {
         Self {
             window,
@@ -192,7 +195,7 @@ impl Recorder {
         }
     }
 
-    /// An answer came `now` to a request of which `started` counts as the start.
+    /// Records the results of a request that started at `started` and completed at `now`.
     pub fn on_answers(&mut self, kind: Kind, started: Instant, now: Instant, answers: &[Answer]) {
         self.record.requests_ever += 1;
         self.record.answers_ever += answers.len() as u64;
@@ -215,13 +218,13 @@ impl Recorder {
         self.record.last = Some(now);
     }
 
-    /// A connection was lost; `broken` says what was wrong with its last answer.
+    /// Records a lost connection. `broken` is the error if an invalid response caused it.
     pub fn on_lost(&mut self, broken: Option<String>) {
         self.record.connections_lost += 1;
         self.record.broken = broken.or(self.record.broken.take());
     }
 
-    /// The figures, at the end.
+    /// Sends the last second and returns the totals.
     pub fn finish(mut self) -> Record {
         self.hand_over(0);
         self.record
@@ -229,7 +232,7 @@ impl Recorder {
 
     fn hand_over(&mut self, next: usize) {
         let past = std::mem::replace(&mut self.second, Second::new(next));
-        // Whoever draws the progress may be gone; the figures of the whole run are here.
+        // The receiver may be gone. The totals of the run do not depend on it.
         if past.answers.total() > 0 {
             drop(self.past.send(past));
         }

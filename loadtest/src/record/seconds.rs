@@ -1,62 +1,62 @@
-//! Figures by the second, from all workers. Invariant: a second is told only of answers, and one
-//! without any is a second with none.
+//! The per-second measurements of all workers. Workers send only seconds that had responses. The
+//! gaps are reported as seconds with zero responses.
 
 use hdrhistogram::Histogram;
 
 use super::{Counts, LATENCY_MAX_US};
 use crate::client::Code;
 
-/// Digits kept of a latency in one second: a plot shows no more.
+/// The significant digits of a per-second latency. A plot cannot show more.
 const SECOND_DIGITS: u8 = 2;
 
-/// One worker's second.
+/// One worker's measurements for one second.
 #[derive(Debug)]
 pub struct Second {
-    /// From the end of the warm-up.
+    /// Seconds since the end of the warm-up.
     pub number: usize,
-    /// Latency of requests, in microseconds.
+    /// The request latencies, in microseconds.
     pub latency: Histogram<u32>,
-    /// Answers by code.
+    /// The response counts by code.
     pub answers: Counts,
 }
 
 impl Second {
-    /// A second without answers.
+    /// Creates an empty second.
     pub fn new(number: usize) -> Self {
         Self {
             number,
             latency: Histogram::new_with_max(LATENCY_MAX_US, SECOND_DIGITS)
-                .expect("the bounds are valid, as a test shows"),
+                .expect("the histogram bounds are valid"),
             answers: Counts::default(),
         }
     }
 }
 
-/// One second of the run.
+/// The summary of one second of the run.
 #[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
 pub struct Point {
-    /// Its number, from the end of the warm-up.
+    /// Seconds since the end of the warm-up.
     pub second: usize,
-    /// Requests answered, or due where they have a time.
+    /// Requests that completed in this second. In an open loop, requests that were due in it.
     pub requests: u64,
-    /// Answers; a batch has many.
+    /// Responses. A batch counts once per grab.
     pub answers: u64,
     /// Grabs granted.
     pub granted: u64,
     /// Median latency, in microseconds.
     pub p50_us: u64,
-    /// 99 of 100 were at most this long, in microseconds.
+    /// 99th percentile latency, in microseconds.
     pub p99_us: u64,
-    /// The longest, in microseconds.
+    /// Maximum latency, in microseconds.
     pub max_us: u64,
 }
 
-/// The seconds of all workers.
+/// The per-second measurements, merged over all workers.
 #[derive(Debug, Default)]
 pub struct Seconds(Vec<Option<Second>>);
 
 impl Seconds {
-    /// Adds a worker's second.
+    /// Merges in one worker's second.
     pub fn add(&mut self, second: Second) {
         if self.0.len() <= second.number {
             self.0.resize_with(second.number + 1, || None);
@@ -70,18 +70,18 @@ impl Seconds {
         }
     }
 
-    /// The last second of which anything is known.
+    /// The latest second that has data.
     pub fn last(&self) -> Option<Point> {
         self.0.iter().flatten().last().map(point)
     }
 
-    /// All answers so far.
+    /// The number of responses so far.
     pub fn answers(&self) -> u64 {
         let seconds = self.0.iter().flatten();
         seconds.map(|second| second.answers.total()).sum()
     }
 
-    /// Every second.
+    /// A summary of every second, including empty ones.
     pub fn points(&self) -> Vec<Point> {
         let all = self.0.iter().enumerate();
         all.map(|(number, second)| {

@@ -1,4 +1,4 @@
-//! Reports of a run: tables, JSON, a page with plots.
+//! The reports of a run: text tables, JSON, and an HTML page with plots.
 
 mod page;
 mod plot;

@@ -1,17 +1,16 @@
-//! A run as one HTML page. Invariant: the page is whole in itself and shows
-//! no text that it did not escape.
+//! The HTML report of a run. The page is self-contained, and all text in it is escaped.
 
 use super::plot;
 use super::summary::{Answered, Summary};
 use super::table::report;
 
-/// Codes of answers that are no refusals.
+/// The response codes that count as success.
 const SUCCESSES: [&str; 3] = ["granted", "replayed", "ok"];
 
 const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:900px;margin:2em auto;padding:0 1em;color:#222}\
 pre{background:#f6f6f6;padding:1em;overflow-x:auto;font-size:13px}h2{margin-top:2em}svg{max-width:100%;height:auto}";
 
-/// The page.
+/// Renders the HTML report.
 pub fn page(summary: &Summary) -> String {
     let refused: Vec<Answered> = summary
         .answers

@@ -1,5 +1,4 @@
-//! Plots as SVG texts. Invariant: a plot needs nothing but itself: no
-//! script, no font, no file beside it.
+//! Plots as self-contained SVG, without scripts, fonts or external files.
 
 use plotters::coord::Shift;
 use plotters::prelude::*;
@@ -23,7 +22,7 @@ struct Line {
     points: Vec<(f64, f64)>,
 }
 
-/// Answers by the second.
+/// Plots responses per second over time.
 pub(super) fn throughput(summary: &Summary) -> String {
     let points = |value: fn(&crate::record::Point) -> u64| {
         let seconds = summary.seconds.iter();
@@ -43,10 +42,10 @@ pub(super) fn throughput(summary: &Summary) -> String {
             points: points(|point| point.granted),
         },
     ];
-    plot(|area| over_time(area, &lines, "a second"))
+    plot(|area| over_time(area, &lines, "per second"))
 }
 
-/// Latency by the second.
+/// Plots latency over time.
 pub(super) fn latency(summary: &Summary) -> String {
     let points = |value: fn(&crate::record::Point) -> u64| {
         let seconds = summary.seconds.iter();
@@ -74,12 +73,12 @@ pub(super) fn latency(summary: &Summary) -> String {
     plot(|area| over_time(area, &lines, "ms"))
 }
 
-/// The distribution of latency, the slow ones drawn apart: 90, 99, 99.9, 99.99 of 100
-/// are equally far from each other.
+/// Plots latency by percentile. The axis is logarithmic, so p90, p99, p99.9 and p99.99 are evenly
+/// spaced.
 pub(super) fn distribution(summary: &Summary) -> String {
     const LABELS: usize = 6;
     plot(|area| {
-        // One more nine to a step: x is minus the logarithm of the share that was slower.
+        // x is the number of nines: the negative logarithm of the fraction that was slower.
         let nines = |quantile: f64| -(1.0 - quantile).max(1e-7).log10();
         let points: Vec<(f64, f64)> = summary
             .distribution
@@ -102,7 +101,7 @@ pub(super) fn distribution(summary: &Summary) -> String {
             .configure_mesh()
             .x_labels(LABELS)
             .x_label_formatter(&label)
-            .x_desc("of 100 requests were at most so long")
+            .x_desc("percentile")
             .y_desc("ms")
             .light_line_style(TRANSPARENT)
             .draw()?;
@@ -111,7 +110,7 @@ pub(super) fn distribution(summary: &Summary) -> String {
     })
 }
 
-/// Answers that were no success, by code.
+/// Plots the number of refusals by code.
 pub(super) fn refusals(refused: &[Answered]) -> String {
     plot(|area| {
         let most = refused.iter().map(|answered| answered.count).max();
@@ -176,14 +175,14 @@ fn over_time(area: &Area<'_>, lines: &[Line], unit: &str) -> Drawn {
     Ok(())
 }
 
-/// A number in few letters: 1.5k, 20M.
+/// Abbreviates a number for an axis, such as 20k or 1.25M.
 fn short(number: f64) -> String {
     let (scaled, unit) = match number.abs() {
         size if size >= 1e6 => (number / 1e6, "M"),
         size if size >= 1e4 => (number / 1e3, "k"),
         _ => (number, ""),
     };
-    // At most three digits behind the point, without zeros at the end.
+    // Keep at most three decimals, without trailing zeros.
     let text = format!("{scaled:.3}");
     let text = text.trim_end_matches('0').trim_end_matches('.');
     format!("{text}{unit}")

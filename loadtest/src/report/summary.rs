@@ -1,5 +1,5 @@
-//! The figures of a run as one value, from which every report is made. Invariant: the table, the
-//! JSON and the page tell the same numbers, because they are all printed from this.
+//! The summary of a run. The table, the JSON and the HTML page are all rendered from it, so they
+//! show the same numbers. The field names are part of the JSON output.
 
 use serde::Serialize;
 
@@ -10,25 +10,25 @@ use crate::record::{Counts, Point};
 use crate::run::{Outcome, rate};
 use crate::workload::{Kind, Name};
 
-/// Latency of requests, in microseconds.
+/// Request latency, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Latency {
-    /// The average.
+    /// The mean.
     pub mean_us: f64,
-    /// Half were at most this long.
+    /// The median.
     pub p50_us: u64,
-    /// Nine of ten.
+    /// The 90th percentile.
     pub p90_us: u64,
-    /// 99 of 100.
+    /// The 99th percentile.
     pub p99_us: u64,
-    /// 999 of 1,000.
+    /// The 99.9th percentile.
     pub p999_us: u64,
-    /// The longest.
+    /// The maximum.
     pub max_us: u64,
 }
 
 impl Latency {
-    /// The figures of a histogram in microseconds.
+    /// Summarizes a histogram of microseconds.
     pub fn of(histogram: &hdrhistogram::Histogram<u64>) -> Self {
         Self {
             mean_us: histogram.mean(),
@@ -41,113 +41,113 @@ impl Latency {
     }
 }
 
-/// How often an answer came.
+/// The number of responses with one code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Answered {
-    /// The code.
+    /// The response code.
     pub code: &'static str,
-    /// How often.
+    /// The number of responses.
     pub count: u64,
 }
 
-/// Figures of one kind of request.
+/// The summary of one kind of request.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct KindSummary {
-    /// Which.
+    /// The request kind.
     pub kind: Kind,
-    /// Requests.
+    /// The number of requests.
     pub requests: u64,
     /// Their latency.
     pub latency: Latency,
-    /// Their answers by code; a batch has many.
+    /// Their response counts by code. A batch counts once per grab.
     pub answers: Vec<Answered>,
 }
 
-/// What the client knows of its orders, the warm-up included.
+/// Order counts as the client saw them, including the warm-up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Orders {
-    /// Begun.
+    /// All orders.
     pub begun: u64,
-    /// Granted, by the server's word.
+    /// Orders with an acknowledged grant.
     pub granted: u64,
-    /// Refused each time.
+    /// Orders that were refused on every attempt.
     pub refused: u64,
-    /// Nobody knows.
+    /// Orders whose outcome is unknown.
     pub unknown: u64,
-    /// Cancelled, by the server's word.
+    /// Orders with an acknowledged cancel.
     pub cancelled: u64,
-    /// Confirmed, by the server's word.
+    /// Orders with an acknowledged confirm.
     pub confirmed: u64,
 }
 
-/// What the audit said.
+/// The result of the audit.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct AuditSummary {
-    /// Flows of the run that were read.
+    /// The number of this run's flows that were read.
     pub flows: u64,
-    /// Differences found.
+    /// The number of differences found.
     pub differences: u64,
-    /// The first of them in words.
+    /// Descriptions of the first differences.
     pub first: Vec<String>,
-    /// How long it took, in milliseconds.
+    /// The duration of the audit, in milliseconds.
     pub took_ms: u64,
 }
 
-/// A run.
+/// The summary of a run.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Summary {
-    /// Its name.
+    /// The run id.
     pub run: String,
-    /// When it ended (RFC 3339).
+    /// When the run ended (RFC 3339).
     pub at: String,
     /// The workload.
     pub workload: Name,
-    /// Its seed.
+    /// The workload's seed.
     pub seed: u64,
-    /// Nodes asked.
+    /// The addresses of the target nodes.
     pub targets: Vec<String>,
-    /// Promotions on sale.
+    /// The number of promotions.
     pub promotions: u32,
-    /// Units of each.
+    /// The units of each promotion.
     pub quantity: u32,
-    /// Connections.
+    /// The number of connections.
     pub connections: usize,
-    /// Requests under way on one of them, at most.
+    /// The maximum number of requests in flight on one connection.
     pub pipeline: usize,
-    /// Requests a second that were due; absent in a closed loop.
+    /// The scheduled requests per second. `None` in a closed loop.
     pub rate: Option<f64>,
-    /// The measured window, in milliseconds.
+    /// The length of the measured window, in milliseconds.
     pub measured_ms: u64,
-    /// Requests a second.
+    /// Requests per second.
     pub requests_per_second: f64,
-    /// Answers a second; a batch has many.
+    /// Responses per second. A batch counts once per grab.
     pub answers_per_second: f64,
-    /// Grabs granted a second.
+    /// Granted grabs per second.
     pub granted_per_second: f64,
     /// Latency of all requests.
     pub latency: Latency,
-    /// Cumulative distribution of latency: microseconds, and the share that was at most so long.
+    /// The cumulative latency distribution, as pairs of microseconds and quantile.
     pub distribution: Vec<(u64, f64)>,
-    /// By kind of request.
+    /// The summaries per request kind.
     pub kinds: Vec<KindSummary>,
-    /// Answers by code.
+    /// The response counts by code.
     pub answers: Vec<Answered>,
-    /// Connections that were lost.
+    /// The number of lost connections.
     pub connections_lost: u64,
-    /// What was wrong with an answer that could not be understood.
+    /// The error of an invalid response, if there was one.
     pub broken: Option<String>,
-    /// The orders.
+    /// The order counts.
     pub orders: Orders,
-    /// By the second.
+    /// The summary of each second.
     pub seconds: Vec<Point>,
-    /// The generator's own processor time for a request, in microseconds.
+    /// The generator's CPU time per request, in microseconds.
     pub client_cpu_us_per_request: f64,
-    /// The audit.
+    /// The result of the audit.
     pub audit: AuditSummary,
 }
 
 impl Summary {
-    /// The figures of a run.
+    /// Summarizes a run.
     pub fn of(plan: &Plan, targets: &[String], outcome: &Outcome) -> Self {
         let driven = &outcome.driven;
         let (record, measured) = (&driven.record, driven.measured);
@@ -237,14 +237,14 @@ fn orders(outcome: &Outcome) -> Orders {
     orders
 }
 
-/// A point for each step of the histogram's percentiles that a plot can show.
+/// Samples the histogram's quantiles at the resolution of a plot.
 fn distribution(latency: &hdrhistogram::Histogram<u64>) -> Vec<(u64, f64)> {
     const TICKS_PER_HALF: u32 = 8;
     let steps = latency.iter_quantiles(TICKS_PER_HALF);
     let mut points: Vec<(u64, f64)> = steps
         .map(|step| (step.value_iterated_to(), step.quantile()))
         .collect();
-    // Among few slow requests many steps come to the same one; the last of them says most.
+    // In the tail, many steps have the same latency. Keep the last, which has the highest quantile.
     points.reverse();
     points.dedup_by_key(|(us, _)| *us);
     points.reverse();

@@ -1,5 +1,5 @@
-//! A run as tables for people. Invariant: as those of `qiang`, without borders
-//! and without spaces at line ends.
+//! The text report of a run. Like the tables of `qiang`, these have no borders and no trailing
+//! spaces.
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 
@@ -8,7 +8,7 @@ use super::summary::{Latency, Summary};
 /// Spaces between columns.
 const GAP: u16 = 3;
 
-/// A table; `columns` with a `>` in front are aligned to the right.
+/// Formats a table. Columns whose name starts with `>` are right-aligned.
 pub fn table(columns: &[&str], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
@@ -26,12 +26,12 @@ pub fn table(columns: &[&str], rows: &[Vec<String>]) -> String {
     lines.join("\n")
 }
 
-/// Milliseconds with two digits behind the point.
+/// Formats microseconds as milliseconds with two decimals.
 pub fn ms(us: u64) -> String {
     format!("{:.2}", us as f64 / 1000.0)
 }
 
-/// A number with commas between thousands.
+/// Formats a number with thousands separators.
 pub fn thousands(number: f64) -> String {
     let digits = format!("{number:.0}");
     let mut out = String::new();
@@ -44,11 +44,11 @@ pub fn thousands(number: f64) -> String {
     out
 }
 
-/// The whole report.
+/// Formats the complete report.
 pub fn report(summary: &Summary) -> String {
     let mut parts = vec![overview(summary), kinds(summary), codes(summary)];
     if let Some(broken) = &summary.broken {
-        parts.push(format!("an answer could not be understood: {broken}"));
+        parts.push(format!("a response was invalid: {broken}"));
     }
     let audit = &summary.audit;
     parts.push(if audit.differences == 0 {
@@ -113,7 +113,7 @@ fn overview(summary: &Summary) -> String {
         (
             "own cost",
             format!(
-                "{:.1} µs of CPU a request",
+                "{:.1} µs of CPU per request",
                 summary.client_cpu_us_per_request
             ),
         ),

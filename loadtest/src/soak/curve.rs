@@ -1,24 +1,25 @@
-//! What is measured again and again, and whether it levels off.
+//! A series of resource samples, and the check that it levels off.
 //!
-//! Invariant: a peak or a dip decides nothing; the medians of two halves are compared.
+//! The check compares the medians of the two halves of the series, so a single spike or dip has no
+//! effect.
 
-/// By how much the later half may be above the earlier one, beside the curve's own slack.
+/// The allowed ratio of the later half to the earlier half. The curve's slack is added to it.
 const GROWTH_MAX: f64 = 1.1;
 
-/// One thing that must not grow without end.
+/// A resource whose usage must not grow without bound.
 #[derive(Debug)]
 pub struct Curve {
-    /// What it is, with its unit.
+    /// The resource's name, with its unit.
     pub name: &'static str,
-    /// Growth that says nothing, in its unit.
+    /// The absolute growth that counts as noise, in the curve's unit.
     pub slack: f64,
-    /// One for each look.
+    /// The samples, in order.
     pub values: Vec<f64>,
 }
 
 impl Curve {
-    /// The medians of the earlier and the later half of the looks after the first `settling`, if
-    /// the later is too much higher.
+    /// Returns the medians of the earlier and the later half if the curve grew too much. The first
+    /// `settling` samples are ignored.
     pub fn growth(&self, settling: usize) -> Option<(f64, f64)> {
         let settled = self.values.get(settling..)?;
         let (earlier, later) = settled.split_at(settled.len() / 2);

@@ -1,7 +1,8 @@
-//! Four nodes under the same mixed load minute after minute, with a retention of one minute: what
-//! they hold must level off.
+//! The soak test. It runs four nodes under a constant mixed load with a retention of one minute.
+//! Their resource usage must level off.
 //!
-//! Invariant: a run passes only if the shop has sold all along and the counters equal the flows.
+//! Invariant: a run passes only if the cluster kept selling throughout and the counters equal the
+//! flows.
 
 mod curve;
 mod shop;
@@ -20,26 +21,26 @@ use crate::usage::Usage;
 use curve::Curve;
 use shop::{ROUNDS_PER_SECOND, Shop};
 
-/// Minutes until as much goes as comes, which are not judged.
+/// The minutes until retention deletes as much as the load adds. The growth check ignores them.
 pub const SETTLING_MINUTES: u64 = 2;
 
-/// How often the curves get a value.
+/// How often resource usage is sampled.
 const LOOKS_PER_MINUTE: u64 = 6;
 
-/// One of so many rounds may fail, as during an election on a busy machine.
+/// One in this many rounds may fail, for example during an election on a busy machine.
 const FAILING_ONE_IN: u64 = 10;
 
-/// Buffers that are full, and snapshots that are due, within the first minutes at this rate.
+/// Small limits, so that buffers fill up and snapshots start within the first minutes.
 const SETTINGS: [(&str, &str); 3] = [
     ("QIANG_STORAGE__MEMTABLE_BYTES", "4194304"),
     ("QIANG_STORAGE__WAL_WARM_BYTES", "4194304"),
     ("QIANG_STORAGE__SNAPSHOT_ENTRIES", "500"),
 ];
 
-/// Keys for each order that filters may gather before they are made anew.
+/// Keys per order that the Bloom filters may accumulate before they are rebuilt.
 const FILTER_KEYS_PER_ORDER: f64 = 6.0;
 
-/// Name and slack of each curve, in the order of [`look`]'s values.
+/// The name and slack of each curve, in the order of the values from [`sample_usage`].
 const CURVES: [(&str, f64); 7] = [
     ("promotions", 20.0),
     ("orders", 1_000.0),
@@ -50,22 +51,22 @@ const CURVES: [(&str, f64); 7] = [
     ("open-files", 8.0),
 ];
 
-/// What is asked for.
+/// The parameters of a soak test.
 #[derive(Debug, Clone, Copy)]
 pub struct Soak {
-    /// How long it lasts.
+    /// The duration in minutes.
     pub minutes: u64,
-    /// Orders a second.
+    /// Orders per second.
     pub rate: u64,
-    /// The first node's port; absent means any.
+    /// The first node's port. `None` picks a free one.
     pub base_port: Option<u16>,
 }
 
 impl Soak {
-    /// Runs it and has a line printed for each minute.
+    /// Runs the test and prints one line per minute.
     ///
     /// # Errors
-    /// The nodes did not sell, a curve does not level off, or counters and flows differ.
+    /// Too many rounds failed, a curve does not level off, or the counters differ from the flows.
     pub fn run(
         self,
         ground: &Ground,
@@ -100,7 +101,7 @@ impl Soak {
         }
         let cpu_seconds = Usage::of_all(&pids).ok_or_else(gone)?.cpu_seconds;
         print(&format!(
-            "{} orders, for {cpu_seconds:.0} s of the nodes' processor time",
+            "{} orders; the nodes used {cpu_seconds:.0} s of CPU time",
             shop.granted
         ))?;
         verify(ground, &nodes[0])?;
@@ -136,7 +137,7 @@ async fn sell_until_next_look(
     Ok(())
 }
 
-/// Of each curve the highest value that a node has; of the disk, the mean.
+/// Samples each curve's maximum over the nodes. For disk usage, it takes the mean.
 async fn look(
     nodes: &[Plain],
     pids: &[u32],
@@ -181,7 +182,7 @@ fn metric(page: &str, name: &str) -> Result<f64, Failure> {
 }
 
 fn gone() -> Failure {
-    Failure::Server("a node's process is not in /proc any more".to_owned())
+    Failure::Server("a node's process has exited".to_owned())
 }
 
 fn verify(ground: &Ground, node: &Plain) -> Result<(), Failure> {
@@ -212,7 +213,7 @@ fn judge(curves: &[Curve]) -> Result<(), Failure> {
         Ok(())
     } else {
         Err(Failure::Audit(format!(
-            "still growing: {}",
+            "resource usage is still growing: {}",
             growing.join(", ")
         )))
     }

@@ -1,7 +1,7 @@
-//! A shop in which everything comes and goes: promotions, orders and carts, readers and listeners,
-//! configurations and backups.
+//! A simulated shop that keeps creating and removing every kind of resource: promotions, orders,
+//! carts, readers, event subscribers, configurations and snapshots.
 //!
-//! Invariant: it does the same every minute, and closes all that it opens.
+//! Invariant: the load is the same every minute, and everything that is opened is also closed.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -12,37 +12,37 @@ use serde_json::{Value, json};
 use crate::client::Plain;
 use crate::failure::Failure;
 
-/// Rounds of a second. Each puts a promotion on sale.
+/// Rounds per second. Each round puts a promotion on sale.
 pub const ROUNDS_PER_SECOND: u64 = 2;
 
 /// Rounds after which a promotion is deleted.
 const ON_SALE_ROUNDS: u64 = 10;
 
-/// The shortest retention that can be set.
+/// The shortest retention that the server accepts.
 const RETENTION_MS: u64 = 60_000;
 
-/// How long an order waits for its payment; most never get it.
+/// The payment timeout. Most orders are never paid and expire.
 const PAY_WITHIN_MS: u64 = 5_000;
 
-/// One of so many orders is a cart.
+/// One in this many orders has several items.
 const CARTS_ONE_IN: u64 = 4;
 
-/// How long a listener stays.
+/// How long an event subscriber stays connected.
 const LISTENS_FOR: Duration = Duration::from_secs(5);
 
-/// The shop's side of a cluster.
+/// The client that generates the soak test's load.
 pub struct Shop<'a> {
     nodes: &'a [Plain],
     orders_per_round: u64,
-    /// Rounds that were done whole.
+    /// The number of completed rounds.
     rounds: u64,
-    /// Orders that were asked for, and those that were granted.
+    /// The numbers of orders sent and granted.
     orders: u64,
     pub granted: u64,
 }
 
 impl<'a> Shop<'a> {
-    /// A shop with so many orders a second.
+    /// Creates a shop that sends `rate` orders per second.
     pub fn new(nodes: &'a [Plain], rate: u64) -> Self {
         Shop {
             nodes,
@@ -53,7 +53,7 @@ impl<'a> Shop<'a> {
         }
     }
 
-    /// The next round, at the next node. One that failed is done again.
+    /// Runs the next round against the next node. The next call repeats a round that failed.
     pub async fn run_round(&mut self) -> Result<(), Failure> {
         let (round, nodes) = (self.rounds, self.nodes);
         let node = |turn: u64| &nodes[turn as usize % nodes.len()];
@@ -82,7 +82,7 @@ impl<'a> Shop<'a> {
         Ok(())
     }
 
-    /// One promotion that sells, and one that ends by itself unsold.
+    /// Creates one promotion that gets orders, and one that ends without any.
     async fn offer(&self, node: &Plain) -> Result<(), Failure> {
         let sale = json!({
             "promotion_id": format!("sale-{}", self.rounds),
@@ -100,7 +100,7 @@ impl<'a> Shop<'a> {
         node.post("/v1/promotions", &unsold).await.map(drop)
     }
 
-    /// One order is paid, one is cancelled, and the others run out.
+    /// Sends one round's orders. One is confirmed, one is cancelled, and the rest expire.
     async fn sell(&mut self, node: &Plain) -> Result<(), Failure> {
         for (verb, body) in [
             ("confirm", json!({})),
@@ -148,7 +148,7 @@ impl<'a> Shop<'a> {
 
     async fn read(&self, node: &Plain) -> Result<(), Failure> {
         node.get("/v1/promotions?state=active&limit=10").await?;
-        // Every replica has heard of it by now.
+        // This promotion is old enough to exist on every replica.
         if let Some(sale) = self.rounds.checked_sub(ON_SALE_ROUNDS) {
             node.get(&format!("/v1/promotions/sale-{sale}?consistency=stale"))
                 .await?;
@@ -160,7 +160,7 @@ impl<'a> Shop<'a> {
     }
 }
 
-/// Puts another version of the configuration in force, which keeps nothing for long.
+/// Stores a new version of the cluster configuration, with the shortest retention.
 async fn configure(node: &Plain) -> Result<(), Failure> {
     let config = node.get_json("/v1/config").await?;
     let version = config["version"].as_u64().unwrap_or_default();

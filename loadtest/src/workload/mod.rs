@@ -1,8 +1,7 @@
-//! The workloads: which promotions a run sells, and what each order asks for.
+//! The workloads: a run's promotions, and the content of each order.
 //!
-//! Invariant: what order number *n* asks for follows from the seed and *n* alone,
-//! whoever sends it and whenever, so that a repeat is the same request and the audit
-//! knows what should have been granted.
+//! Invariant: the content of order number *n* depends only on the seed and *n*. A retry is
+//! therefore the same request, and the audit can compute what should have been granted.
 
 mod script;
 mod step;
@@ -17,55 +16,53 @@ pub use step::{Kind, Step};
 use crate::chance::Chance;
 use crate::identity::RunId;
 
-/// Payment deadline of promotions whose orders live on: a month, longer than any run. None may
-/// expire while they are counted.
+/// The default payment timeout: a month, so that no order expires during a run.
 const PAYMENT_MS: u64 = 30 * 24 * 3_600_000;
 
-/// Payment deadline of promotions whose orders are to expire during the run.
+/// The payment timeout of promotions whose orders should expire during the run.
 const EXPIRING_PAYMENT_MS: u64 = 1_000;
 
-/// In `mixed`, every so many-th promotion lets its orders expire.
+/// In `mixed`, one in this many promotions has the short payment timeout.
 const EXPIRING_EVERY: u32 = 4;
 
-/// Units one order or pin may take: above what any workload asks, so that the
-/// check is made and never fails.
+/// The per-order and per-pin limit. It exceeds what any workload requests, so the check runs but
+/// never fails.
 const UNITS_PER_BUYER: u32 = 1_000;
 
-/// Units one ip may take: some ips buy often by chance, and shall not fail for it.
+/// The per-IP limit. It is high because random addresses sometimes repeat.
 const UNITS_PER_IP: u32 = 1_000_000_000;
 
-/// Attempts in a window: never used up; 2^53 − 1 is the most that the contract allows.
+/// The rate limit per window, which is never reached. 2^53 − 1 is the API's maximum.
 const ATTEMPTS: u64 = (1 << 53) - 1;
 
-/// Items of a cart: at least, at most.
+/// The default minimum and maximum number of items in a cart.
 const CART_ITEMS: (u32, u32) = (2, 5);
 
-/// Streams of a seed, so that what an order asks for and how its buyer
-/// behaves do not depend on each other.
+/// Mixed into the seed, so that a buyer's behaviour is independent of the order's content.
 const BEHAVIOUR: u64 = 0x6265_6861_7669_6f75;
 
-/// The workloads.
+/// The available workloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, ValueEnum, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Name {
     /// Grabs spread evenly over 1,000 promotions
     Spread,
-    /// All grabs of one promotion
+    /// All grabs go to one promotion
     Hot,
-    /// 100 units and everybody else refused
+    /// One promotion with 100 units; all other grabs are refused
     Stampede,
-    /// Buyers that ask again, and buyers whose connection breaks and who then ask again
+    /// Buyers retry their grabs, some after losing their connection
     Retry,
-    /// Grabs, confirms, cancels before and after the grab, expiries, reads
+    /// Grabs, confirms, cancels (before and after the grab), expiries and reads
     Mixed,
-    /// 2 to 5 promotions to an order, over several shards
+    /// Orders with 2 to 5 items, spanning several shards
     Cart,
-    /// Many independent grabs to a request
+    /// Many independent grabs per request
     Batch,
 }
 
 impl Name {
-    /// Promotions, unless told otherwise.
+    /// The default number of promotions.
     fn promotions(self) -> u32 {
         match self {
             Name::Spread | Name::Batch => 1_000,
@@ -74,69 +71,68 @@ impl Name {
         }
     }
 
-    /// Connections, unless told otherwise: batches of 1,000 on 64 would pass the
-    /// 20,000 grabs that a node lets in.
+    /// The default number of connections. `batch` uses fewer, because 64 batches of 1,000 would
+    /// exceed a node's admission limit of 20,000 grabs.
     pub fn connections(self) -> u32 {
         if self == Name::Batch { 8 } else { 64 }
     }
 
-    /// Units of each promotion, unless told otherwise: plenty where
-    /// being sold out is not the point.
+    /// The default units per promotion. Workloads that should not sell out get plenty.
     fn quantity(self) -> u32 {
         match self {
             Name::Spread | Name::Hot | Name::Batch => 2_000_000_000,
             Name::Stampede => 100,
             Name::Cart => 100_000,
-            // Some are to be sold out in a run of seconds, and to be restocked by cancels.
+            // Some promotions should sell out within seconds and be restocked by cancels.
             Name::Retry | Name::Mixed => 2_000,
         }
     }
 }
 
-/// One line of an order.
+/// One item of an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Item {
     /// The promotion's number.
     pub promotion: u32,
-    /// Units of it.
+    /// The number of units.
     pub quantity: u32,
 }
 
-/// The lines of an order; no promotion twice.
+/// The items of an order. No promotion appears twice.
 pub type Items = SmallVec<[Item; CART_ITEMS.1 as usize]>;
 
 /// How the buyer of an order behaves in `retry`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Behaviour {
-    /// Asks once.
+    /// Sends the grab once.
     Plain,
-    /// Asks again after the answer.
+    /// Sends the grab again after the response.
     Repeats,
-    /// Leaves at once after asking, and asks again.
+    /// Disconnects right after sending the grab, then retries.
     Leaves,
-    /// Leaves when the answer is there, without reading it, and asks again.
+    /// Disconnects when the response has arrived, without reading it, then retries.
     MissesTheAnswer,
 }
 
-/// A workload of one run.
+/// The workload of one run.
 #[derive(Debug, Clone)]
 pub struct Workload {
-    /// Which.
+    /// The kind of workload.
     pub name: Name,
-    /// What all of it follows from.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// Promotions on sale.
+    /// The number of promotions.
     pub promotions: u32,
-    /// Units of each.
+    /// The units of each promotion.
     pub quantity: u32,
-    /// Grabs in one request of `batch`.
+    /// Grabs per request in `batch`.
     pub batch: u32,
-    /// Promotions to an order of `cart`: at least, and at most.
+    /// The minimum and maximum number of items per order in `cart`.
     pub cart_items: (u32, u32),
 }
 
 impl Workload {
-    /// A workload with its usual promotions.
+    /// Creates a workload with its default parameters.
     pub fn new(name: Name, seed: u64) -> Self {
         Self {
             name,
@@ -148,7 +144,7 @@ impl Workload {
         }
     }
 
-    /// What an order asks for.
+    /// The items of an order.
     pub fn items(&self, order: u64) -> Items {
         let mut chance = Chance::new(self.seed, order);
         let mut any = |most: u64| Item {
@@ -181,7 +177,7 @@ impl Workload {
         items
     }
 
-    /// The last three bytes of the buyer's ip, which begins with 10.
+    /// The last three bytes of the buyer's IP address, which is in 10.0.0.0/8.
     pub fn ip(&self, order: u64) -> [u8; 3] {
         let [a, b, c, ..] = Chance::new(!self.seed, order).number().to_le_bytes();
         [a, b, c]
@@ -192,7 +188,7 @@ impl Workload {
         if self.name != Name::Retry {
             return Behaviour::Plain;
         }
-        // Connections that break are the dear part: a few in a hundred.
+        // Reconnecting is expensive, so only a few percent of the buyers disconnect.
         match Chance::new(self.seed ^ BEHAVIOUR, order).below(100) {
             0..3 => Behaviour::Leaves,
             3..6 => Behaviour::MissesTheAnswer,
@@ -201,7 +197,7 @@ impl Workload {
         }
     }
 
-    /// The body that creates a promotion.
+    /// The request body that creates a promotion.
     pub fn terms(&self, run: &RunId, promotion: u32) -> Value {
         let expires = self.name == Name::Mixed && promotion % EXPIRING_EVERY == EXPIRING_EVERY - 1;
         json!({

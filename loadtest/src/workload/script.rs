@@ -1,7 +1,7 @@
-//! What one connection does next.
+//! Generates the steps of one connection.
 //!
-//! Invariant: a step follows from the seed, the connection's number and what it was
-//! answered before, never from time.
+//! Invariant: a step depends on the seed, the connection's number and earlier responses, never on
+//! time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,13 +10,14 @@ use super::{Behaviour, Name, Step, Workload};
 use crate::chance::Chance;
 use crate::ledger::Stripe;
 
-/// Orders of `mixed` that a connection remembers in order to confirm, cancel or read them.
+/// How many granted orders a connection remembers in `mixed`, to confirm, cancel or read them
+/// later.
 const REMEMBERED_MAX: usize = 256;
 
-/// How often an order of `retry` whose outcome is unknown is asked for again.
+/// The maximum number of retries in `retry` for an order whose outcome is unknown.
 const REPEATS_MAX: u8 = 20;
 
-/// The orders of one worker, up to a number of them.
+/// Allocates one worker's order numbers, up to a limit.
 #[derive(Debug)]
 pub struct Orders {
     stripe: Stripe,
@@ -25,7 +26,7 @@ pub struct Orders {
 }
 
 impl Orders {
-    /// Orders of worker `worker` of `workers`; at most `limit` of them.
+    /// Creates the source for worker number `worker` of `workers`, with at most `limit` orders.
     pub fn new(worker: u64, workers: u64, limit: u64) -> Self {
         Self {
             stripe: Stripe::new(worker, workers),
@@ -34,12 +35,12 @@ impl Orders {
         }
     }
 
-    /// What is known of them.
+    /// The worker's ledger.
     pub fn stripe(&mut self) -> &mut Stripe {
         &mut self.stripe
     }
 
-    /// What is known of them, at the end.
+    /// Returns the worker's ledger at the end of the run.
     pub fn into_stripe(self) -> Stripe {
         self.stripe
     }
@@ -49,7 +50,7 @@ impl Orders {
         Some(self.stripe.begin())
     }
 
-    /// Begins up to `most` orders: the first and how many.
+    /// Allocates up to `most` orders. Returns the first number and the count.
     fn begin_many(&mut self, most: u32) -> Option<(u64, u32)> {
         let first = self.begin()?;
         let mut count = 1;
@@ -60,32 +61,32 @@ impl Orders {
     }
 }
 
-/// How a grab, as far as the script minds, ended.
+/// The result of a step, as far as it affects the next steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// Granted.
+    /// The request succeeded.
     Granted,
-    /// Refused.
+    /// The request was refused.
     Refused,
-    /// Nobody knows.
+    /// The request may or may not have taken effect.
     Unknown,
 }
 
-/// What one connection does.
+/// The step generator of one connection.
 #[derive(Debug)]
 pub struct Script {
     workload: Arc<Workload>,
     chance: Chance,
-    /// Steps that are due before any new order, with how often they were tried.
+    /// Steps to send before any new order, with their retry counts.
     to_do: VecDeque<(Step, u8)>,
-    /// Orders that were granted here and not closed yet, oldest first.
+    /// Orders granted on this connection and not yet confirmed or cancelled, oldest first.
     held: VecDeque<u64>,
-    /// How often the repeats in flight were tried, oldest first.
+    /// The retry counts of the retries in flight, oldest first.
     tries: VecDeque<(u64, u8)>,
 }
 
 impl Script {
-    /// The script of connection number `connection`.
+    /// Creates the generator for connection number `connection`.
     pub fn new(workload: Arc<Workload>, connection: u64) -> Self {
         let chance = Chance::new(workload.seed.rotate_left(32), connection);
         Self {
@@ -122,8 +123,8 @@ impl Script {
         }
     }
 
-    /// In a hundred steps of `mixed`: 58 grabs, 12 confirms, 10 cancels and 3 in advance, 17 reads.
-    /// Steps for which there is no order yet are grabs.
+    /// Of 100 steps in `mixed`, 58 are grabs, 12 confirms, 10 cancels, 3 cancels before the grab,
+    /// and 17 reads. A step that needs a granted order becomes a grab if there is none yet.
     fn next_mixed(&mut self, orders: &mut Orders) -> Option<Step> {
         match self.chance.below(100) {
             0..12 => {
@@ -133,8 +134,8 @@ impl Script {
                 }
             }
             12..22 => {
-                // Half of the cancels are of fresh orders, half of old ones,
-                // some of which have expired.
+                // Half of the cancels are for recent orders. The other half are for old ones, some
+                // of which have expired.
                 let order = match self.chance.below(2) {
                     0 => self.held.pop_front(),
                     _ => self.held.pop_back(),
@@ -174,12 +175,12 @@ impl Script {
         })
     }
 
-    /// Whether there is nothing more to do, unless a step under way brings something.
+    /// Whether no step is left. A response to a step in flight may still add one.
     pub fn is_done(&self, orders: &Orders) -> bool {
         self.to_do.is_empty() && orders.left == 0
     }
 
-    /// Hears how a step ended.
+    /// Handles the result of a step.
     pub fn on_end(&mut self, step: &Step, ending: Ending) {
         match *step {
             Step::Grab { order } => self.on_grab(order, ending),
@@ -190,7 +191,7 @@ impl Script {
                     self.to_do.push_back((Step::Repeat { order }, tried + 1));
                 }
             }
-            // The late grab of an order that was cancelled in advance.
+            // After a cancel in advance, send the order's late grab.
             Step::Cancel {
                 order, ahead: true, ..
             } => self.to_do.push_back((Step::Grab { order }, 0)),

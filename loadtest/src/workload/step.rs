@@ -1,23 +1,23 @@
-//! One request of a run. Invariant: a step names orders by number only; what it says on the
-//! wire is the protocol's affair.
+//! A step is one request of a run. It refers to orders and promotions by number, and a codec turns
+//! it into bytes.
 
 use super::Item;
 
-/// Kinds of requests, by which figures are told apart.
+/// The kinds of request. Measurements are grouped by kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
     /// A grab sent for the first time.
     Grab,
-    /// A grab sent again with the same order id.
+    /// A retry of a grab, with the same order id.
     Repeat,
     /// Many grabs in one request.
     Batch,
-    /// An order is paid.
+    /// Confirms an order's payment.
     Confirm,
-    /// An order is given back.
+    /// Cancels an order.
     Cancel,
-    /// A promotion or an order is looked at.
+    /// Reads a promotion or an order.
     Read,
 }
 
@@ -48,57 +48,57 @@ impl Kind {
 /// One request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Grab for an order.
+    /// Sends an order's grab for the first time.
     Grab {
-        /// The order.
+        /// The order number.
         order: u64,
     },
-    /// Grab for an order that was sent before.
+    /// Retries an order's grab.
     Repeat {
-        /// The order.
+        /// The order number.
         order: u64,
     },
-    /// Grab for several orders, each for itself.
+    /// Sends independent grabs for several orders.
     Batch {
-        /// The first order.
+        /// The first order number.
         first: u64,
-        /// How many.
+        /// The number of orders.
         count: u32,
-        /// From each order's number to the next.
+        /// The difference between consecutive order numbers.
         stride: u64,
     },
-    /// Confirm an order.
+    /// Confirms an order.
     Confirm {
-        /// The order.
+        /// The order number.
         order: u64,
-        /// A promotion of it.
+        /// One of the order's promotions.
         promotion: u32,
     },
-    /// Cancel an order.
+    /// Cancels an order.
     Cancel {
-        /// The order.
+        /// The order number.
         order: u64,
-        /// Its item.
+        /// The order's item.
         item: Item,
-        /// Whether its grab has not been sent yet.
+        /// Whether the cancel is sent before the order's grab.
         ahead: bool,
     },
-    /// Look at a promotion.
+    /// Reads a promotion.
     ReadPromotion {
-        /// The promotion.
+        /// The promotion number.
         promotion: u32,
     },
-    /// Look at an order that was granted.
+    /// Reads a granted order.
     ReadOrder {
-        /// The order.
+        /// The order number.
         order: u64,
-        /// A promotion of it.
+        /// One of the order's promotions.
         promotion: u32,
     },
 }
 
 impl Step {
-    /// Its kind.
+    /// The request kind.
     pub fn kind(&self) -> Kind {
         match self {
             Step::Grab { .. } => Kind::Grab,
@@ -110,7 +110,7 @@ impl Step {
         }
     }
 
-    /// How many answers come to it.
+    /// The number of results in the response: one per grab for a batch, otherwise one.
     pub fn answers(&self) -> usize {
         match self {
             Step::Batch { count, .. } => *count as usize,
@@ -118,7 +118,7 @@ impl Step {
         }
     }
 
-    /// The `index`-th order it is about; `None` where it is about no order.
+    /// The number of the step's `index`-th order. `None` if the step concerns no order.
     pub fn order(&self, index: usize) -> Option<u64> {
         match self {
             Step::Batch { first, stride, .. } => Some(first + index as u64 * stride),

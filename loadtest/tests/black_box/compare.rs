@@ -1,11 +1,12 @@
-//! The comparison, as short as it can be. Invariant: figures are there and have a meaning;
-//! how good they are is not tested.
+//! Runs the shortest possible comparison. The tests check that results exist and are plausible, not
+//! how fast anything is.
 
 use serde_json::Value;
 
 use super::node::{qiang, qiang_load};
 
-/// One short round of a row, in which everybody has figures; and what was said beside them.
+/// Runs one short round of a row and checks that every contender has results. Returns the row and
+/// stderr.
 fn compare(row: &str) -> (Value, String) {
     let home = tempfile::tempdir().expect("a directory");
     let directory = home.path().to_str().expect("a plain path");
@@ -36,7 +37,7 @@ fn compare(row: &str) -> (Value, String) {
             "{case}"
         );
     }
-    // Nothing is left of the servers' data, nor any server: their directories were theirs to hold.
+    // The servers' temporary directories are removed only after the servers have stopped.
     assert_eq!(
         std::fs::read_dir(home.path()).expect("it is there").count(),
         0

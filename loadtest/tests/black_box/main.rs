@@ -1,7 +1,8 @@
-//! `qiang-load` as its users have it: the built binary against the released `qiang`,
-//! by exit codes and output only.
+//! Black-box tests of the `qiang-load` binary against the `qiang` binary. They check only exit
+//! codes and output.
 //!
-//! Invariant: function is tested, never speed; a slow machine makes these tests slow, not red.
+//! Invariant: they test behaviour, never speed. A slow machine makes them slower but does not fail
+//! them.
 
 mod compare;
 mod node;

@@ -1,5 +1,5 @@
-//! A node of the released binary, and runs of `qiang-load` against it. Invariant:
-//! a node never outlives its test.
+//! Helpers that start a `qiang` node and run `qiang-load` against it. A node is killed when its
+//! test ends.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Long enough for a start on a loaded machine.
+/// The startup timeout, long enough for a loaded machine.
 const START_WITHIN: Duration = Duration::from_mins(1);
 
-/// The binary under test: `QIANG_BINARY`, or `qiang` beside the folder of this test's executable.
+/// The `qiang` binary: `QIANG_BINARY`, or `qiang` in the parent of the test executable's directory.
 pub fn qiang() -> PathBuf {
     if let Some(named) = std::env::var_os("QIANG_BINARY") {
         return PathBuf::from(named);
@@ -32,7 +32,7 @@ pub fn qiang() -> PathBuf {
     beside
 }
 
-/// A port that nothing listens on just now, below the range of outgoing connections.
+/// A currently free port below the ephemeral range.
 fn free_port() -> u16 {
     const FIRST: u16 = 28_000;
     const COUNT: u16 = 4_000;
@@ -68,7 +68,7 @@ impl Node {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .expect("the released binary starts");
+            .expect("the qiang binary starts");
         let node = Self {
             child,
             address,
@@ -77,7 +77,7 @@ impl Node {
         let deadline = Instant::now() + START_WITHIN;
         while !node.is_ready() {
             assert!(Instant::now() < deadline, "the node is not ready");
-            // Not a synchronisation: only the pause between two looks.
+            // This is only the polling interval.
             std::thread::sleep(Duration::from_millis(20));
         }
         node
@@ -88,7 +88,7 @@ impl Node {
             .is_some_and(|answer| answer.starts_with("HTTP/1.1 200"))
     }
 
-    /// The whole answer, with its head.
+    /// Sends a `GET` request and returns the raw response, including its headers.
     pub fn get(&self, path: &str) -> Option<String> {
         let mut stream = TcpStream::connect(&self.address).ok()?;
         let request = format!("GET {path} HTTP/1.1\r\nhost: n\r\nconnection: close\r\n\r\n");
@@ -98,20 +98,20 @@ impl Node {
         Some(answer)
     }
 
-    /// Waits until grabs were sent to it, then ends it at once.
+    /// Waits until the node has received grabs, then kills it.
     pub fn kill_when_asked(&mut self) {
         let deadline = Instant::now() + START_WITHIN;
         let was_asked = |answer: String| answer.contains("route=\"grabs\"");
         while !self.get("/metrics").is_some_and(was_asked) {
-            assert!(Instant::now() < deadline, "no grab came");
-            // Not a synchronisation: only the pause between two looks.
+            assert!(Instant::now() < deadline, "the node received no grab");
+            // This is only the polling interval.
             std::thread::sleep(Duration::from_millis(20));
         }
         self.child.kill().expect("a process of ours can be killed");
         self.child.wait().expect("a killed process ends");
     }
 
-    /// Runs a workload against it, with JSON as the output.
+    /// Runs a workload against this node, with JSON output.
     pub fn load(&self, workload: &str, arguments: &[&str]) -> Run {
         load_at(&self.address, workload, arguments)
     }
@@ -124,14 +124,14 @@ impl Drop for Node {
     }
 }
 
-/// `qiang-load` with these arguments.
+/// Runs `qiang-load` with these arguments.
 pub fn qiang_load(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_qiang-load"));
     command.args(arguments).env("NO_COLOR", "1");
     command.output().expect("qiang-load starts")
 }
 
-/// Runs a workload against the node at `address`, with JSON as the output.
+/// Runs a workload against the node at `address`, with JSON output.
 pub fn load_at(address: &str, workload: &str, arguments: &[&str]) -> Run {
     let fixed = ["run", workload, "--target", address, "-o", "json"];
     let output = qiang_load(&[&fixed, arguments].concat());
@@ -142,7 +142,7 @@ pub fn load_at(address: &str, workload: &str, arguments: &[&str]) -> Run {
     }
 }
 
-/// A run that has ended.
+/// The exit code and output of a finished run.
 #[derive(Debug)]
 pub struct Run {
     pub code: Option<i32>,
@@ -151,7 +151,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// Ended well, with a clean audit.
+    /// Asserts that the run succeeded with a clean audit.
     #[track_caller]
     pub fn clean(self) -> Self {
         assert_eq!(self.code, Some(0), "{}", self.errors);
@@ -164,14 +164,14 @@ impl Run {
         self
     }
 
-    /// A number of the summary, by its path.
+    /// The number at a JSON pointer in the summary.
     #[track_caller]
     pub fn number(&self, path: &str) -> u64 {
         let found = self.summary.pointer(path).and_then(Value::as_u64);
         found.unwrap_or_else(|| panic!("no number at {path} of {}", self.summary))
     }
 
-    /// How often an answer with this code came.
+    /// The number of responses with this code.
     pub fn answers(&self, code: &str) -> u64 {
         let answers = self.summary["answers"].as_array().into_iter().flatten();
         let found = answers.filter(|answered| answered["code"] == code);

@@ -1,5 +1,5 @@
-//! A server that lies: a proxy before a real node that changes what the node tells. Invariant:
-//! every lie ends in exit code 6 and is named.
+//! Simulates a faulty server with a proxy that alters a real node's responses. `qiang-load` must
+//! fail and describe each fault.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::node::{Node, load_at};
 
-/// Changes the body of an answer to a request for `path`.
+/// Alters a response body, given the request's path.
 type Lie = Arc<dyn Fn(&str, String) -> String + Send + Sync>;
 
-/// Passes requests on to `node` and lies about the answers; its address.
+/// Starts a proxy that forwards requests to `node` and alters the responses. Returns its address.
 fn liar(node: &Node, lie: impl Fn(&str, String) -> String + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("a bound address").to_string();
@@ -23,7 +23,7 @@ fn liar(node: &Node, lie: impl Fn(&str, String) -> String + Send + Sync + 'stati
                 node.clone(),
                 Arc::clone(&lie),
             );
-            // It ends when either side does.
+            // The thread ends when either side closes its connection.
             std::thread::spawn(move || drop(pass_on(stream, &node, &lie)));
         }
     });
@@ -71,7 +71,7 @@ fn send(to: &mut TcpStream, head: &[String], body: &str) -> std::io::Result<()> 
     to.write_all(text.as_bytes())
 }
 
-/// Changes the first granted flow that passes, and no other: also when the audit reads it again.
+/// Alters only the first `granted` flow that passes through the proxy, and only once.
 fn on_first_grant(
     change: impl Fn(&str) -> String + Send + Sync,
 ) -> impl Fn(&str, String) -> String {
@@ -117,7 +117,7 @@ fn what_passes_unchanged_is_clean() {
 fn a_grant_that_is_not_among_the_flows_is_caught_as_a_loss() {
     let node = Node::start();
     let address = liar(&node, on_first_grant(|_| String::new()));
-    assert_caught(&address, "spread", "no flow says so: a loss");
+    assert_caught(&address, "spread", "has no grant flow: a lost grant");
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn a_grant_that_is_there_twice_is_caught() {
 #[test]
 fn one_granted_too_many_is_caught_as_an_oversell() {
     let node = Node::start();
-    // The promotion had one unit less than the server gave.
+    // Make the promotion's quantity one less than the server granted.
     let address = liar(&node, |path, body| {
         if path.starts_with("/v1/flows") {
             let fewer = "\"quantity\":99,\"kind\"";
@@ -155,7 +155,7 @@ fn a_counter_that_is_off_by_one_is_caught() {
     assert_caught(
         &address,
         "stampede",
-        "granted is 101, and its flows say 100",
+        "granted is 101, but its flows add up to 100",
     );
 }
 
@@ -166,7 +166,7 @@ fn an_answer_about_another_order_is_caught() {
     let address = liar(&node, move |path, body| {
         let granted = path == "/v1/grabs" && body.contains("\"outcome\":\"granted\"");
         if granted && !done.swap(true, Ordering::Relaxed) {
-            // The status line stays: only the order's name is another's.
+            // Change only the order id. The status stays 200.
             body.replacen('-', "-9", 1)
         } else {
             body
@@ -180,7 +180,7 @@ fn an_answer_about_another_order_is_caught() {
     assert_eq!(run.code, Some(5), "{}", run.errors);
     let broken = run.summary["broken"].as_str().unwrap_or_default();
     assert!(
-        broken.contains("was asked for, and this came"),
+        broken.contains("expected a grant of order"),
         "{}",
         run.summary
     );

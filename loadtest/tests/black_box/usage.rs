@@ -1,5 +1,5 @@
-//! Flags, reports and exit codes. Invariant: what is wrong is named, and
-//! nothing is sent before it is right.
+//! Tests of flags, reports and exit codes. An error must name the invalid input, and no load is
+//! sent after one.
 
 use super::node::{Node, load_at, qiang_load};
 
@@ -81,7 +81,7 @@ fn the_page_is_whole_in_itself() {
     let page = std::fs::read_to_string(&path).unwrap();
     assert_eq!(page.matches("<svg").count(), 4, "four plots");
     assert!(page.contains("Refusals by code") && page.contains("sold_out"));
-    // The name space of SVG is no link: nothing is fetched.
+    // The SVG namespace looks like a URL but is never fetched.
     let fetched = page.replace("http://www.w3.org/2000/svg", "");
     assert!(!fetched.contains("http://"));
     for outside in ["<script", "<link", "src=", "https://", "url("] {

@@ -1,5 +1,5 @@
-//! Every workload against a real node, each audited clean. Invariant: each test shows that
-//! its workload did what it is for.
+//! Runs every workload against a real node. Each test requires a clean audit and checks that the
+//! workload had its intended effect.
 
 use super::node::{Node, load_at};
 
@@ -10,7 +10,7 @@ fn spread_is_granted_and_audited() {
         .clean();
     assert_eq!(run.number("/orders/begun"), 3_000);
     assert_eq!(run.number("/orders/granted"), 3_000);
-    // A flow for each grant, and one for each promotion.
+    // There is one flow per grant and one per promotion.
     assert_eq!(run.number("/audit/flows"), 3_050);
     assert_eq!(run.answers("granted"), 3_000);
 }
@@ -74,7 +74,7 @@ fn mixed_confirms_cancels_expires_and_reads() {
         .clean();
     assert!(run.number("/orders/confirmed") > 0, "{}", run.summary);
     assert!(run.number("/orders/cancelled") > 0, "{}", run.summary);
-    // Cancelled in advance, or expired.
+    // These orders were cancelled before their grab, or expired.
     assert!(run.answers("order_returned") > 0, "{}", run.summary);
     let kinds = run.summary["kinds"].as_array().unwrap();
     let names: Vec<_> = kinds
@@ -132,8 +132,8 @@ fn runs_one_after_the_other_do_not_meet() {
 #[test]
 fn a_node_that_goes_away_ends_its_connections_and_no_others() {
     let (stays, mut leaves) = (Node::start(), Node::start());
-    // The promotions are those of the first node: the second one refuses all it
-    // is asked for, and then is gone.
+    // The promotions exist only on the first node. The second node refuses every grab until it is
+    // killed.
     let address = stays.address.clone();
     let second = leaves.address.clone();
     let load = std::thread::spawn(move || {
@@ -150,7 +150,7 @@ fn a_node_that_goes_away_ends_its_connections_and_no_others() {
     leaves.kill_when_asked();
     let run = load.join().unwrap();
     assert_eq!(run.code, Some(0), "{}", run.errors);
-    // A socket that is about to close may take a connection more.
+    // The dying node may accept one more connection, so the count can be higher.
     assert!(run.number("/connections_lost") >= 2, "{}", run.summary);
     assert!(run.answers("promotion_not_found") > 0 && run.answers("granted") > 0);
 }
