@@ -5,7 +5,7 @@
 
 /// The combined result of all attempts to grab an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Grab {
+pub enum GrabResult {
     /// The grab was never sent.
     Unsent,
     /// The server acknowledged a grant.
@@ -21,9 +21,9 @@ pub enum Grab {
 
 /// The combined result of all attempts to confirm, or to cancel, an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Word {
+pub enum RequestResult {
     /// The request was never sent.
-    Unasked,
+    Unsent,
     /// The server acknowledged the request.
     Done,
     /// The server refused the request.
@@ -34,84 +34,91 @@ pub enum Word {
 
 /// The record of one order: three bits for its grab, and two bits each for confirm and cancel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Entry(u8);
+pub struct LedgerEntry(u8);
 
-const GRABS: [Grab; 5] = [
-    Grab::Unsent,
-    Grab::Granted,
-    Grab::Refused,
-    Grab::Unknown,
-    Grab::Contradicted,
+const GRAB_RESULTS: [GrabResult; 5] = [
+    GrabResult::Unsent,
+    GrabResult::Granted,
+    GrabResult::Refused,
+    GrabResult::Unknown,
+    GrabResult::Contradicted,
 ];
-const WORDS: [Word; 4] = [Word::Unasked, Word::Done, Word::Refused, Word::Unknown];
+const REQUEST_RESULTS: [RequestResult; 4] = [
+    RequestResult::Unsent,
+    RequestResult::Done,
+    RequestResult::Refused,
+    RequestResult::Unknown,
+];
 const GRAB_MASK: u8 = 0b111;
 const CONFIRM_SHIFT: u8 = 3;
 const CANCEL_SHIFT: u8 = 5;
-const WORD_MASK: u8 = 0b11;
+const RESULT_MASK: u8 = 0b11;
 
-impl Entry {
+impl LedgerEntry {
     /// The result of the grab.
-    pub fn grab(self) -> Grab {
-        GRABS[usize::from(self.0 & GRAB_MASK)]
+    pub fn grab(self) -> GrabResult {
+        GRAB_RESULTS[usize::from(self.0 & GRAB_MASK)]
     }
 
     /// The result of the confirm.
-    pub fn confirm(self) -> Word {
-        self.word(CONFIRM_SHIFT)
+    pub fn confirm(self) -> RequestResult {
+        self.result_at(CONFIRM_SHIFT)
     }
 
     /// The result of the cancel.
-    pub fn cancel(self) -> Word {
-        self.word(CANCEL_SHIFT)
+    pub fn cancel(self) -> RequestResult {
+        self.result_at(CANCEL_SHIFT)
     }
 
     /// Merges in the result of a grab attempt.
-    pub fn on_grab(&mut self, now: Grab) {
-        let all = match (self.grab(), now) {
-            (Grab::Contradicted, _) | (_, Grab::Contradicted) => Grab::Contradicted,
-            (Grab::Granted, _) | (_, Grab::Granted) => Grab::Granted,
-            (Grab::Unknown, _) | (_, Grab::Unknown) => Grab::Unknown,
-            (Grab::Refused, _) | (_, Grab::Refused) => Grab::Refused,
-            (Grab::Unsent, Grab::Unsent) => Grab::Unsent,
+    pub fn on_grab(&mut self, latest: GrabResult) {
+        let all = match (self.grab(), latest) {
+            (GrabResult::Contradicted, _) | (_, GrabResult::Contradicted) => {
+                GrabResult::Contradicted
+            }
+            (GrabResult::Granted, _) | (_, GrabResult::Granted) => GrabResult::Granted,
+            (GrabResult::Unknown, _) | (_, GrabResult::Unknown) => GrabResult::Unknown,
+            (GrabResult::Refused, _) | (_, GrabResult::Refused) => GrabResult::Refused,
+            (GrabResult::Unsent, GrabResult::Unsent) => GrabResult::Unsent,
         };
         self.0 = (self.0 & !GRAB_MASK) | all as u8;
     }
 
     /// Merges in the result of a confirm attempt.
-    pub fn on_confirm(&mut self, now: Word) {
-        self.on_word(CONFIRM_SHIFT, now);
+    pub fn on_confirm(&mut self, latest: RequestResult) {
+        self.merge_result(CONFIRM_SHIFT, latest);
     }
 
     /// Merges in the result of a cancel attempt.
-    pub fn on_cancel(&mut self, now: Word) {
-        self.on_word(CANCEL_SHIFT, now);
+    pub fn on_cancel(&mut self, latest: RequestResult) {
+        self.merge_result(CANCEL_SHIFT, latest);
     }
 
-    fn word(self, shift: u8) -> Word {
-        WORDS[usize::from(self.0 >> shift & WORD_MASK)]
+    fn result_at(self, shift: u8) -> RequestResult {
+        REQUEST_RESULTS[usize::from(self.0 >> shift & RESULT_MASK)]
     }
 
-    fn on_word(&mut self, shift: u8, now: Word) {
-        let all = match (self.word(shift), now) {
-            (Word::Done, _) | (_, Word::Done) => Word::Done,
-            (Word::Unknown, _) | (_, Word::Unknown) => Word::Unknown,
-            (Word::Refused, _) | (_, Word::Refused) => Word::Refused,
-            (Word::Unasked, Word::Unasked) => Word::Unasked,
+    fn merge_result(&mut self, shift: u8, latest: RequestResult) {
+        let all = match (self.result_at(shift), latest) {
+            (RequestResult::Done, _) | (_, RequestResult::Done) => RequestResult::Done,
+            (RequestResult::Unknown, _) | (_, RequestResult::Unknown) => RequestResult::Unknown,
+            (RequestResult::Refused, _) | (_, RequestResult::Refused) => RequestResult::Refused,
+            (RequestResult::Unsent, RequestResult::Unsent) => RequestResult::Unsent,
         };
-        self.0 = (self.0 & !(WORD_MASK << shift)) | ((all as u8) << shift);
+        self.0 = (self.0 & !(RESULT_MASK << shift)) | ((all as u8) << shift);
     }
 }
 
 /// The ledger of one worker. Order numbers are striped over the workers, so they need no
 /// coordination.
 #[derive(Debug)]
-pub struct Stripe {
+pub struct WorkerLedger {
     worker: u64,
     workers: u64,
-    entries: Vec<Entry>,
+    entries: Vec<LedgerEntry>,
 }
 
-impl Stripe {
+impl WorkerLedger {
     /// Creates the ledger for order number `worker` and every `workers`-th number after it.
     pub fn new(worker: u64, workers: u64) -> Self {
         assert!(worker < workers, "workers are numbered from 0");
@@ -125,7 +132,7 @@ impl Stripe {
     /// Allocates the next order number.
     pub fn begin(&mut self) -> u64 {
         let number = self.entries.len() as u64 * self.workers + self.worker;
-        self.entries.push(Entry::default());
+        self.entries.push(LedgerEntry::default());
         number
     }
 
@@ -135,7 +142,7 @@ impl Stripe {
     }
 
     /// The entry of one of this worker's orders.
-    pub fn entry(&mut self, order: u64) -> &mut Entry {
+    pub fn entry(&mut self, order: u64) -> &mut LedgerEntry {
         debug_assert_eq!(order % self.workers, self.worker);
         &mut self.entries[(order / self.workers) as usize]
     }
@@ -144,18 +151,18 @@ impl Stripe {
 /// The ledger of a whole run.
 #[derive(Debug)]
 pub struct Ledger {
-    stripes: Vec<Stripe>,
+    stripes: Vec<WorkerLedger>,
 }
 
 impl Ledger {
     /// Combines the ledgers of all workers.
-    pub fn new(mut stripes: Vec<Stripe>) -> Self {
+    pub fn new(mut stripes: Vec<WorkerLedger>) -> Self {
         stripes.sort_by_key(|stripe| stripe.worker);
         Self { stripes }
     }
 
     /// The entry of an order. An order number that was never allocated counts as unsent.
-    pub fn entry(&self, order: u64) -> Entry {
+    pub fn entry(&self, order: u64) -> LedgerEntry {
         let workers = self.stripes.len() as u64;
         let stripe = &self.stripes[(order % workers) as usize];
         let entry = stripe.entries.get((order / workers) as usize);
@@ -163,7 +170,7 @@ impl Ledger {
     }
 
     /// All allocated orders with their entries.
-    pub fn orders(&self) -> impl Iterator<Item = (u64, Entry)> {
+    pub fn orders(&self) -> impl Iterator<Item = (u64, LedgerEntry)> {
         self.stripes.iter().flat_map(|stripe| {
             let numbers = (stripe.worker..).step_by(stripe.workers as usize);
             numbers.zip(stripe.entries.iter().copied())
@@ -186,44 +193,49 @@ mod tests {
 
     #[test]
     fn an_acknowledgement_is_never_forgotten() {
-        let mut entry = Entry::default();
-        entry.on_grab(Grab::Refused);
-        entry.on_grab(Grab::Unknown);
-        assert_eq!(entry.grab(), Grab::Unknown);
-        entry.on_grab(Grab::Granted);
-        entry.on_grab(Grab::Unknown);
-        entry.on_grab(Grab::Refused);
-        assert_eq!(entry.grab(), Grab::Granted);
-        entry.on_grab(Grab::Contradicted);
-        entry.on_grab(Grab::Granted);
-        assert_eq!(entry.grab(), Grab::Contradicted);
+        let mut entry = LedgerEntry::default();
+        entry.on_grab(GrabResult::Refused);
+        entry.on_grab(GrabResult::Unknown);
+        assert_eq!(entry.grab(), GrabResult::Unknown);
+        entry.on_grab(GrabResult::Granted);
+        entry.on_grab(GrabResult::Unknown);
+        entry.on_grab(GrabResult::Refused);
+        assert_eq!(entry.grab(), GrabResult::Granted);
+        entry.on_grab(GrabResult::Contradicted);
+        entry.on_grab(GrabResult::Granted);
+        assert_eq!(entry.grab(), GrabResult::Contradicted);
     }
 
     #[test]
     fn grab_confirm_and_cancel_do_not_touch_each_other() {
-        let mut entry = Entry::default();
-        entry.on_grab(Grab::Granted);
-        entry.on_confirm(Word::Unknown);
-        entry.on_cancel(Word::Refused);
-        entry.on_confirm(Word::Done);
-        entry.on_confirm(Word::Refused);
+        let mut entry = LedgerEntry::default();
+        entry.on_grab(GrabResult::Granted);
+        entry.on_confirm(RequestResult::Unknown);
+        entry.on_cancel(RequestResult::Refused);
+        entry.on_confirm(RequestResult::Done);
+        entry.on_confirm(RequestResult::Refused);
         assert_eq!(
             (entry.grab(), entry.confirm(), entry.cancel()),
-            (Grab::Granted, Word::Done, Word::Refused)
+            (
+                GrabResult::Granted,
+                RequestResult::Done,
+                RequestResult::Refused
+            )
         );
     }
 
     #[test]
-    fn workers_number_their_orders_without_meeting() {
-        let mut stripes: Vec<Stripe> = (0..3).map(|worker| Stripe::new(worker, 3)).collect();
+    fn workers_allocate_disjoint_order_numbers() {
+        let mut stripes: Vec<WorkerLedger> =
+            (0..3).map(|worker| WorkerLedger::new(worker, 3)).collect();
         assert_eq!((stripes[1].begin(), stripes[1].begin()), (1, 4));
         assert_eq!(stripes[0].begin(), 0);
-        stripes[1].entry(4).on_grab(Grab::Granted);
+        stripes[1].entry(4).on_grab(GrabResult::Granted);
         stripes.reverse();
         let ledger = Ledger::new(stripes);
-        assert_eq!(ledger.entry(4).grab(), Grab::Granted);
-        assert_eq!(ledger.entry(1).grab(), Grab::Unsent);
-        assert_eq!(ledger.entry(7).grab(), Grab::Unsent);
+        assert_eq!(ledger.entry(4).grab(), GrabResult::Granted);
+        assert_eq!(ledger.entry(1).grab(), GrabResult::Unsent);
+        assert_eq!(ledger.entry(7).grab(), GrabResult::Unsent);
         assert_eq!(ledger.end(), 6);
         let numbers: Vec<u64> = ledger.orders().map(|(number, _)| number).collect();
         assert_eq!(numbers, [0, 1, 4]);

@@ -12,17 +12,17 @@
 //! - [`run`] puts a run together, [`report`] prints its results, and [`cli`] is the command line.
 
 pub mod audit;
-pub mod chance;
 pub mod cli;
 pub mod client;
 pub mod compare;
 pub mod drive;
-pub mod failure;
-pub mod identity;
+pub mod error;
+pub mod ids;
 pub mod ledger;
 pub mod progress;
 pub mod record;
 pub mod report;
+pub mod rng;
 pub mod run;
 pub mod sale;
 pub mod soak;

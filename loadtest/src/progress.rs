@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::drive::{Limit, Watch};
-use crate::record::{Point, Seconds};
+use crate::drive::{ProgressObserver, RunLimit};
+use crate::record::{SecondSummary, TimeSeries};
 
 /// The interval between progress lines when stderr is not a terminal.
 const LINE_EVERY_SECONDS: usize = 10;
@@ -15,7 +15,7 @@ const LINE_EVERY_SECONDS: usize = 10;
 /// The progress display of one run.
 #[derive(Debug)]
 pub struct Progress {
-    limit: Limit,
+    limit: RunLimit,
     from: Option<Instant>,
     bar: Option<ProgressBar>,
     /// The second after which the next line is due.
@@ -24,7 +24,7 @@ pub struct Progress {
 
 impl Progress {
     /// Creates the display for a run called `title`.
-    pub fn new(title: &str, limit: Limit) -> Self {
+    pub fn new(title: &str, limit: RunLimit) -> Self {
         let bar = std::io::stderr()
             .is_terminal()
             .then(|| bar(title, length(limit)));
@@ -37,7 +37,7 @@ impl Progress {
     }
 
     /// Creates a display that prints nothing.
-    pub fn hidden(limit: Limit) -> Self {
+    pub fn hidden(limit: RunLimit) -> Self {
         Self {
             limit,
             from: None,
@@ -54,18 +54,18 @@ impl Progress {
     }
 }
 
-impl Watch for Progress {
+impl ProgressObserver for Progress {
     fn on_start(&mut self, from: Instant) {
         self.from = Some(from);
     }
 
-    fn on_seconds(&mut self, seconds: &Seconds) {
+    fn on_seconds(&mut self, seconds: &TimeSeries) {
         let last = seconds.last();
         if let Some(bar) = &self.bar {
             let passed = self.from.map_or(Duration::ZERO, |from| from.elapsed());
             bar.set_position(match self.limit {
-                Limit::Duration(_) => passed.as_millis() as u64,
-                Limit::Orders(_) => seconds.answers(),
+                RunLimit::Duration(_) => passed.as_millis() as u64,
+                RunLimit::Orders(_) => seconds.responses(),
             });
             bar.set_message(last.map_or_else(|| "warming up".to_owned(), |point| text(&point)));
             return;
@@ -77,14 +77,14 @@ impl Watch for Progress {
     }
 }
 
-fn length(limit: Limit) -> u64 {
+fn length(limit: RunLimit) -> u64 {
     match limit {
-        Limit::Duration(duration) => duration.as_millis() as u64,
-        Limit::Orders(orders) => orders,
+        RunLimit::Duration(duration) => duration.as_millis() as u64,
+        RunLimit::Orders(orders) => orders,
     }
 }
 
-fn text(point: &Point) -> String {
+fn text(point: &SecondSummary) -> String {
     let p99_ms = point.p99_us as f64 / 1000.0;
     format!("{} answers/s, p99 {p99_ms:.2} ms", point.answers)
 }
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn the_live_figures_are_the_rate_and_p99() {
-        let point = Point {
+        let point = SecondSummary {
             second: 3,
             requests: 10,
             answers: 70_000,

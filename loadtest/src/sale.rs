@@ -6,23 +6,23 @@ use futures::{StreamExt, TryStreamExt, stream};
 use hyper::header::HeaderValue;
 use serde_json::{Value, json};
 
-use crate::client::{Address, Plain};
-use crate::failure::Failure;
-use crate::identity::RunId;
+use crate::client::{AdminClient, TargetAddress};
+use crate::error::LoadError;
+use crate::ids::RunId;
 use crate::workload::Workload;
 
 /// The number of promotions created or read concurrently.
-const CREATED_AT_ONCE: usize = 32;
+const CREATE_CONCURRENCY: usize = 32;
 
 /// The number of promotions removed concurrently. Each removal makes the leader scan orders.
-const REMOVED_AT_ONCE: usize = 4;
+const REMOVE_CONCURRENCY: usize = 4;
 
 /// Retries of a cleanup step. A failover rehearsal may have just moved the leader.
-const REPEATS_MAX: u32 = 3;
+const RETRIES_MAX: u32 = 3;
 
 /// A promotion's counters, in units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize)]
-pub struct Counters {
+pub struct PromotionCounters {
     /// The quantity at creation.
     pub original: i64,
     /// Units added since creation.
@@ -39,7 +39,7 @@ pub struct Counters {
     pub returned: i64,
 }
 
-impl Counters {
+impl PromotionCounters {
     /// The counters with their JSON field names.
     pub fn named(&self) -> [(&'static str, i64); 7] {
         [
@@ -70,9 +70,9 @@ impl Counters {
 ///
 /// # Errors
 /// A target is unreachable or not ready. The message names it.
-pub async fn check_ready(targets: &[Address]) -> Result<(), Failure> {
+pub async fn check_ready(targets: &[TargetAddress]) -> Result<(), LoadError> {
     for target in targets {
-        Plain::new(target.clone()).get("/readyz").await?;
+        AdminClient::new(target.clone()).get("/readyz").await?;
     }
     Ok(())
 }
@@ -82,15 +82,15 @@ pub async fn check_ready(targets: &[Address]) -> Result<(), Failure> {
 /// # Errors
 /// No target is ready. Returns the error of the last one.
 pub async fn first_ready(
-    targets: &[Address],
+    targets: &[TargetAddress],
     authorization: Option<&HeaderValue>,
-) -> Result<Plain, Failure> {
-    let mut last = Failure::Usage("no target was given".to_owned());
+) -> Result<AdminClient, LoadError> {
+    let mut last = LoadError::Usage("no target was given".to_owned());
     for target in targets {
-        let node = Plain::new(target.clone()).authorized(authorization);
+        let node = AdminClient::new(target.clone()).authorized(authorization);
         match node.get("/readyz").await {
             Ok(_) => return Ok(node),
-            Err(failure) => last = failure,
+            Err(error) => last = error,
         }
     }
     Err(last)
@@ -100,13 +100,13 @@ pub async fn first_ready(
 ///
 /// # Errors
 /// A promotion could not be created.
-pub async fn create(node: &Plain, run: &RunId, workload: &Workload) -> Result<(), Failure> {
+pub async fn create(node: &AdminClient, run: &RunId, workload: &Workload) -> Result<(), LoadError> {
     let all = stream::iter(0..workload.promotions);
     all.map(|promotion| {
-        let terms = workload.terms(run, promotion);
-        async move { node.post("/v1/promotions", &terms).await }
+        let create_request = workload.create_request(run, promotion);
+        async move { node.post("/v1/promotions", &create_request).await }
     })
-    .buffer_unordered(CREATED_AT_ONCE)
+    .buffer_unordered(CREATE_CONCURRENCY)
     .try_for_each(|_| async { Ok(()) })
     .await
 }
@@ -115,16 +115,16 @@ pub async fn create(node: &Plain, run: &RunId, workload: &Workload) -> Result<()
 ///
 /// # Errors
 /// Removing one promotion failed several times in a row.
-pub async fn clean_up(node: &Plain, run: &RunId, promotions: u32) -> Result<(), Failure> {
+pub async fn clean_up(node: &AdminClient, run: &RunId, promotions: u32) -> Result<(), LoadError> {
     let all = stream::iter(0..promotions).map(Ok);
-    all.try_for_each_concurrent(REMOVED_AT_ONCE, |promotion| async move {
+    all.try_for_each_concurrent(REMOVE_CONCURRENCY, |promotion| async move {
         let path = format!("/v1/promotions/{}", run.promotion(promotion));
         let mut failures = 0;
         loop {
             match remove_some(node, &path).await {
                 Ok(true) => return Ok(()),
                 Ok(false) => failures = 0,
-                Err(failure) if failures == REPEATS_MAX => return Err(failure),
+                Err(error) if failures == RETRIES_MAX => return Err(error),
                 Err(_) => failures += 1,
             }
         }
@@ -134,11 +134,11 @@ pub async fn clean_up(node: &Plain, run: &RunId, promotions: u32) -> Result<(), 
 
 /// Cancels as many orders as one `call-off` request can. If none remain, deletes the promotion and
 /// returns `true`.
-async fn remove_some(node: &Plain, path: &str) -> Result<bool, Failure> {
+async fn remove_some(node: &AdminClient, path: &str) -> Result<bool, LoadError> {
     let refund = json!({"refund": true});
     let view = node.post(&format!("{path}/call-off"), &refund).await?;
     let view = serde_json::from_slice(&view).unwrap_or_default();
-    if Counters::from_view(&view).is_some_and(|units| units.held + units.confirmed > 0) {
+    if PromotionCounters::from_view(&view).is_some_and(|units| units.held + units.confirmed > 0) {
         return Ok(false);
     }
     node.delete(path).await.map(|_| true)
@@ -149,22 +149,22 @@ async fn remove_some(node: &Plain, path: &str) -> Result<bool, Failure> {
 /// # Errors
 /// A promotion could not be read.
 pub async fn counters(
-    node: &Plain,
+    node: &AdminClient,
     run: &RunId,
     promotions: u32,
-) -> Result<Vec<Counters>, Failure> {
+) -> Result<Vec<PromotionCounters>, LoadError> {
     let all = stream::iter(0..promotions);
     all.map(|promotion| async move {
         let path = format!("/v1/promotions/{}", run.promotion(promotion));
         let view = node.get_json(&path).await?;
-        Counters::from_view(&view).ok_or_else(|| {
+        PromotionCounters::from_view(&view).ok_or_else(|| {
             let address = node.address();
-            Failure::Server(format!(
+            LoadError::Server(format!(
                 "{address} returned a promotion without counters: {view}"
             ))
         })
     })
-    .buffered(CREATED_AT_ONCE)
+    .buffered(CREATE_CONCURRENCY)
     .try_collect()
     .await
 }

@@ -28,14 +28,14 @@ fn sectors_written(stat: &str) -> Option<u64> {
 
 /// The resource usage of a process so far.
 #[derive(Debug, Clone, Copy, PartialEq, Default, serde::Serialize)]
-pub struct Usage {
+pub struct ProcessUsage {
     /// CPU time in seconds: user, system, and that of exited children.
     pub cpu_seconds: f64,
     /// Resident memory, in bytes.
     pub resident_bytes: u64,
 }
 
-impl Usage {
+impl ProcessUsage {
     /// The usage of this process.
     pub fn own() -> Option<Self> {
         Self::of(std::process::id())
@@ -43,9 +43,9 @@ impl Usage {
 
     /// The usage of process `pid`. `None` if it does not exist or `/proc` is missing.
     pub fn of(pid: u32) -> Option<Self> {
-        let home = format!("/proc/{pid}");
-        let home = Path::new(&home);
-        let read = |name: &str| fs::read_to_string(home.join(name)).ok();
+        let proc_dir = format!("/proc/{pid}");
+        let proc_dir = Path::new(&proc_dir);
+        let read = |name: &str| fs::read_to_string(proc_dir.join(name)).ok();
         let ticks = rustix::param::clock_ticks_per_second() as f64;
         Some(Self {
             cpu_seconds: cpu_ticks(&read("stat")?)? as f64 / ticks,
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_found_behind_any_name() {
+    fn cpu_ticks_are_parsed_for_any_process_name() {
         let stat = "12 (a ) b) S 1 1 1 0 -1 4194560 1 2 3 4 100 20 3 4 20 0 9 0 5 6 7";
         assert_eq!(cpu_ticks(stat), Some(127));
         assert_eq!(cpu_ticks("12 (a) S 1"), Some(0));
@@ -99,8 +99,8 @@ mod tests {
 
     #[test]
     fn this_process_uses_memory() {
-        let usage = Usage::own().unwrap();
+        let usage = ProcessUsage::own().unwrap();
         assert!(usage.resident_bytes > 100_000);
-        assert_eq!(Usage::of(u32::MAX), None);
+        assert_eq!(ProcessUsage::of(u32::MAX), None);
     }
 }

@@ -31,35 +31,35 @@ pub enum Difference {
         cursor: String,
     },
     /// A counter differs from the value computed from the flows.
-    #[error("promotion {promotion}: {counter} is {told}, but its flows add up to {folded}")]
-    CounterOff {
+    #[error("promotion {promotion}: {counter} is {reported}, but its flows add up to {replayed}")]
+    CounterMismatch {
         /// The promotion id.
         promotion: String,
         /// The counter's name.
         counter: &'static str,
         /// The value that the server reports.
-        told: i64,
+        reported: i64,
         /// The value computed by replaying the flows.
-        folded: i64,
+        replayed: i64,
     },
     /// A flow grants an order although every attempt was refused.
     #[error("order {0} was refused to the client, but a flow grants it")]
     RefusedButGranted(String),
     /// A flow refers to an order that the client never sent.
     #[error("order {order} was never sent, but flow {cursor} refers to it")]
-    Unasked {
+    NeverSent {
         /// The order id.
         order: String,
         /// The flow's cursor.
         cursor: String,
     },
     /// The granted items differ from the requested items.
-    #[error("order {order} requested {asked}, but flow {cursor} grants {granted}")]
-    OtherContent {
+    #[error("order {order} requested {requested}, but flow {cursor} grants {granted}")]
+    WrongItems {
         /// The order id.
         order: String,
         /// The requested items.
-        asked: String,
+        requested: String,
         /// The granted items.
         granted: String,
         /// The flow's cursor.
@@ -75,8 +75,10 @@ pub enum Difference {
     #[error("the confirm of order {0} was acknowledged, but no flow confirms it")]
     ConfirmLost(String),
     /// An order was returned without a cancel request, and did not expire.
-    #[error("order {order} is returned by flow {cursor} ({reason}), but the client did not cancel it")]
-    ReturnedUnasked {
+    #[error(
+        "order {order} is returned by flow {cursor} ({reason}), but the client did not cancel it"
+    )]
+    UnrequestedReturn {
         /// The order id.
         order: String,
         /// The flow's cursor.
@@ -86,7 +88,7 @@ pub enum Difference {
     },
     /// An order was confirmed without a confirm request.
     #[error("order {order} is confirmed by flow {cursor}, but the client did not confirm it")]
-    ConfirmedUnasked {
+    UnrequestedConfirm {
         /// The order id.
         order: String,
         /// The flow's cursor.
@@ -94,7 +96,7 @@ pub enum Difference {
     },
     /// A flow is not valid in the order's current state.
     #[error("order {order} is {verb} by flow {cursor}, but its previous state was: {state}")]
-    OutOfTurn {
+    InvalidTransition {
         /// The order id.
         order: String,
         /// The flow's action, such as "confirmed".
@@ -105,16 +107,16 @@ pub enum Difference {
         cursor: String,
     },
     /// The shards disagree about an order.
-    #[error("the shards do not agree about order {order}: {told}")]
-    PartsDisagree {
+    #[error("the shards do not agree about order {order}: {reported}")]
+    ShardsDisagree {
         /// The order id.
         order: String,
         /// The order's state on each shard.
-        told: String,
+        reported: String,
     },
     /// A flow refers to a promotion that has not been created.
     #[error("flow {cursor} refers to promotion {promotion} before its creation")]
-    NoPromotion {
+    UnknownPromotion {
         /// The promotion id.
         promotion: String,
         /// The flow's cursor.

@@ -8,27 +8,27 @@
 
 mod difference;
 mod flow;
-mod fold;
 mod part;
+mod replay;
 
 use std::time::{Duration, Instant};
 
 pub use difference::{Difference, Differences};
-pub use fold::{Client, Fold};
+pub use replay::{ClientView, FlowReplay};
 
-use crate::client::Plain;
-use crate::failure::Failure;
+use crate::client::AdminClient;
+use crate::error::LoadError;
 use crate::sale;
 
 /// The number of shards in a cluster, which the API fixes.
 const SHARDS: u16 = 16;
 
 /// Flows requested per page. This is the API's maximum.
-const PAGE: usize = 10_000;
+const PAGE_FLOWS: usize = 10_000;
 
 /// How long the audit waits for differences to disappear. A request from a lost connection may
 /// still be in flight, and the queried node may lag.
-const SETTLE_WITHIN: Duration = Duration::from_secs(15);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Pause between two checks while differences remain.
 const SETTLE_PAUSE: Duration = Duration::from_millis(200);
@@ -49,9 +49,13 @@ struct Cursors([Option<String>; SHARDS as usize]);
 
 impl Cursors {
     /// Reads and replays all new flows.
-    async fn read(&mut self, node: &Plain, fold: &mut Fold<'_>) -> Result<(), Failure> {
+    async fn read(
+        &mut self,
+        node: &AdminClient,
+        replay: &mut FlowReplay<'_>,
+    ) -> Result<(), LoadError> {
         for shard in 0..SHARDS {
-            while self.read_page(node, shard, fold).await? {}
+            while self.read_page(node, shard, replay).await? {}
         }
         Ok(())
     }
@@ -59,28 +63,28 @@ impl Cursors {
     /// Replays the next page of a shard. Returns whether more pages may follow.
     async fn read_page(
         &mut self,
-        node: &Plain,
+        node: &AdminClient,
         shard: u16,
-        fold: &mut Fold<'_>,
-    ) -> Result<bool, Failure> {
-        let place = &mut self.0[usize::from(shard)];
-        let after = place.as_deref().map(|cursor| format!("&after={cursor}"));
+        replay: &mut FlowReplay<'_>,
+    ) -> Result<bool, LoadError> {
+        let slot = &mut self.0[usize::from(shard)];
+        let after = slot.as_deref().map(|cursor| format!("&after={cursor}"));
         let after = after.unwrap_or_default();
-        let path = format!("/v1/flows?shard={shard}&limit={PAGE}{after}");
+        let path = format!("/v1/flows?shard={shard}&limit={PAGE_FLOWS}{after}");
         let body = node.get(&path).await?;
-        let wrong = |what: String| Failure::Server(format!("{} returned {what}", node.address()));
+        let wrong = |what: String| LoadError::Server(format!("{} returned {what}", node.address()));
         let mut lines = 0;
         let mut last = None;
         for line in body
             .split(|byte| *byte == b'\n')
             .filter(|line| !line.is_empty())
         {
-            fold.line(line).map_err(wrong)?;
+            replay.line(line).map_err(wrong)?;
             lines += 1;
             last = Some(line);
         }
         if let Some(last) = last {
-            *place = Some(flow::parse(last).map_err(wrong)?.cursor.to_owned());
+            *slot = Some(flow::parse(last).map_err(wrong)?.cursor.to_owned());
         }
         Ok(lines > 0)
     }
@@ -90,23 +94,23 @@ impl Cursors {
 ///
 /// # Errors
 /// The flows or counters could not be read. Differences are returned as findings, not as errors.
-pub async fn run(node: &Plain, client: Client<'_>) -> Result<Findings, Failure> {
-    let began = Instant::now();
-    let mut fold = Fold::new(client);
+pub async fn run(node: &AdminClient, client: ClientView<'_>) -> Result<Findings, LoadError> {
+    let started = Instant::now();
+    let mut replay = FlowReplay::new(client);
     let mut cursors = Cursors(Default::default());
-    cursors.read(node, &mut fold).await?;
-    let settle_until = Instant::now() + SETTLE_WITHIN;
+    cursors.read(node, &mut replay).await?;
+    let settle_until = Instant::now() + SETTLE_TIMEOUT;
     loop {
-        let told = sale::counters(node, client.run, client.workload.promotions).await?;
-        let differences = fold.judge(&told);
+        let reported = sale::counters(node, client.run, client.workload.promotions).await?;
+        let differences = replay.check(&reported);
         if differences.count() == 0 || Instant::now() > settle_until {
             return Ok(Findings {
-                flows: fold.flows(),
+                flows: replay.flows(),
                 differences,
-                took: began.elapsed(),
+                took: started.elapsed(),
             });
         }
         tokio::time::sleep(SETTLE_PAUSE).await;
-        cursors.read(node, &mut fold).await?;
+        cursors.read(node, &mut replay).await?;
     }
 }

@@ -3,7 +3,7 @@
 
 /// The state of an order on a shard. Later states compare greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) enum State {
+pub(super) enum PartState {
     /// The order does not exist, or was aborted.
     #[default]
     Nothing,
@@ -17,24 +17,24 @@ pub(super) enum State {
     Returned,
 }
 
-impl State {
+impl PartState {
     pub(super) fn as_str(self) -> &'static str {
         match self {
-            State::Nothing => "nothing",
-            State::Tentative => "tentative",
-            State::Held => "held",
-            State::Confirmed => "confirmed",
-            State::Returned => "returned",
+            PartState::Nothing => "nothing",
+            PartState::Tentative => "tentative",
+            PartState::Held => "held",
+            PartState::Confirmed => "confirmed",
+            PartState::Returned => "returned",
         }
     }
 }
 
-const STATES: [State; 5] = [
-    State::Nothing,
-    State::Tentative,
-    State::Held,
-    State::Confirmed,
-    State::Returned,
+const STATES: [PartState; 5] = [
+    PartState::Nothing,
+    PartState::Tentative,
+    PartState::Held,
+    PartState::Confirmed,
+    PartState::Returned,
 ];
 const STATE_MASK: u8 = 0b111;
 const GRANTED: u8 = 1 << 3;
@@ -42,10 +42,10 @@ const CONFIRMED: u8 = 1 << 4;
 
 /// An order's current state on a shard, and whether it was ever granted or confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Part(u8);
+pub(super) struct OrderPart(u8);
 
-impl Part {
-    pub(super) fn state(self) -> State {
+impl OrderPart {
+    pub(super) fn state(self) -> PartState {
         STATES[usize::from(self.0 & STATE_MASK)]
     }
 
@@ -60,25 +60,25 @@ impl Part {
     }
 
     /// Changes the state. An invalid transition returns an error and changes nothing.
-    pub(super) fn step(&mut self, to: State) -> Result<(), ()> {
-        let may = matches!(
+    pub(super) fn step(&mut self, to: PartState) -> Result<(), ()> {
+        let allowed = matches!(
             (self.state(), to),
             (
-                State::Nothing,
-                State::Tentative | State::Held | State::Returned
+                PartState::Nothing,
+                PartState::Tentative | PartState::Held | PartState::Returned
             ) | (
-                State::Tentative,
-                State::Held | State::Nothing | State::Returned
-            ) | (State::Held, State::Confirmed | State::Returned)
-                | (State::Confirmed, State::Returned)
+                PartState::Tentative,
+                PartState::Held | PartState::Nothing | PartState::Returned
+            ) | (PartState::Held, PartState::Confirmed | PartState::Returned)
+                | (PartState::Confirmed, PartState::Returned)
         );
-        if !may {
+        if !allowed {
             return Err(());
         }
         self.0 = (self.0 & !STATE_MASK) | to as u8;
         match to {
-            State::Held => self.0 |= GRANTED,
-            State::Confirmed => self.0 |= CONFIRMED,
+            PartState::Held => self.0 |= GRANTED,
+            PartState::Confirmed => self.0 |= CONFIRMED,
             _ => {}
         }
         Ok(())
@@ -91,33 +91,33 @@ mod tests {
 
     #[test]
     fn an_order_is_granted_once_and_returned_once() {
-        let mut part = Part::default();
-        assert_eq!(part.step(State::Held), Ok(()));
-        assert_eq!(part.step(State::Held), Err(()));
-        assert_eq!(part.step(State::Tentative), Err(()));
-        assert_eq!(part.step(State::Confirmed), Ok(()));
-        assert_eq!(part.step(State::Returned), Ok(()));
-        assert_eq!(part.step(State::Returned), Err(()));
-        assert_eq!(part.step(State::Held), Err(()));
+        let mut part = OrderPart::default();
+        assert_eq!(part.step(PartState::Held), Ok(()));
+        assert_eq!(part.step(PartState::Held), Err(()));
+        assert_eq!(part.step(PartState::Tentative), Err(()));
+        assert_eq!(part.step(PartState::Confirmed), Ok(()));
+        assert_eq!(part.step(PartState::Returned), Ok(()));
+        assert_eq!(part.step(PartState::Returned), Err(()));
+        assert_eq!(part.step(PartState::Held), Err(()));
         assert!(part.was_granted() && part.was_confirmed());
     }
 
     #[test]
-    fn what_was_undone_may_be_tried_again() {
-        let mut part = Part::default();
-        assert_eq!(part.step(State::Tentative), Ok(()));
-        assert_eq!(part.step(State::Nothing), Ok(()));
+    fn an_aborted_order_may_be_retried() {
+        let mut part = OrderPart::default();
+        assert_eq!(part.step(PartState::Tentative), Ok(()));
+        assert_eq!(part.step(PartState::Nothing), Ok(()));
         assert!(!part.was_granted());
-        assert_eq!(part.step(State::Tentative), Ok(()));
-        assert_eq!(part.step(State::Held), Ok(()));
+        assert_eq!(part.step(PartState::Tentative), Ok(()));
+        assert_eq!(part.step(PartState::Held), Ok(()));
         assert!(part.was_granted());
     }
 
     #[test]
     fn a_cancel_in_advance_forbids_the_grant() {
-        let mut part = Part::default();
-        assert_eq!(part.step(State::Returned), Ok(()));
-        assert_eq!(part.step(State::Held), Err(()));
+        let mut part = OrderPart::default();
+        assert_eq!(part.step(PartState::Returned), Ok(()));
+        assert_eq!(part.step(PartState::Held), Err(()));
         assert!(!part.was_granted());
     }
 }

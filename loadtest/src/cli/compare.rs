@@ -12,9 +12,9 @@ use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::run::runtime;
-use super::{Format, print};
-use crate::compare::{Effort, Ground, Listen, Row, compare, rows, tables};
-use crate::failure::Failure;
+use super::{OutputFormat, print};
+use crate::compare::{BenchEnv, CompareObserver, ComparisonRow, Effort, compare, rows, tables};
+use crate::error::LoadError;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -44,32 +44,32 @@ pub(super) struct CompareArgs {
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
     /// Output format
-    #[arg(short = 'o', long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
-    output: Format,
+    #[arg(short = 'o', long, value_enum, value_name = "FORMAT", default_value_t = OutputFormat::Table)]
+    output: OutputFormat,
 }
 
 fn row_names() -> clap::builder::PossibleValuesParser {
     rows().iter().map(|row| row.name).collect::<Vec<_>>().into()
 }
 
-pub(super) fn run(args: &CompareArgs) -> Result<(), Failure> {
+pub(super) fn run(args: &CompareArgs) -> Result<(), LoadError> {
     let effort = effort(args);
     let chosen = chosen(args);
-    let ground = Ground {
+    let env = BenchEnv {
         qiang: find_qiang(args.qiang.as_ref())?,
         directory: args.data_dir.clone().unwrap_or_else(default_directory),
         runtime: runtime()?,
         stop: Arc::default(),
     };
-    stop_on_signals(&ground.runtime, &ground.stop)?;
+    stop_on_signals(&env.runtime, &env.stop)?;
     let measurements = chosen.iter().map(|row| row.cases.len()).sum::<usize>() * effort.rounds;
-    let mut told = Told::new(measurements as u64, effort.rounds);
-    let compared = compare(&ground, chosen, effort, &mut told);
-    told.end();
+    let mut progress = CompareProgress::new(measurements as u64, effort.rounds);
+    let compared = compare(&env, chosen, effort, &mut progress);
+    progress.end();
     let compared = compared?;
     match args.output {
-        Format::Table => print(&tables(&compared)),
-        Format::Json => {
+        OutputFormat::Table => print(&tables(&compared)),
+        OutputFormat::Json => {
             let json =
                 serde_json::to_string(&compared).expect("all keys of a comparison are strings");
             print(&json)
@@ -93,7 +93,7 @@ fn effort(args: &CompareArgs) -> Effort {
     let effort = if args.quick {
         Effort::QUICK
     } else {
-        Effort::WHOLE
+        Effort::FULL
     };
     Effort {
         rounds: args.rounds.map_or(effort.rounds, |rounds| rounds as usize),
@@ -101,13 +101,14 @@ fn effort(args: &CompareArgs) -> Effort {
     }
 }
 
-fn chosen(args: &CompareArgs) -> Vec<Row> {
-    let chosen = |row: &Row| args.only.is_empty() || args.only.iter().any(|name| name == row.name);
+fn chosen(args: &CompareArgs) -> Vec<ComparisonRow> {
+    let chosen =
+        |row: &ComparisonRow| args.only.is_empty() || args.only.iter().any(|name| name == row.name);
     rows().into_iter().filter(chosen).collect()
 }
 
 /// Returns the qiang binary that the user specified, or searches the default locations.
-pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, Failure> {
+pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, LoadError> {
     let named = named
         .cloned()
         .or_else(|| std::env::var_os("QIANG_BINARY").map(PathBuf::from));
@@ -116,7 +117,7 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, Failure> {
             Ok(named)
         } else {
             let named = named.display();
-            Err(Failure::Usage(format!(
+            Err(LoadError::Usage(format!(
                 "{named} is not a file: pass the path of the qiang binary with --qiang"
             )))
         };
@@ -125,10 +126,10 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, Failure> {
     let beside = beside.and_then(|own| Some(own.parent()?.join("qiang")));
     let path = std::env::var_os("PATH").unwrap_or_default();
     let in_path = std::env::split_paths(&path).map(|folder| folder.join("qiang"));
-    let places = std::iter::once(PathBuf::from("target/release/qiang"));
-    let mut places = places.chain(beside).chain(in_path);
-    places.find(|place| place.is_file()).ok_or_else(|| {
-        Failure::Usage(
+    let candidates = std::iter::once(PathBuf::from("target/release/qiang"));
+    let mut candidates = candidates.chain(beside).chain(in_path);
+    candidates.find(|candidate| candidate.is_file()).ok_or_else(|| {
+        LoadError::Usage(
             "cannot find the qiang binary: run ./dev optimize, then pass --qiang target/optimized/qiang"
                 .to_owned(),
         )
@@ -136,14 +137,14 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, Failure> {
 }
 
 /// Makes Ctrl-C and SIGTERM stop the load. The servers stop when their handles are dropped.
-pub(super) fn stop_on_signals(runtime: &Runtime, stop: &Arc<AtomicBool>) -> Result<(), Failure> {
+pub(super) fn stop_on_signals(runtime: &Runtime, stop: &Arc<AtomicBool>) -> Result<(), LoadError> {
     let _entered = runtime.enter();
-    let listened = (
+    let handlers = (
         signal(SignalKind::interrupt()),
         signal(SignalKind::terminate()),
     );
-    let (Ok(mut interrupt), Ok(mut terminate)) = listened else {
-        return Err(Failure::Server(
+    let (Ok(mut interrupt), Ok(mut terminate)) = handlers else {
+        return Err(LoadError::Server(
             "cannot install the signal handlers".to_owned(),
         ));
     };
@@ -160,12 +161,12 @@ pub(super) fn stop_on_signals(runtime: &Runtime, stop: &Arc<AtomicBool>) -> Resu
 }
 
 /// Shows the current measurement on stderr.
-struct Told {
+struct CompareProgress {
     bar: Option<ProgressBar>,
     rounds: usize,
 }
 
-impl Told {
+impl CompareProgress {
     fn new(measurements: u64, rounds: usize) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| bar(measurements));
         Self { bar, rounds }
@@ -178,7 +179,7 @@ impl Told {
     }
 }
 
-impl Listen for Told {
+impl CompareObserver for CompareProgress {
     fn on_case(&mut self, row: &str, case: &str, round: usize) {
         let text = format!("{row}: {case}, round {round} of {}", self.rounds);
         match &self.bar {
@@ -222,10 +223,10 @@ mod tests {
     }
 
     #[test]
-    fn a_binary_that_is_not_there_is_named() {
+    fn the_error_names_a_missing_binary() {
         let named = PathBuf::from("/nowhere/qiang");
-        let failure = find_qiang(Some(&named)).unwrap_err();
-        assert_eq!(failure.exit_code(), 2);
-        assert!(failure.to_string().contains("/nowhere/qiang"));
+        let error = find_qiang(Some(&named)).unwrap_err();
+        assert_eq!(error.exit_code(), 2);
+        assert!(error.to_string().contains("/nowhere/qiang"));
     }
 }

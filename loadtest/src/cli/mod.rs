@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand, ValueEnum};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::failure::{self, Failure};
+use crate::error::{self, LoadError};
 
 /// The top-level arguments.
 #[derive(Debug, Parser)]
@@ -38,13 +38,13 @@ enum Command {
     /// Run four nodes under mixed load, and fail if their resource usage keeps growing
     Soak(soak::SoakArgs),
     /// Run the bare HTTP server that `compare` starts as a child process
-    #[command(hide = true)]
-    Answer,
+    #[command(name = "answer", hide = true)]
+    BareServer,
 }
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub(crate) enum OutputFormat {
     Table,
     Json,
 }
@@ -55,32 +55,32 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             // clap prints help and version to stdout (code 0), and usage errors to stderr (code 2).
-            let code = u8::try_from(error.exit_code()).unwrap_or(failure::USAGE);
+            let code = u8::try_from(error.exit_code()).unwrap_or(error::USAGE);
             return match error.print() {
                 Ok(()) => ExitCode::from(code),
-                Err(_) => ExitCode::from(failure::SERVER),
+                Err(_) => ExitCode::from(error::SERVER),
             };
         }
     };
-    open_many_files();
+    raise_open_file_limit();
     let done = match cli.command {
         Command::Run(args) => run::run(&args),
         Command::Compare(args) => compare::run(&args),
         Command::Soak(args) => soak::run(&args),
-        Command::Answer => crate::compare::serve_bare(),
+        Command::BareServer => crate::compare::serve_bare(),
     };
     match done {
-        Ok(()) | Err(Failure::ReaderGone) => ExitCode::SUCCESS,
-        Err(failure) => {
-            eprintln!("error: {failure}");
-            ExitCode::from(failure.exit_code())
+        Ok(()) | Err(LoadError::StdoutClosed) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::from(error.exit_code())
         }
     }
 }
 
 /// Raises the open-file limit of this process and its children to the hard limit, because each
 /// connection needs a file descriptor.
-fn open_many_files() {
+fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,
@@ -91,7 +91,7 @@ fn open_many_files() {
 }
 
 /// Prints a result to stdout.
-fn print(text: &str) -> Result<(), Failure> {
+fn print(text: &str) -> Result<(), LoadError> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{text}")?;
     Ok(out.flush()?)

@@ -10,13 +10,13 @@ use clap::Args;
 use hyper::header::HeaderValue;
 use tokio::runtime::{Builder, Runtime};
 
-use super::{Format, print};
-use crate::client::Address;
-use crate::drive::{Limit, Pace, Plan};
-use crate::failure::Failure;
+use super::{OutputFormat, print};
+use crate::client::TargetAddress;
+use crate::drive::{LoadPlan, Pace, RunLimit};
+use crate::error::LoadError;
 use crate::progress::Progress;
-use crate::report::{Summary, page, report};
-use crate::workload::{Name, Workload};
+use crate::report::{RunSummary, page, report};
+use crate::workload::{Workload, WorkloadKind};
 use crate::{run, sale};
 
 /// The API's maximum number of grabs in one request.
@@ -41,14 +41,14 @@ const PROMOTIONS_MAX: i64 = 1_000_000;
 pub(super) struct RunArgs {
     /// The workload to run
     #[arg(value_enum)]
-    workload: Name,
+    workload: WorkloadKind,
     /// Address of a node; repeat it to spread the connections over several nodes
     #[arg(
         long = "target",
         value_name = "ADDRESS",
         default_value = "127.0.0.1:7400"
     )]
-    targets: Vec<Address>,
+    targets: Vec<TargetAddress>,
     /// Admin token, if the nodes require tokens (a run creates promotions); @FILE reads the first
     /// token in a file
     #[arg(
@@ -99,8 +99,8 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     timeout_ms: u64,
     /// Output format
-    #[arg(short = 'o', long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
-    output: Format,
+    #[arg(short = 'o', long, value_enum, value_name = "FORMAT", default_value_t = OutputFormat::Table)]
+    output: OutputFormat,
     /// Write an HTML report with plots to this file
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
@@ -116,50 +116,50 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     }
 }
 
-pub(super) fn run(args: &RunArgs) -> Result<(), Failure> {
+pub(super) fn run(args: &RunArgs) -> Result<(), LoadError> {
     let plan = plan(args)?;
     let runtime = runtime()?;
-    end_on_interrupt(&runtime, Arc::clone(&plan.stop));
+    stop_on_interrupt(&runtime, Arc::clone(&plan.stop));
     let title = format!("{:?}", args.workload).to_lowercase();
     let mut progress = Progress::new(&title, plan.limit);
-    let outcome = run::run(&runtime, &args.targets, &plan, None, &mut progress);
+    let result = run::run(&runtime, &args.targets, &plan, None, &mut progress);
     progress.end();
-    let outcome = outcome?;
+    let result = result?;
     let targets: Vec<String> = args.targets.iter().map(ToString::to_string).collect();
-    let summary = Summary::of(&plan, &targets, &outcome);
+    let summary = RunSummary::of(&plan, &targets, &result);
     if let Some(path) = &args.html {
         std::fs::write(path, page(&summary)).map_err(|error| {
-            Failure::Server(format!(
+            LoadError::Server(format!(
                 "cannot write the HTML report to {}: {error}",
                 path.display()
             ))
         })?;
     }
     match args.output {
-        Format::Table => print(&report(&summary))?,
-        Format::Json => {
+        OutputFormat::Table => print(&report(&summary))?,
+        OutputFormat::Json => {
             let json = serde_json::to_string(&summary).expect("all keys of a summary are strings");
             print(&json)?;
         }
     }
-    let findings = outcome.findings;
+    let findings = result.findings;
     if findings.differences.count() > 0 {
-        return Err(Failure::Audit(findings.differences.to_string()));
+        return Err(LoadError::Audit(findings.differences.to_string()));
     }
     if args.clean_up {
         runtime.block_on(async {
             let node = sale::first_ready(&args.targets, plan.authorization.as_ref()).await?;
-            sale::clean_up(&node, &outcome.run, plan.workload.promotions).await
+            sale::clean_up(&node, &result.run, plan.workload.promotions).await
         })?;
         eprintln!("cleaned up: cancelled the orders of this run and deleted its promotions");
     }
     match summary.broken {
-        Some(broken) => Err(Failure::Server(broken)),
+        Some(broken) => Err(LoadError::Server(broken)),
         None => Ok(()),
     }
 }
 
-fn plan(args: &RunArgs) -> Result<Plan, Failure> {
+fn plan(args: &RunArgs) -> Result<LoadPlan, LoadError> {
     let mut workload = Workload::new(args.workload, args.seed);
     workload.promotions = args.promotions.unwrap_or(workload.promotions);
     workload.quantity = args.quantity.unwrap_or(workload.quantity);
@@ -172,7 +172,7 @@ fn plan(args: &RunArgs) -> Result<Plan, Failure> {
     for target in &args.targets {
         targets.push(target.resolve()?);
     }
-    Ok(Plan {
+    Ok(LoadPlan {
         workload: Arc::new(workload),
         targets,
         authorization: args.token.as_deref().map(authorization).transpose()?,
@@ -183,8 +183,8 @@ fn plan(args: &RunArgs) -> Result<Plan, Failure> {
         workers: args.threads.min(connections) as usize,
         warm_up: Duration::from_secs(args.warm_up_s),
         limit: args.count.map_or(
-            Limit::Duration(Duration::from_secs(args.duration_s)),
-            Limit::Orders,
+            RunLimit::Duration(Duration::from_secs(args.duration_s)),
+            RunLimit::Orders,
         ),
         timeout: Duration::from_millis(args.timeout_ms),
         stop: Arc::new(AtomicBool::new(false)),
@@ -192,32 +192,33 @@ fn plan(args: &RunArgs) -> Result<Plan, Failure> {
 }
 
 /// Builds the `Authorization` header from a token or from `@FILE`.
-fn authorization(token: &str) -> Result<HeaderValue, Failure> {
+fn authorization(token: &str) -> Result<HeaderValue, LoadError> {
     let text = match token.strip_prefix('@') {
         None => token.to_owned(),
-        Some(path) => std::fs::read_to_string(path)
-            .map_err(|error| Failure::Usage(format!("cannot read a token from {path}: {error}")))?,
+        Some(path) => std::fs::read_to_string(path).map_err(|error| {
+            LoadError::Usage(format!("cannot read a token from {path}: {error}"))
+        })?,
     };
     let mut lines = text.lines().map(str::trim);
     let token = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
     let mut value = HeaderValue::from_str(&format!("Bearer {}", token.unwrap_or_default()))
-        .map_err(|_| Failure::Usage("the token contains invalid characters".to_owned()))?;
+        .map_err(|_| LoadError::Usage("the token contains invalid characters".to_owned()))?;
     value.set_sensitive(true);
     Ok(value)
 }
 
 /// The runtime for admin requests and the audit. Each load worker has its own runtime.
-pub(super) fn runtime() -> Result<Runtime, Failure> {
+pub(super) fn runtime() -> Result<Runtime, LoadError> {
     let built = Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build();
-    built.map_err(|error| Failure::Server(format!("cannot create the async runtime: {error}")))
+    built.map_err(|error| LoadError::Server(format!("cannot create the async runtime: {error}")))
 }
 
 /// The first Ctrl-C stops the load, and the run is then audited and reported. A second Ctrl-C exits
 /// at once.
-pub(super) fn end_on_interrupt(runtime: &Runtime, stop: Arc<AtomicBool>) {
+pub(super) fn stop_on_interrupt(runtime: &Runtime, stop: Arc<AtomicBool>) {
     runtime.spawn(async move {
         if tokio::signal::ctrl_c().await.is_ok() {
             stop.store(true, Ordering::Relaxed);

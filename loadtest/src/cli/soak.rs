@@ -8,8 +8,8 @@ use clap::{Args, value_parser};
 use super::compare::{default_directory, find_qiang, stop_on_signals};
 use super::print;
 use super::run::runtime;
-use crate::compare::Ground;
-use crate::failure::Failure;
+use crate::compare::BenchEnv;
+use crate::error::LoadError;
 use crate::soak::{SETTLING_MINUTES, Soak};
 
 #[derive(Debug, Args)]
@@ -30,18 +30,18 @@ pub(super) struct SoakArgs {
     base_port: Option<u16>,
 }
 
-pub(super) fn run(args: &SoakArgs) -> Result<(), Failure> {
-    let ground = Ground {
+pub(super) fn run(args: &SoakArgs) -> Result<(), LoadError> {
+    let env = BenchEnv {
         qiang: find_qiang(args.qiang.as_ref())?,
         directory: default_directory(),
         runtime: runtime()?,
         stop: Arc::default(),
     };
-    stop_on_signals(&ground.runtime, &ground.stop)?;
+    stop_on_signals(&env.runtime, &env.stop)?;
     let soak = Soak {
         minutes: args.minutes,
         rate: args.rate,
         base_port: args.base_port,
     };
-    soak.run(&ground, print)
+    soak.run(&env, print)
 }

@@ -4,13 +4,13 @@ use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
-use crate::failure::Failure;
+use crate::error::LoadError;
 
 /// `host:port`, with or without `http://`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Address(String);
+pub struct TargetAddress(String);
 
-impl Address {
+impl TargetAddress {
     /// The address as sent in the `Host` header.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -20,31 +20,33 @@ impl Address {
     ///
     /// # Errors
     /// [`LoadError::Connect`] if the host name cannot be resolved.
-    pub fn resolve(&self) -> Result<SocketAddr, Failure> {
+    pub fn resolve(&self) -> Result<SocketAddr, LoadError> {
         let found = self.0.to_socket_addrs().map(|mut found| found.next());
         match found {
             Ok(Some(address)) => Ok(address),
-            Ok(None) => Err(Failure::Connect(format!("cannot resolve {self}: the host name has no address"))),
-            Err(error) => Err(Failure::Connect(format!(
+            Ok(None) => Err(LoadError::Connect(format!(
+                "cannot resolve {self}: the host name has no address"
+            ))),
+            Err(error) => Err(LoadError::Connect(format!(
                 "cannot resolve {self}: {error}"
             ))),
         }
     }
 }
 
-impl From<SocketAddr> for Address {
+impl From<SocketAddr> for TargetAddress {
     fn from(address: SocketAddr) -> Self {
         Self(address.to_string())
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for TargetAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl FromStr for Address {
+impl FromStr for TargetAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -71,7 +73,7 @@ mod tests {
 
     #[test]
     fn an_address_is_host_and_port_with_or_without_a_scheme() {
-        let address = |text: &str| text.parse::<Address>().map(|address| address.0);
+        let address = |text: &str| text.parse::<TargetAddress>().map(|address| address.0);
         assert_eq!(address("http://node:1/"), Ok("node:1".to_owned()));
         assert_eq!(address("[::1]:7400"), Ok("[::1]:7400".to_owned()));
         for wrong in [
@@ -88,10 +90,10 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_not_known_is_named() {
-        let address: Address = "nowhere.invalid:7400".parse().unwrap();
-        let failure = address.resolve().unwrap_err();
-        assert!(failure.to_string().contains("nowhere.invalid:7400"));
-        assert_eq!(failure.exit_code(), 3);
+    fn the_error_names_an_unresolvable_host() {
+        let address: TargetAddress = "nowhere.invalid:7400".parse().unwrap();
+        let error = address.resolve().unwrap_err();
+        assert!(error.to_string().contains("nowhere.invalid:7400"));
+        assert_eq!(error.exit_code(), 3);
     }
 }

@@ -6,8 +6,8 @@
 //! A full JSON parse would cost the generator more CPU than a grab costs the server, so this only
 //! searches for field names. A field name cannot match inside a string, where quotes are escaped.
 
-use super::members::{Members, names};
-use super::{Answer, Broken};
+use super::fields::{FieldFinder, starts_with_order};
+use super::{BadResponse, ResponseStatus};
 
 /// The bytes between the status and the order id in a successful result.
 const GRANT: &[u8] = b",\"order_id\":\"";
@@ -20,38 +20,42 @@ pub(super) fn read_batch(
     body: &[u8],
     count: u32,
     expected: impl Fn(usize, &mut Vec<u8>),
-    members: &Members,
-    answers: &mut Vec<Answer>,
-) -> Result<(), Broken> {
-    let mut starts = members.status.find_iter(body).peekable();
+    fields: &FieldFinder,
+    responses: &mut Vec<ResponseStatus>,
+) -> Result<(), BadResponse> {
+    let mut starts = fields.status.find_iter(body).peekable();
     let mut order = Vec::new();
     let mut index = 0;
     while let Some(start) = starts.next() {
-        let from = start + members.status.needle().len();
+        let from = start + fields.status.needle().len();
         let result = &body[from..starts.peek().copied().unwrap_or(body.len())];
         let (digits, rest) = result.split_at(STATUS_DIGITS.min(result.len()));
         let digits = std::str::from_utf8(digits).ok();
         let status: u16 = digits
             .and_then(|digits| digits.parse().ok())
-            .ok_or_else(|| Broken("the status of a batch result is not a number".to_owned()))?;
+            .ok_or_else(|| {
+                BadResponse("the status of a batch result is not a number".to_owned())
+            })?;
         let code = if status == 200 {
             order.clear();
             expected(index, &mut order);
-            if !names(rest, GRANT, &order) {
+            if !starts_with_order(rest, GRANT, &order) {
                 let order = String::from_utf8_lossy(&order);
-                return Err(Broken(format!("result {index} does not name order {order}")));
+                return Err(BadResponse(format!(
+                    "result {index} does not name order {order}"
+                )));
             }
-            members.grant(rest)
+            fields.grant(rest)
         } else {
-            members.code(rest)
+            fields.code(rest)
         };
-        answers.push(Answer { status, code });
+        responses.push(ResponseStatus { status, code });
         index += 1;
     }
     if index == count as usize {
         Ok(())
     } else {
-        Err(Broken(format!("{index} results for {count} grabs")))
+        Err(BadResponse(format!("{index} results for {count} grabs")))
     }
 }
 
@@ -59,14 +63,14 @@ pub(super) fn read_batch(
 mod tests {
     use super::*;
 
-    fn read(body: &str, count: u32) -> Result<Vec<(u16, &'static str)>, Broken> {
-        let mut answers = Vec::new();
+    fn read(body: &str, count: u32) -> Result<Vec<(u16, &'static str)>, BadResponse> {
+        let mut responses = Vec::new();
         let expected =
             |index: usize, out: &mut Vec<u8>| out.extend_from_slice(format!("o{index}").as_bytes());
-        let members = Members::default();
-        read_batch(body.as_bytes(), count, expected, &members, &mut answers)?;
-        let told = answers.iter().map(|a| (a.status, a.code.as_str()));
-        Ok(told.collect())
+        let fields = FieldFinder::default();
+        read_batch(body.as_bytes(), count, expected, &fields, &mut responses)?;
+        let text = responses.iter().map(|a| (a.status, a.code.as_str()));
+        Ok(text.collect())
     }
 
     const BODY: &str = r#"{"results":[{"status":200,"order_id":"o0","outcome":"granted","replayed":false,"items":[]},{"type":"t","title":"Sold out","status":409,"code":"sold_out","detail":"a \"status\":200 in a text"},{"status":200,"order_id":"o2","outcome":"granted","replayed":true,"items":[]}]}"#;
@@ -78,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_result_about_another_order_is_no_answer() {
+    fn a_result_for_another_order_is_rejected() {
         let error = read(&BODY.replace("\"o2\"", "\"o3\""), 3).unwrap_err();
         assert!(error.to_string().contains("order o2"), "{error}");
         let error = read(&BODY.replace("\"o2\"", "\"o22\""), 3).unwrap_err();
@@ -86,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_result_too_few_or_too_many_is_no_answer() {
+    fn a_wrong_result_count_is_rejected() {
         assert!(read(BODY, 2).is_err() && read(BODY, 4).is_err());
     }
 }

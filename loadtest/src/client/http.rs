@@ -7,10 +7,10 @@ use std::sync::Arc;
 use hyper::header::HeaderValue;
 
 use super::batch::read_batch;
-use super::members::{Members, names};
-use super::{Answer, Broken, Code, Protocol};
-use crate::identity::{RunId, push_number, push_pin};
-use crate::workload::{Item, Step, Workload};
+use super::fields::{FieldFinder, starts_with_order};
+use super::{BadResponse, Codec, ResponseCode, ResponseStatus};
+use crate::ids::{RunId, push_number, push_pin};
+use crate::workload::{LoadStep, OrderItem, Workload};
 
 /// Maximum number of headers in a response.
 const HEADERS_MAX: usize = 32;
@@ -23,19 +23,19 @@ const LENGTH_DIGITS: usize = 7;
 
 /// The HTTP/1.1 encoder and decoder of one connection.
 #[derive(Debug)]
-pub struct Http {
+pub struct HttpCodec {
     run: RunId,
     workload: Arc<Workload>,
     /// The header lines sent with every request.
     headers: Vec<u8>,
     /// Buffer for the order id that a response must contain.
     order: Vec<u8>,
-    members: Members,
+    fields: FieldFinder,
     /// Whether to check the order id of each grant.
-    checks_names: bool,
+    checks_order_ids: bool,
 }
 
-impl Http {
+impl HttpCodec {
     /// Creates a codec for the node at `host`.
     pub fn new(run: RunId, workload: Arc<Workload>, host: &str) -> Self {
         Self {
@@ -43,8 +43,8 @@ impl Http {
             workload,
             headers: format!(" HTTP/1.1\r\nhost: {host}\r\n").into_bytes(),
             order: Vec::new(),
-            members: Members::default(),
-            checks_names: true,
+            fields: FieldFinder::default(),
+            checks_order_ids: true,
         }
     }
 
@@ -60,8 +60,8 @@ impl Http {
 
     /// Disables the order id check, for a server that sends a constant response.
     #[must_use]
-    pub fn to_anyone(mut self) -> Self {
-        self.checks_names = false;
+    pub fn without_order_id_check(mut self) -> Self {
+        self.checks_order_ids = false;
         self
     }
 
@@ -100,7 +100,7 @@ impl Http {
         }
         out.extend_from_slice(b"\",\"channel\":\"app\",\"items\":");
         let mut between = b'[';
-        for Item {
+        for OrderItem {
             promotion,
             quantity,
         } in self.workload.items(order)
@@ -124,35 +124,40 @@ impl Http {
         self.run.push_promotion(promotion, out);
     }
 
-    fn read_one(&mut self, step: &Step, status: u16, body: &[u8]) -> Result<Answer, Broken> {
+    fn read_one(
+        &mut self,
+        step: &LoadStep,
+        status: u16,
+        body: &[u8],
+    ) -> Result<ResponseStatus, BadResponse> {
         let code = match (status, step) {
-            (200, Step::Grab { order } | Step::Repeat { order }) => {
+            (200, LoadStep::Grab { order } | LoadStep::Repeat { order }) => {
                 self.order.clear();
                 self.run.push_order(*order, &mut self.order);
-                if self.checks_names && !names(body, GRANT, &self.order) {
+                if self.checks_order_ids && !starts_with_order(body, GRANT, &self.order) {
                     let (run, body) = (self.run, String::from_utf8_lossy(body));
-                    return Err(Broken(format!(
+                    return Err(BadResponse(format!(
                         "expected a grant of order {run}-{order}, but received: {body}"
                     )));
                 }
-                self.members.grant(body)
+                self.fields.grant(body)
             }
-            (200..300, _) => Code::OK,
-            _ => self.members.code(body),
+            (200..300, _) => ResponseCode::OK,
+            _ => self.fields.code(body),
         };
-        Ok(Answer { status, code })
+        Ok(ResponseStatus { status, code })
     }
 }
 
-impl Protocol for Http {
-    fn encode(&mut self, step: &Step, out: &mut Vec<u8>) {
+impl Codec for HttpCodec {
+    fn encode(&mut self, step: &LoadStep, out: &mut Vec<u8>) {
         match *step {
-            Step::Grab { order } | Step::Repeat { order } => self.post(
+            LoadStep::Grab { order } | LoadStep::Repeat { order } => self.post(
                 |out| out.extend_from_slice(b"/v1/grabs"),
                 out,
                 |this, out| this.push_grab(order, out),
             ),
-            Step::Batch {
+            LoadStep::Batch {
                 first,
                 count,
                 stride,
@@ -170,12 +175,12 @@ impl Protocol for Http {
                     out.extend_from_slice(b"]}");
                 },
             ),
-            Step::Confirm { order, promotion } => self.post(
+            LoadStep::Confirm { order, promotion } => self.post(
                 |out| self.push_order_path(order, b"/confirm", promotion, out),
                 out,
                 |_, _| {},
             ),
-            Step::Cancel { order, item, ahead } => self.post(
+            LoadStep::Cancel { order, item, ahead } => self.post(
                 |out| self.push_order_path(order, b"/cancel", item.promotion, out),
                 out,
                 |this, out| {
@@ -188,13 +193,13 @@ impl Protocol for Http {
                     out.push(b'}');
                 },
             ),
-            Step::ReadPromotion { promotion } => {
+            LoadStep::ReadPromotion { promotion } => {
                 out.extend_from_slice(b"GET /v1/promotions/");
                 self.run.push_promotion(promotion, out);
                 out.extend_from_slice(&self.headers);
                 out.extend_from_slice(b"\r\n");
             }
-            Step::ReadOrder { order, promotion } => {
+            LoadStep::ReadOrder { order, promotion } => {
                 out.extend_from_slice(b"GET ");
                 self.push_order_path(order, b"", promotion, out);
                 out.extend_from_slice(&self.headers);
@@ -205,15 +210,15 @@ impl Protocol for Http {
 
     fn decode(
         &mut self,
-        step: &Step,
+        step: &LoadStep,
         input: &[u8],
-        answers: &mut Vec<Answer>,
-    ) -> Result<Option<usize>, Broken> {
+        responses: &mut Vec<ResponseStatus>,
+    ) -> Result<Option<usize>, BadResponse> {
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut head = httparse::Response::new(&mut headers);
         let parsed = head
             .parse(input)
-            .map_err(|error| Broken(format!("cannot parse the headers: {error}")))?;
+            .map_err(|error| BadResponse(format!("cannot parse the headers: {error}")))?;
         let httparse::Status::Complete(body_at) = parsed else {
             return Ok(None);
         };
@@ -223,26 +228,27 @@ impl Protocol for Http {
             .iter()
             .find(|header| header.name.eq_ignore_ascii_case("content-length"))
             .and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok());
-        let length: usize =
-            length.ok_or_else(|| Broken("the content-length header is missing or invalid".to_owned()))?;
+        let length: usize = length.ok_or_else(|| {
+            BadResponse("the content-length header is missing or invalid".to_owned())
+        })?;
         let end = body_at + length;
         let Some(body) = input.get(body_at..end) else {
             return Ok(None);
         };
         match step {
-            Step::Batch { count, .. } if status == 200 => {
+            LoadStep::Batch { count, .. } if status == 200 => {
                 let expected = |index: usize, out: &mut Vec<u8>| {
                     let order = step.order(index).expect("a batch has orders");
                     self.run.push_order(order, out);
                 };
-                read_batch(body, *count, expected, &self.members, answers)?;
+                read_batch(body, *count, expected, &self.fields, responses)?;
             }
             // If the whole batch was refused, every grab in it gets the same result.
-            Step::Batch { count, .. } => {
-                let code = self.members.code(body);
-                answers.extend((0..*count).map(|_| Answer { status, code }));
+            LoadStep::Batch { count, .. } => {
+                let code = self.fields.code(body);
+                responses.extend((0..*count).map(|_| ResponseStatus { status, code }));
             }
-            _ => answers.push(self.read_one(step, status, body)?),
+            _ => responses.push(self.read_one(step, status, body)?),
         }
         Ok(Some(end))
     }

@@ -1,18 +1,18 @@
 use super::*;
-use crate::workload::Name;
+use crate::workload::WorkloadKind;
 
-fn http() -> Http {
-    let workload = Arc::new(Workload::new(Name::Spread, 1));
-    Http::new(RunId::now(), workload, "node:1")
+fn http() -> HttpCodec {
+    let workload = Arc::new(Workload::new(WorkloadKind::Spread, 1));
+    HttpCodec::new(RunId::now(), workload, "node:1")
 }
 
-fn request(step: &Step) -> String {
+fn request(step: &LoadStep) -> String {
     let mut out = Vec::new();
     http().encode(step, &mut out);
     String::from_utf8(out).unwrap()
 }
 
-fn answer(status: &str, body: &str) -> String {
+fn response(status: &str, body: &str) -> String {
     format!(
         "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
@@ -20,8 +20,8 @@ fn answer(status: &str, body: &str) -> String {
 }
 
 #[test]
-fn a_grab_is_whole_http_with_its_length() {
-    let text = request(&Step::Grab { order: 12 });
+fn a_grab_is_a_complete_request_with_content_length() {
+    let text = request(&LoadStep::Grab { order: 12 });
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("POST /v1/grabs HTTP/1.1\r\nhost: node:1\r\n"));
     let length = head.split_once("content-length:").unwrap().1.trim();
@@ -35,11 +35,11 @@ fn a_grab_is_whole_http_with_its_length() {
 }
 
 #[test]
-fn every_request_shows_the_token() {
+fn every_request_carries_the_token() {
     let token = "Bearer abc".parse().unwrap();
     let mut http = http().authorized(Some(&token));
-    let step = Step::ReadPromotion { promotion: 1 };
-    for step in [Step::Grab { order: 1 }, step] {
+    let step = LoadStep::ReadPromotion { promotion: 1 };
+    for step in [LoadStep::Grab { order: 1 }, step] {
         let mut out = Vec::new();
         http.encode(&step, &mut out);
         let text = String::from_utf8(out).unwrap();
@@ -48,19 +48,19 @@ fn every_request_shows_the_token() {
 }
 
 #[test]
-fn a_repeat_is_the_same_request() {
+fn a_retry_is_the_same_request() {
     let run = RunId::now();
-    let workload = Arc::new(Workload::new(Name::Spread, 1));
-    let mut http = Http::new(run, workload, "node:1");
+    let workload = Arc::new(Workload::new(WorkloadKind::Spread, 1));
+    let mut http = HttpCodec::new(run, workload, "node:1");
     let (mut first, mut again) = (Vec::new(), Vec::new());
-    http.encode(&Step::Grab { order: 3 }, &mut first);
-    http.encode(&Step::Repeat { order: 3 }, &mut again);
+    http.encode(&LoadStep::Grab { order: 3 }, &mut first);
+    http.encode(&LoadStep::Repeat { order: 3 }, &mut again);
     assert_eq!(first, again);
 }
 
 #[test]
 fn a_batch_holds_its_orders() {
-    let step = Step::Batch {
+    let step = LoadStep::Batch {
         first: 4,
         count: 3,
         stride: 2,
@@ -79,79 +79,89 @@ fn a_batch_holds_its_orders() {
 
 #[test]
 fn a_cancel_in_advance_names_the_promotion() {
-    let item = Item {
+    let item = OrderItem {
         promotion: 7,
         quantity: 1,
     };
     let ahead = |ahead| {
         let order = 1;
-        request(&Step::Cancel { order, item, ahead })
+        request(&LoadStep::Cancel { order, item, ahead })
     };
     assert!(ahead(true).contains("\"promotion_ids\":[\"") && ahead(true).contains("-p7\"]"));
     assert!(!ahead(false).contains("promotion_ids"));
 }
 
 #[test]
-fn an_answer_is_read_when_all_of_it_is_there() {
+fn a_response_is_decoded_only_when_complete() {
     let mut http = http();
     let body = format!(
         "{{\"order_id\":\"{}\",\"outcome\":\"granted\",\"replayed\":false}}",
         http.run.order(5)
     );
-    let text = answer("200 OK", &body) + "HTTP/1.1 2";
+    let text = response("200 OK", &body) + "HTTP/1.1 2";
     let whole = text.len() - "HTTP/1.1 2".len();
-    let mut answers = Vec::new();
-    let step = Step::Grab { order: 5 };
+    let mut responses = Vec::new();
+    let step = LoadStep::Grab { order: 5 };
     for end in 0..whole {
-        let part = http.decode(&step, &text.as_bytes()[..end], &mut answers);
+        let part = http.decode(&step, &text.as_bytes()[..end], &mut responses);
         assert_eq!(part, Ok(None), "after {end} bytes");
     }
-    let read = http.decode(&step, text.as_bytes(), &mut answers);
+    let read = http.decode(&step, text.as_bytes(), &mut responses);
     assert_eq!(read, Ok(Some(whole)));
-    assert_eq!((answers[0].status, answers[0].code), (200, Code::GRANTED));
+    assert_eq!(
+        (responses[0].status, responses[0].code),
+        (200, ResponseCode::GRANTED)
+    );
 }
 
 #[test]
-fn a_refusal_is_told_by_its_code() {
+fn a_refusal_is_identified_by_its_code() {
     let mut http = http();
-    let text = answer(
+    let text = response(
         "409 Conflict",
         r#"{"title":"Sold out","status":409,"code":"sold_out"}"#,
     );
-    let mut answers = Vec::new();
-    let step = Step::Grab { order: 5 };
-    http.decode(&step, text.as_bytes(), &mut answers).unwrap();
-    assert_eq!((answers[0].status, answers[0].code), (409, Code::SOLD_OUT));
+    let mut responses = Vec::new();
+    let step = LoadStep::Grab { order: 5 };
+    http.decode(&step, text.as_bytes(), &mut responses).unwrap();
+    assert_eq!(
+        (responses[0].status, responses[0].code),
+        (409, ResponseCode::SOLD_OUT)
+    );
 }
 
 #[test]
-fn a_grant_of_another_order_is_no_answer() {
+fn a_grant_of_another_order_is_rejected() {
     let mut http = http();
     let body = format!("{{\"order_id\":\"{}\"}}", http.run.order(50));
-    let text = answer("200 OK", &body);
-    let read = http.decode(&Step::Grab { order: 5 }, text.as_bytes(), &mut Vec::new());
+    let text = response("200 OK", &body);
+    let read = http.decode(
+        &LoadStep::Grab { order: 5 },
+        text.as_bytes(),
+        &mut Vec::new(),
+    );
     assert!(read.unwrap_err().to_string().contains("-5, but received"));
 }
 
 #[test]
 fn a_batch_refused_as_a_whole_is_refused_for_each() {
     let mut http = http();
-    let text = answer("429 Too Many Requests", r#"{"code":"overloaded"}"#);
-    let step = Step::Batch {
+    let text = response("429 Too Many Requests", r#"{"code":"overloaded"}"#);
+    let step = LoadStep::Batch {
         first: 0,
         count: 3,
         stride: 1,
     };
-    let mut answers = Vec::new();
-    http.decode(&step, text.as_bytes(), &mut answers).unwrap();
-    assert_eq!(answers.len(), 3);
-    assert!(answers.iter().all(|a| a.code.as_str() == "overloaded"));
+    let mut responses = Vec::new();
+    http.decode(&step, text.as_bytes(), &mut responses).unwrap();
+    assert_eq!(responses.len(), 3);
+    assert!(responses.iter().all(|a| a.code.as_str() == "overloaded"));
 }
 
 #[test]
-fn what_is_not_http_is_no_answer() {
+fn malformed_http_is_rejected() {
     let mut http = http();
-    let step = Step::Grab { order: 5 };
+    let step = LoadStep::Grab { order: 5 };
     for text in ["SSH-2.0-x\r\n", "HTTP/1.1 200 OK\r\n\r\n"] {
         let read = http.decode(&step, text.as_bytes(), &mut Vec::new());
         assert!(read.is_err(), "{text:?} was accepted");

@@ -5,27 +5,27 @@
 //! measures, so it must use little CPU.
 
 mod address;
-mod answer;
+mod admin;
 mod batch;
+mod fields;
 mod http;
-mod members;
-mod plain;
 mod resp;
+mod response;
 
-pub use address::Address;
-pub(crate) use answer::CODES;
-pub use answer::{Answer, Code};
-pub use http::Http;
-pub use plain::Plain;
+pub use address::TargetAddress;
+pub use admin::AdminClient;
+pub use http::HttpCodec;
 pub(crate) use resp::command;
-pub use resp::{Resp, Script as RedisScript};
+pub use resp::{RedisScript, RespCodec};
+pub(crate) use response::CODES;
+pub use response::{ResponseCode, ResponseStatus};
 
-use crate::workload::Step;
+use crate::workload::LoadStep;
 
 /// Encodes steps as requests and decodes their responses.
-pub trait Protocol {
+pub trait Codec {
     /// Appends the request for a step.
-    fn encode(&mut self, step: &Step, out: &mut Vec<u8>);
+    fn encode(&mut self, step: &LoadStep, out: &mut Vec<u8>);
 
     /// Decodes the response to `step` from the start of `input`. Pushes one result per operation in
     /// the step and returns the bytes consumed, or `None` if the response is incomplete.
@@ -34,13 +34,13 @@ pub trait Protocol {
     /// The input is not a valid response to this step. The connection must be closed.
     fn decode(
         &mut self,
-        step: &Step,
+        step: &LoadStep,
         input: &[u8],
-        answers: &mut Vec<Answer>,
-    ) -> Result<Option<usize>, Broken>;
+        responses: &mut Vec<ResponseStatus>,
+    ) -> Result<Option<usize>, BadResponse>;
 }
 
 /// A response is malformed or does not match its request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unexpected response: {0}")]
-pub struct Broken(pub String);
+pub struct BadResponse(pub String);

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::{Answer, Broken, Code, Protocol};
-use crate::identity::{RunId, push_number, push_pin};
-use crate::workload::{Step, Workload};
+use super::{BadResponse, Codec, ResponseCode, ResponseStatus};
+use crate::ids::{RunId, push_number, push_pin};
+use crate::workload::{LoadStep, Workload};
 
 /// The rate limit, per-pin limit and per-IP limit. As in qiang's promotions, they are so high that
 /// the checks run but never fail.
@@ -21,19 +21,19 @@ const WAIT_MS: u64 = 5_000;
 
 /// The Lua script that decides a grab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Script {
+pub enum RedisScript {
     /// `q.lua`, which uses four hashes.
-    Whole,
+    Full,
     /// `q_min.lua`, which uses one hash and the fewest calls.
-    Fewest,
+    Minimal,
 }
 
 /// The RESP encoder and decoder of one connection.
 #[derive(Debug)]
-pub struct Resp {
+pub struct RespCodec {
     run: RunId,
     workload: Arc<Workload>,
-    script: Script,
+    script: RedisScript,
     sha: String,
     /// The number of replicas to wait for at the end of a round.
     replicas: Option<u64>,
@@ -41,21 +41,21 @@ pub struct Resp {
     round: usize,
     /// The numbers of grabs sent and replies received in the current round.
     sent: usize,
-    answered: usize,
+    received: usize,
     /// Buffer for the command argument that is being built.
     part: Vec<u8>,
     /// The cached Unix time, which `q_min.lua` takes as an argument.
     seconds: u64,
     /// Commands left until the cached time is refreshed.
-    clock_in: u32,
+    commands_until_refresh: u32,
 }
 
-impl Resp {
+impl RespCodec {
     /// Creates a codec that calls the loaded script `sha`.
     pub fn new(
         run: RunId,
         workload: Arc<Workload>,
-        script: Script,
+        script: RedisScript,
         sha: &str,
         replicas: Option<u64>,
         round: usize,
@@ -68,18 +68,18 @@ impl Resp {
             replicas,
             round,
             sent: 0,
-            answered: 0,
+            received: 0,
             part: Vec::new(),
             seconds: 0,
-            clock_in: 0,
+            commands_until_refresh: 0,
         }
     }
 
     /// The Redis keys of a promotion, as documented in the scripts' header comments.
-    pub fn keys(run: &RunId, script: Script, promotion: u32) -> Vec<String> {
+    pub fn keys(run: &RunId, script: RedisScript, promotion: u32) -> Vec<String> {
         let ends: &[&str] = match script {
-            Script::Whole => &["S", "P", "I", "R"],
-            Script::Fewest => &["S"],
+            RedisScript::Full => &["S", "P", "I", "R"],
+            RedisScript::Minimal => &["S"],
         };
         let key = |end| format!("C_{{{}}}_{end}", run.promotion(promotion));
         ends.iter().map(key).collect()
@@ -98,8 +98,8 @@ impl Resp {
 
     fn push_keys(&mut self, promotion: u32, out: &mut Vec<u8>) {
         let ends: &[u8] = match self.script {
-            Script::Whole => b"SPIR",
-            Script::Fewest => b"S",
+            RedisScript::Full => b"SPIR",
+            RedisScript::Minimal => b"S",
         };
         let run = self.run;
         for end in ends {
@@ -112,12 +112,12 @@ impl Resp {
     }
 
     fn now(&mut self) -> u64 {
-        if self.clock_in == 0 {
+        if self.commands_until_refresh == 0 {
             let since = SystemTime::now().duration_since(UNIX_EPOCH);
             self.seconds = since.map_or(0, |since| since.as_secs());
-            self.clock_in = 256;
+            self.commands_until_refresh = 256;
         }
-        self.clock_in -= 1;
+        self.commands_until_refresh -= 1;
         self.seconds
     }
 }
@@ -142,22 +142,22 @@ pub(crate) fn command(parts: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-impl Protocol for Resp {
-    fn encode(&mut self, step: &Step, out: &mut Vec<u8>) {
-        let Step::Grab { order } = *step else {
+impl Codec for RespCodec {
+    fn encode(&mut self, step: &LoadStep, out: &mut Vec<u8>) {
+        let LoadStep::Grab { order } = *step else {
             unreachable!("compare sends only single grabs to Redis");
         };
         let item = self.workload.items(order)[0];
-        let whole = self.script == Script::Whole;
-        let (keys, arguments) = if whole { (4, 7) } else { (1, 8) };
+        let is_full = self.script == RedisScript::Full;
+        let (keys, arguments) = if is_full { (4, 7) } else { (1, 8) };
         out.push(b'*');
         push_number(3 + keys + arguments, out);
         out.extend_from_slice(b"\r\n");
         push_bulk(b"EVALSHA", out);
         push_bulk(self.sha.as_bytes(), out);
-        push_bulk(if whole { b"4" } else { b"1" }, out);
+        push_bulk(if is_full { b"4" } else { b"1" }, out);
         self.push_keys(item.promotion, out);
-        let prefix = |name: &'static [u8]| if whole { &b""[..] } else { name };
+        let prefix = |name: &'static [u8]| if is_full { &b""[..] } else { name };
         let run = self.run;
         self.push_text(prefix(b"r:"), |part| run.push_order(order, part), out);
         self.push_text(prefix(b"p:"), |part| push_pin(order, part), out);
@@ -173,7 +173,7 @@ impl Protocol for Resp {
         for number in [u64::from(item.quantity), ATTEMPTS, PIN_LIMIT, IP_LIMIT] {
             self.push_text(b"", |part| push_number(number, part), out);
         }
-        if !whole {
+        if !is_full {
             let now = self.now();
             self.push_text(b"", |part| push_number(now, part), out);
         }
@@ -189,37 +189,37 @@ impl Protocol for Resp {
 
     fn decode(
         &mut self,
-        _: &Step,
+        _: &LoadStep,
         input: &[u8],
-        answers: &mut Vec<Answer>,
-    ) -> Result<Option<usize>, Broken> {
+        responses: &mut Vec<ResponseStatus>,
+    ) -> Result<Option<usize>, BadResponse> {
         let Some((grabbed, mut end)) = reply(input)? else {
             return Ok(None);
         };
-        let mut answer = answer(grabbed);
+        let mut response = status_of_reply(grabbed);
         if let Some(wanted) = self.replicas
-            && self.answered + 1 == self.round
+            && self.received + 1 == self.round
         {
             let Some((have, length)) = reply(&input[end..])? else {
                 return Ok(None);
             };
             end += length;
-            if answer.is_success() && have.is_none_or(|have| have < wanted.cast_signed()) {
-                answer = Answer {
+            if response.is_success() && have.is_none_or(|have| have < wanted.cast_signed()) {
+                response = ResponseStatus {
                     status: 504,
-                    code: Code::NOT_REPLICATED,
+                    code: ResponseCode::NOT_REPLICATED,
                 };
             }
         }
-        self.answered = (self.answered + 1) % self.round;
-        answers.push(answer);
+        self.received = (self.received + 1) % self.round;
+        responses.push(response);
         Ok(Some(end))
     }
 }
 
 /// Parses the reply at the start of `input`. Returns its integer (`None` for an error reply) and
 /// its length, or `None` if it is incomplete.
-fn reply(input: &[u8]) -> Result<Option<(Option<i64>, usize)>, Broken> {
+fn reply(input: &[u8]) -> Result<Option<(Option<i64>, usize)>, BadResponse> {
     let Some(end) = memchr::memchr(b'\n', input) else {
         return Ok(None);
     };
@@ -228,36 +228,38 @@ fn reply(input: &[u8]) -> Result<Option<(Option<i64>, usize)>, Broken> {
     match (line.chars().next(), line.get(1..)) {
         (Some(':'), Some(digits)) => match digits.parse() {
             Ok(number) => Ok(Some((Some(number), end + 1))),
-            Err(_) => Err(Broken(format!("invalid integer in a Redis reply: {line}"))),
+            Err(_) => Err(BadResponse(format!(
+                "invalid integer in a Redis reply: {line}"
+            ))),
         },
         (Some('-'), _) => Ok(Some((None, end + 1))),
-        _ => Err(Broken(format!("unsupported Redis reply: {line}"))),
+        _ => Err(BadResponse(format!("unsupported Redis reply: {line}"))),
     }
 }
 
-fn answer(grabbed: Option<i64>) -> Answer {
+fn status_of_reply(grabbed: Option<i64>) -> ResponseStatus {
     let (status, code) = match grabbed {
-        Some(1) => (200, Code::GRANTED),
-        Some(-1) => (429, Code::of(b"rate_limited")),
-        Some(-2) => (409, Code::of(b"pin_limit")),
-        Some(-3) => (409, Code::of(b"ip_limit")),
-        Some(-4) => (409, Code::SOLD_OUT),
-        Some(-5) => (404, Code::of(b"promotion_not_found")),
-        Some(-6) => (422, Code::of(b"order_mismatch")),
-        Some(_) => (400, Code::OTHER),
-        None => (500, Code::REDIS_ERROR),
+        Some(1) => (200, ResponseCode::GRANTED),
+        Some(-1) => (429, ResponseCode::of(b"rate_limited")),
+        Some(-2) => (409, ResponseCode::of(b"pin_limit")),
+        Some(-3) => (409, ResponseCode::of(b"ip_limit")),
+        Some(-4) => (409, ResponseCode::SOLD_OUT),
+        Some(-5) => (404, ResponseCode::of(b"promotion_not_found")),
+        Some(-6) => (422, ResponseCode::of(b"order_mismatch")),
+        Some(_) => (400, ResponseCode::OTHER),
+        None => (500, ResponseCode::REDIS_ERROR),
     };
-    Answer { status, code }
+    ResponseStatus { status, code }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::workload::Name;
+    use crate::workload::WorkloadKind;
 
-    fn resp(script: Script, replicas: Option<u64>) -> Resp {
-        let workload = Arc::new(Workload::new(Name::Hot, 1));
-        Resp::new(RunId::now(), workload, script, "abc", replicas, 1)
+    fn resp(script: RedisScript, replicas: Option<u64>) -> RespCodec {
+        let workload = Arc::new(Workload::new(WorkloadKind::Hot, 1));
+        RespCodec::new(RunId::now(), workload, script, "abc", replicas, 1)
     }
 
     fn parts(bytes: &[u8]) -> Vec<String> {
@@ -271,24 +273,30 @@ mod tests {
     #[test]
     fn a_call_has_the_keys_and_arguments_of_its_script() {
         let mut out = Vec::new();
-        resp(Script::Whole, None).encode(&Step::Grab { order: 9 }, &mut out);
-        let whole = parts(&out);
+        resp(RedisScript::Full, None).encode(&LoadStep::Grab { order: 9 }, &mut out);
+        let is_full = parts(&out);
         assert!(out.starts_with(b"*14\r\n"));
-        assert_eq!((whole.len(), &whole[2][..], &whole[8][..]), (14, "4", "b9"));
+        assert_eq!(
+            (is_full.len(), &is_full[2][..], &is_full[8][..]),
+            (14, "4", "b9")
+        );
         out.clear();
-        resp(Script::Fewest, None).encode(&Step::Grab { order: 9 }, &mut out);
-        let fewest = parts(&out);
+        resp(RedisScript::Minimal, None).encode(&LoadStep::Grab { order: 9 }, &mut out);
+        let minimal = parts(&out);
         assert!(out.starts_with(b"*12\r\n"));
-        assert_eq!((fewest.len(), &fewest[5][..]), (12, "p:b9"));
+        assert_eq!((minimal.len(), &minimal[5][..]), (12, "p:b9"));
     }
 
     #[test]
     fn a_replicated_grab_needs_its_replicas() {
-        let mut resp = resp(Script::Fewest, Some(2));
+        let mut resp = resp(RedisScript::Minimal, Some(2));
         let mut read = |input: &[u8]| {
-            let mut answers = Vec::new();
-            let end = resp.decode(&Step::Grab { order: 0 }, input, &mut answers);
-            (end, answers.first().map(|answer| answer.code.as_str()))
+            let mut responses = Vec::new();
+            let end = resp.decode(&LoadStep::Grab { order: 0 }, input, &mut responses);
+            (
+                end,
+                responses.first().map(|response| response.code.as_str()),
+            )
         };
         assert_eq!(read(b":1\r\n:2\r\n"), (Ok(Some(8)), Some("granted")));
         assert_eq!(read(b":1\r\n:1\r\n"), (Ok(Some(8)), Some("not_replicated")));
@@ -300,9 +308,9 @@ mod tests {
 
     #[test]
     fn a_round_of_grabs_waits_once_for_its_replicas() {
-        let mut resp = resp(Script::Fewest, Some(2));
+        let mut resp = resp(RedisScript::Minimal, Some(2));
         resp.round = 2;
-        let step = Step::Grab { order: 0 };
+        let step = LoadStep::Grab { order: 0 };
         let mut waits = || {
             let mut out = Vec::new();
             resp.encode(&step, &mut out);
@@ -313,9 +321,12 @@ mod tests {
             [false, true, false, true]
         );
         let mut read = |input: &[u8]| {
-            let mut answers = Vec::new();
-            let end = resp.decode(&step, input, &mut answers);
-            (end, answers.first().map(|answer| answer.code.as_str()))
+            let mut responses = Vec::new();
+            let end = resp.decode(&step, input, &mut responses);
+            (
+                end,
+                responses.first().map(|response| response.code.as_str()),
+            )
         };
         assert_eq!(read(b":1\r\n:1\r\n"), (Ok(Some(4)), Some("granted")));
         assert_eq!(read(b":1\r\n"), (Ok(None), None));

@@ -15,16 +15,16 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Builder;
 
-use crate::failure::Failure;
+use crate::error::LoadError;
 
 /// The constant response body. It is as long as the response to a grab.
 const BODY: &[u8] = br#"{"order_id":"o-1234567-1234567","outcome":"granted","replayed":false,"pay_by":"2026-06-18T00:20:00.000Z","items":[{"promotion_id":"A-1234567","quantity":1,"remaining":99}]}"#;
 
 /// Prints the listen address, then serves until the process is killed.
-pub fn serve() -> Result<(), Failure> {
+pub fn serve() -> Result<(), LoadError> {
     let runtime = Builder::new_multi_thread().enable_all().build();
     let served = runtime.and_then(|runtime| runtime.block_on(accept()));
-    served.map_err(|error| Failure::Server(format!("the bare HTTP server failed: {error}")))
+    served.map_err(|error| LoadError::Server(format!("the bare HTTP server failed: {error}")))
 }
 
 async fn accept() -> std::io::Result<()> {
@@ -40,12 +40,12 @@ async fn accept() -> std::io::Result<()> {
 async fn run_connection(stream: TcpStream) {
     let connection = http1::Builder::new()
         .pipeline_flush(true)
-        .serve_connection(TokioIo::new(stream), service_fn(answer));
+        .serve_connection(TokioIo::new(stream), service_fn(response));
     // Connection errors are ignored here, because the client reports them.
     drop(connection.await);
 }
 
-async fn answer(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn response(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
     drop(request.into_body().collect().await);
     let response = Response::builder().header(CONTENT_TYPE, "application/json");
     let body = Full::new(Bytes::from_static(BODY));

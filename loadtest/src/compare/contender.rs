@@ -12,38 +12,38 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::disk::{self, Disk};
+use super::disk::{self, DiskLatency};
 use super::process::{Servers, free_ports, interrupted};
-use super::redis::{self, Settings, WAITED_FOR};
-use crate::client::{Address, Http, Plain, RedisScript, Resp};
-use crate::drive::{Driven, Plan, drive};
-use crate::failure::Failure;
-use crate::identity::RunId;
+use super::redis::{self, RedisSettings, WAIT_REPLICAS};
+use crate::client::{AdminClient, HttpCodec, RedisScript, RespCodec, TargetAddress};
+use crate::drive::{DriveResult, LoadPlan, drive};
+use crate::error::LoadError;
+use crate::ids::RunId;
 use crate::progress::Progress;
-use crate::run::{Used, Watched, measure, run, run_by};
+use crate::run::{MonitoredServers, ServerUsage, measure, run, run_with};
 
 /// A server setup to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Contender {
     /// qiang on one node.
-    One,
+    OneNode,
     /// qiang on four nodes.
-    Four {
+    FourNodes {
         /// How many of the nodes get connections. The first node is the leader at startup.
-        asked: usize,
+        target_count: usize,
     },
     /// qiang on one node, called through the published Redis script.
-    OneByScript,
+    OneNodeViaScript,
     /// qiang on four nodes. The first is called through the published Redis script.
-    FourByScript,
+    FourNodesViaScript,
     /// Redis with a Lua script.
-    Redis(Settings),
+    Redis(RedisSettings),
     /// A bare HTTP server.
     Bare,
 }
 
 /// The environment shared by all measurements.
-pub struct Ground {
+pub struct BenchEnv {
     /// The path of the qiang binary.
     pub qiang: PathBuf,
     /// The parent directory of the servers' data directories.
@@ -55,7 +55,7 @@ pub struct Ground {
 }
 
 /// A running contender.
-pub struct Running {
+pub struct RunningContender {
     servers: Servers,
     contender: Contender,
     targets: Vec<SocketAddr>,
@@ -69,13 +69,13 @@ pub struct Running {
 #[derive(Debug)]
 pub struct Sample {
     /// The ledger and the measurements.
-    pub driven: Driven,
+    pub load: DriveResult,
     /// The servers' resource usage.
-    pub server: Option<Used>,
+    pub server: Option<ServerUsage>,
     /// The generator's CPU time, in seconds.
     pub client_cpu_seconds: f64,
     /// The disk's sync latency just before the measurement.
-    pub disk: Disk,
+    pub disk: DiskLatency,
 }
 
 impl Contender {
@@ -83,23 +83,23 @@ impl Contender {
     ///
     /// # Errors
     /// A server failed to start.
-    pub fn start(self, ground: &Ground) -> Result<Running, Failure> {
-        let mut servers = Servers::new(&ground.directory, Arc::clone(&ground.stop))?;
+    pub fn start(self, env: &BenchEnv) -> Result<RunningContender, LoadError> {
+        let mut servers = Servers::new(&env.directory, Arc::clone(&env.stop))?;
         let mut by_script = None;
         let (targets, pids) = match self {
-            Contender::One | Contender::OneByScript => {
-                let (started, redis) = start_one(&mut servers, ground)?;
-                by_script = (self == Contender::OneByScript).then_some(redis);
+            Contender::OneNode | Contender::OneNodeViaScript => {
+                let (started, redis) = start_one(&mut servers, env)?;
+                by_script = (self == Contender::OneNodeViaScript).then_some(redis);
                 started
             }
-            Contender::FourByScript => {
-                let started = start_four(&mut servers, ground, None, &[])?;
+            Contender::FourNodesViaScript => {
+                let started = start_four(&mut servers, env, None, &[])?;
                 by_script = Some(redis_of_demo(&servers)?);
                 started
             }
-            Contender::Four { asked } => {
-                let (mut targets, pids) = start_four(&mut servers, ground, None, &[])?;
-                targets.truncate(asked);
+            Contender::FourNodes { target_count } => {
+                let (mut targets, pids) = start_four(&mut servers, env, None, &[])?;
+                targets.truncate(target_count);
                 (targets, pids)
             }
             Contender::Redis(settings) => {
@@ -108,7 +108,7 @@ impl Contender {
             }
             Contender::Bare => start_bare(&mut servers)?,
         };
-        Ok(Running {
+        Ok(RunningContender {
             servers,
             contender: self,
             targets,
@@ -118,106 +118,112 @@ impl Contender {
     }
 }
 
-impl Running {
+impl RunningContender {
     /// Runs a plan against this contender, replacing the plan's targets. qiang is audited
     /// afterwards.
     ///
     /// # Errors
     /// The run failed, or the audit found a difference.
-    pub fn sample(&self, ground: &Ground, plan: &Plan) -> Result<Sample, Failure> {
-        let plan = &Plan {
+    pub fn sample(&self, env: &BenchEnv, plan: &LoadPlan) -> Result<Sample, LoadError> {
+        let plan = &LoadPlan {
             targets: self
                 .by_script
                 .map_or_else(|| self.targets.clone(), |redis| vec![redis]),
             ..plan.clone()
         };
-        let disk = disk::probe(self.servers.home())?;
-        let (driven, client_cpu_seconds, server) = match self.contender {
-            Contender::One
-            | Contender::Four { .. }
-            | Contender::OneByScript
-            | Contender::FourByScript => self.drive_qiang(ground, plan)?,
+        let disk = disk::probe(self.servers.dir())?;
+        let (load, client_cpu_seconds, server) = match self.contender {
+            Contender::OneNode
+            | Contender::FourNodes { .. }
+            | Contender::OneNodeViaScript
+            | Contender::FourNodesViaScript => self.drive_qiang(env, plan)?,
             Contender::Redis(settings) => {
                 let run = RunId::now();
                 let (script, workload) = (settings.script, &plan.workload);
                 let sha = redis::prepare(self.targets[0], script, run, workload)?;
-                let replicas = (settings.replicas > 0).then_some(WAITED_FOR);
+                let replicas = (settings.replicas > 0).then_some(WAIT_REPLICAS);
                 let round = plan.pipeline;
-                let protocol =
-                    |_| Resp::new(run, Arc::clone(workload), script, &sha, replicas, round);
-                let mut watch = Progress::hidden(plan.limit);
-                measure(Some(self.watched()), || drive(plan, &protocol, &mut watch))?
+                let codec =
+                    |_| RespCodec::new(run, Arc::clone(workload), script, &sha, replicas, round);
+                let mut progress = Progress::hidden(plan.limit);
+                measure(Some(self.monitored()), || {
+                    drive(plan, &codec, &mut progress)
+                })?
             }
             Contender::Bare => {
                 let run = RunId::now();
                 let host = self.targets[0].to_string();
-                let protocol = |_| Http::new(run, Arc::clone(&plan.workload), &host).to_anyone();
-                let mut watch = Progress::hidden(plan.limit);
-                measure(Some(self.watched()), || drive(plan, &protocol, &mut watch))?
+                let codec = |_| {
+                    HttpCodec::new(run, Arc::clone(&plan.workload), &host).without_order_id_check()
+                };
+                let mut progress = Progress::hidden(plan.limit);
+                measure(Some(self.monitored()), || {
+                    drive(plan, &codec, &mut progress)
+                })?
             }
         };
-        if ground.stop.load(Ordering::Relaxed) {
+        if env.stop.load(Ordering::Relaxed) {
             return Err(interrupted());
         }
-        if let Some(broken) = &driven.record.broken {
-            return Err(Failure::Server(format!(
+        if let Some(broken) = &load.record.broken {
+            return Err(LoadError::Server(format!(
                 "{:?} sent an invalid response: {broken}",
                 self.contender
             )));
         }
         Ok(Sample {
-            driven,
+            load,
             server,
             client_cpu_seconds,
             disk,
         })
     }
 
-    fn watched(&self) -> Watched<'_> {
-        Watched {
+    fn monitored(&self) -> MonitoredServers<'_> {
+        MonitoredServers {
             pids: &self.pids,
-            data: self.servers.home(),
+            data: self.servers.dir(),
         }
     }
 
     fn drive_qiang(
         &self,
-        ground: &Ground,
-        plan: &Plan,
-    ) -> Result<(Driven, f64, Option<Used>), Failure> {
-        let targets: Vec<Address> = self.targets.iter().copied().map(Into::into).collect();
-        let mut watch = Progress::hidden(plan.limit);
-        let (runtime, watched) = (&ground.runtime, Some(self.watched()));
-        let outcome = if let Some(address) = self.by_script {
+        env: &BenchEnv,
+        plan: &LoadPlan,
+    ) -> Result<(DriveResult, f64, Option<ServerUsage>), LoadError> {
+        let targets: Vec<TargetAddress> = self.targets.iter().copied().map(Into::into).collect();
+        let mut progress = Progress::hidden(plan.limit);
+        let (runtime, monitored) = (&env.runtime, Some(self.monitored()));
+        let result = if let Some(address) = self.by_script {
             let sha = redis::load_published(address)?;
-            run_by(runtime, &targets, plan, watched, |run| {
-                let (script, round) = (RedisScript::Whole, plan.pipeline);
-                let protocol =
-                    |_| Resp::new(run, Arc::clone(&plan.workload), script, &sha, None, round);
-                drive(plan, &protocol, &mut watch)
+            run_with(runtime, &targets, plan, monitored, |run| {
+                let (script, round) = (RedisScript::Full, plan.pipeline);
+                let codec =
+                    |_| RespCodec::new(run, Arc::clone(&plan.workload), script, &sha, None, round);
+                drive(plan, &codec, &mut progress)
             })?
         } else {
-            run(runtime, &targets, plan, watched, &mut watch)?
+            run(runtime, &targets, plan, monitored, &mut progress)?
         };
-        let findings = outcome.findings;
+        let findings = result.findings;
         if findings.differences.count() > 0 {
-            return Err(Failure::Audit(findings.differences.to_string()));
+            return Err(LoadError::Audit(findings.differences.to_string()));
         }
-        Ok((outcome.driven, outcome.client_cpu_seconds, outcome.server))
+        Ok((result.load, result.client_cpu_seconds, result.server))
     }
 
     /// Reads a metric from qiang's first node.
     ///
     /// # Errors
     /// The request failed, or the node has no such metric.
-    pub fn metric(&self, ground: &Ground, name: &str) -> Result<f64, Failure> {
-        let node = Plain::new(self.targets[0].into());
-        let body = ground.runtime.block_on(node.get("/metrics"))?;
+    pub fn metric(&self, env: &BenchEnv, name: &str) -> Result<f64, LoadError> {
+        let node = AdminClient::new(self.targets[0].into());
+        let body = env.runtime.block_on(node.get("/metrics"))?;
         let text = String::from_utf8_lossy(&body);
         let value = text
             .lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
-        value.ok_or_else(|| Failure::Server(format!("{} has no metric {name}", node.address())))
+        value.ok_or_else(|| LoadError::Server(format!("{} has no metric {name}", node.address())))
     }
 
     /// The total size of the contender's files, in bytes.
@@ -226,21 +232,24 @@ impl Running {
     }
 }
 
-type Started = (Vec<SocketAddr>, Vec<u32>);
+type StartedServers = (Vec<SocketAddr>, Vec<u32>);
 
 /// Starts a single node. Also returns its Redis address.
-fn start_one(servers: &mut Servers, ground: &Ground) -> Result<(Started, SocketAddr), Failure> {
+fn start_one(
+    servers: &mut Servers,
+    env: &BenchEnv,
+) -> Result<(StartedServers, SocketAddr), LoadError> {
     let port = free_ports(3);
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let mut command = Command::new(&ground.qiang);
+    let mut command = Command::new(&env.qiang);
     command
         .args(["serve", "--bootstrap", "--data-dir"])
-        .arg(servers.home().join("data"))
+        .arg(servers.dir().join("data"))
         .args(["--listen", &address(port).to_string()])
         .args(["--peer-listen", &address(port + 1).to_string()])
         .args(["--redis-listen", &address(port + 2).to_string()]);
     servers.start(&mut command)?;
-    wait_ready(servers, ground, &[address(port)])?;
+    wait_ready(servers, env, &[address(port)])?;
     Ok(((vec![address(port)], servers.pids()), address(port + 2)))
 }
 
@@ -250,13 +259,13 @@ const PEER_PORT_OFFSET: u16 = 100;
 /// Starts a four-node demo on `port` or on any free port, with `settings` as environment variables.
 pub fn start_four(
     servers: &mut Servers,
-    ground: &Ground,
+    env: &BenchEnv,
     port: Option<u16>,
     settings: &[(&str, &str)],
-) -> Result<Started, Failure> {
+) -> Result<StartedServers, LoadError> {
     const NODES: u16 = 4;
     let port = port.unwrap_or_else(|| free_ports(PEER_PORT_OFFSET + NODES));
-    let mut command = Command::new(&ground.qiang);
+    let mut command = Command::new(&env.qiang);
     command
         .args([
             "demo",
@@ -266,13 +275,13 @@ pub fn start_four(
             "json",
             "--data-dir",
         ])
-        .arg(servers.home().join("demo"))
+        .arg(servers.dir().join("demo"))
         .envs(settings.iter().copied())
         .args(["--base-port", &port.to_string()]);
     servers.start(&mut command)?;
-    let home = servers.home().to_owned();
-    let told = servers.wait("qiang demo", || super::process::json_in(&home))?;
-    let nodes = told["nodes"].as_array().map_or(&[][..], Vec::as_slice);
+    let dir = servers.dir().to_owned();
+    let output = servers.wait("qiang demo", || super::process::first_json_line(&dir))?;
+    let nodes = output["nodes"].as_array().map_or(&[][..], Vec::as_slice);
     let target = |node: &Value| {
         let http = node["http"].as_str()?;
         http.trim_start_matches("http://").parse().ok()
@@ -283,45 +292,47 @@ pub fn start_four(
         .map(|node| node["pid"].as_u64().map(|pid| pid as u32))
         .collect();
     let (Some(targets), Some(pids)) = (targets, pids) else {
-        return Err(Failure::Server(format!(
-            "cannot read the nodes from the output of qiang demo: {told}"
+        return Err(LoadError::Server(format!(
+            "cannot read the nodes from the output of qiang demo: {output}"
         )));
     };
-    servers.also(&pids);
-    wait_ready(servers, ground, &targets)?;
+    servers.track_grandchildren(&pids);
+    wait_ready(servers, env, &targets)?;
     Ok((targets, pids))
 }
 
 /// The Redis address of a running demo's first node.
-fn redis_of_demo(servers: &Servers) -> Result<SocketAddr, Failure> {
-    let told = super::process::json_in(servers.home()).unwrap_or_default();
-    let address = told["nodes"][0]["redis"].as_str();
+fn redis_of_demo(servers: &Servers) -> Result<SocketAddr, LoadError> {
+    let output = super::process::first_json_line(servers.dir()).unwrap_or_default();
+    let address = output["nodes"][0]["redis"].as_str();
     let address = address.and_then(|address| address.parse().ok());
-    address.ok_or_else(|| Failure::Server(format!("the output of qiang demo has no Redis port: {told}")))
+    address.ok_or_else(|| {
+        LoadError::Server(format!(
+            "the output of qiang demo has no Redis port: {output}"
+        ))
+    })
 }
 
-fn start_bare(servers: &mut Servers) -> Result<Started, Failure> {
+fn start_bare(servers: &mut Servers) -> Result<StartedServers, LoadError> {
     let own = std::env::current_exe().map_err(|error| {
-        Failure::Server(format!("cannot find the path of qiang-load: {error}"))
+        LoadError::Server(format!("cannot find the path of qiang-load: {error}"))
     })?;
     servers.start(Command::new(own).arg("answer"))?;
-    let home = servers.home().to_owned();
+    let dir = servers.dir().to_owned();
     let address = servers.wait("the bare server", || {
-        super::process::line_in(&home)?.trim().parse().ok()
+        super::process::first_output_line(&dir)?.trim().parse().ok()
     })?;
     Ok((vec![address], servers.pids()))
 }
 
 fn wait_ready(
     servers: &mut Servers,
-    ground: &Ground,
+    env: &BenchEnv,
     targets: &[SocketAddr],
-) -> Result<(), Failure> {
+) -> Result<(), LoadError> {
     for target in targets {
-        let node = Plain::new((*target).into());
-        servers.wait("qiang", || {
-            ground.runtime.block_on(node.get("/readyz")).ok()
-        })?;
+        let node = AdminClient::new((*target).into());
+        servers.wait("qiang", || env.runtime.block_on(node.get("/readyz")).ok())?;
     }
     Ok(())
 }

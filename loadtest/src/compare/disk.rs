@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::failure::Failure;
+use crate::error::LoadError;
 
 /// The size of one write: one page, the smallest unit that a disk writes.
 const WRITE_BYTES: usize = 4 << 10;
@@ -18,11 +18,11 @@ const WRITE_BYTES: usize = 4 << 10;
 const RECYCLED_BLOCKS: u64 = 256;
 
 /// How long each file is probed. This is short compared with a measurement.
-const PROBED_FOR: Duration = Duration::from_millis(150);
+const PROBE_DURATION: Duration = Duration::from_millis(150);
 
 /// Median latencies of one write plus `fdatasync`, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
-pub struct Disk {
+pub struct DiskLatency {
     /// When appending to a file.
     pub growing_us: u64,
     /// When overwriting existing blocks.
@@ -30,14 +30,14 @@ pub struct Disk {
 }
 
 /// Probes the disk that holds `directory`.
-pub fn probe(directory: &Path) -> Result<Disk, Failure> {
-    probed(directory).map_err(|error| {
+pub fn probe(directory: &Path) -> Result<DiskLatency, LoadError> {
+    measure_latency(directory).map_err(|error| {
         let directory = directory.display();
-        Failure::Server(format!("cannot probe the disk in {directory}: {error}"))
+        LoadError::Server(format!("cannot probe the disk in {directory}: {error}"))
     })
 }
 
-fn probed(directory: &Path) -> io::Result<Disk> {
+fn measure_latency(directory: &Path) -> io::Result<DiskLatency> {
     let block = [0x71; WRITE_BYTES];
     let mut growing = tempfile::tempfile_in(directory)?;
     let growing_us = median(&mut growing, |file, _| file.write_all(&block))?;
@@ -49,7 +49,7 @@ fn probed(directory: &Path) -> io::Result<Disk> {
     let recycled_us = median(&mut recycled, |file, round| {
         file.write_all_at(&block, round % RECYCLED_BLOCKS * WRITE_BYTES as u64)
     })?;
-    Ok(Disk {
+    Ok(DiskLatency {
         growing_us,
         recycled_us,
     })
@@ -59,9 +59,9 @@ fn median(
     file: &mut File,
     mut write: impl FnMut(&mut File, u64) -> io::Result<()>,
 ) -> io::Result<u64> {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut times = Vec::new();
-    while began.elapsed() < PROBED_FOR {
+    while started.elapsed() < PROBE_DURATION {
         let one = Instant::now();
         write(file, times.len() as u64)?;
         file.sync_data()?;
@@ -83,8 +83,8 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_not_there_is_named() {
-        let failure = probe(Path::new("/nowhere/at/all")).unwrap_err();
-        assert!(failure.to_string().contains("/nowhere/at/all"));
+    fn the_error_names_a_missing_directory() {
+        let error = probe(Path::new("/nowhere/at/all")).unwrap_err();
+        assert!(error.to_string().contains("/nowhere/at/all"));
     }
 }

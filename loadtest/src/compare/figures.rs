@@ -4,8 +4,8 @@
 use serde::Serialize;
 
 use super::contender::Sample;
-use super::disk::Disk;
-use crate::run::{Used, rate};
+use super::disk::DiskLatency;
+use crate::run::{ServerUsage, rate};
 
 /// The figures of one measurement.
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -31,18 +31,18 @@ pub struct Figures {
     /// The final size of the servers' files per response, in bytes.
     pub stored_bytes: f64,
     /// The disk's sync latency just before the measurement.
-    pub disk: Disk,
+    pub disk: DiskLatency,
 }
 
 impl Figures {
     /// Computes the figures of a sample, with throughput as the main figure.
     pub fn of(sample: &Sample) -> Self {
-        let record = &sample.driven.record;
+        let record = &sample.load.record;
         let latency = record.latency();
         let ms = |us: u64| us as f64 / 1000.0;
-        let rate = rate(record.answers().total(), sample.driven.measured);
-        let each = |all: f64| all / record.answers_ever as f64;
-        let server = |figure: fn(&Used) -> f64| {
+        let rate = rate(record.responses().total(), sample.load.measured);
+        let each = |all: f64| all / record.responses_total as f64;
+        let server = |figure: fn(&ServerUsage) -> f64| {
             sample
                 .server
                 .as_ref()
@@ -66,7 +66,7 @@ impl Figures {
 
 /// The minimum, median and maximum of several numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct Spread {
+pub struct MinMedianMax {
     /// The minimum.
     pub min: f64,
     /// The median. For an even count, the mean of the two middle values.
@@ -75,7 +75,7 @@ pub struct Spread {
     pub max: f64,
 }
 
-impl Spread {
+impl MinMedianMax {
     /// Summarizes the numbers, ignoring NaN. All fields are NaN if no number remains.
     pub fn of(numbers: impl Iterator<Item = f64>) -> Self {
         let mut sorted: Vec<f64> = numbers.filter(|number| !number.is_nan()).collect();
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn the_median_is_the_middle() {
-        let spread = |numbers: &[f64]| Spread::of(numbers.iter().copied());
+        let spread = |numbers: &[f64]| MinMedianMax::of(numbers.iter().copied());
         let odd = spread(&[3.0, 1.0, 2.0]);
         assert_eq!((odd.min, odd.median, odd.max), (1.0, 2.0, 3.0));
         assert!((spread(&[4.0, 1.0, 2.0, 3.0]).median - 2.5).abs() < 1e-9);

@@ -17,16 +17,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub use bare::serve as serve_bare;
-pub use contender::Ground;
-pub use print::{Compared, tables};
-pub use rows::{Row, rows};
+pub use contender::BenchEnv;
+pub use print::{ComparedRow, tables};
+pub use rows::{ComparisonRow, rows};
 
 use contender::{Contender, Sample};
 use figures::Figures;
-use rows::{Case, Method};
+use rows::{Case, MeasureMethod};
 
-use crate::drive::{Limit, Pace, Plan};
-use crate::failure::Failure;
+use crate::drive::{LoadPlan, Pace, RunLimit};
+use crate::error::LoadError;
 use crate::workload::Workload;
 
 /// The response timeout.
@@ -50,7 +50,7 @@ pub struct Effort {
 
 impl Effort {
     /// For results that will be published.
-    pub const WHOLE: Effort = Effort {
+    pub const FULL: Effort = Effort {
         rounds: 5,
         warm_up: Duration::from_secs(2),
         measured: Duration::from_secs(5),
@@ -67,7 +67,7 @@ impl Effort {
 }
 
 /// Receives progress events from a comparison.
-pub trait Listen {
+pub trait CompareObserver {
     /// Called when a measurement starts.
     fn on_case(&mut self, row: &str, case: &str, round: usize);
     /// Called with a notice for the user.
@@ -79,14 +79,14 @@ pub trait Listen {
 /// # Errors
 /// A server failed to start, a run failed, an audit found a difference, or the user interrupted.
 pub fn compare(
-    ground: &Ground,
-    rows: Vec<Row>,
+    env: &BenchEnv,
+    rows: Vec<ComparisonRow>,
     effort: Effort,
-    listen: &mut impl Listen,
-) -> Result<Vec<Compared>, Failure> {
+    observer: &mut impl CompareObserver,
+) -> Result<Vec<ComparedRow>, LoadError> {
     let has_redis = redis::is_installed();
     if !has_redis && rows.iter().flat_map(|row| &row.cases).any(is_redis) {
-        listen.on_note(
+        observer.on_note(
             "Redis is not installed, so it is skipped. To compare with it: apt-get install redis-server",
         );
     }
@@ -98,14 +98,14 @@ pub fn compare(
                 if is_redis(case) && !has_redis {
                     continue;
                 }
-                if ground.stop.load(Ordering::Relaxed) {
+                if env.stop.load(Ordering::Relaxed) {
                     return Err(process::interrupted());
                 }
-                listen.on_case(row.name, case.label, round + 1);
-                samples.push(figures(ground, row.method, case, effort)?);
+                observer.on_case(row.name, case.label, round + 1);
+                samples.push(figures(env, row.method, case, effort)?);
             }
         }
-        compared.push(Compared::new(&row, samples));
+        compared.push(ComparedRow::new(&row, samples));
     }
     Ok(compared)
 }
@@ -115,44 +115,44 @@ fn is_redis(case: &Case) -> bool {
 }
 
 fn figures(
-    ground: &Ground,
-    method: Method,
+    env: &BenchEnv,
+    method: MeasureMethod,
     case: &Case,
     effort: Effort,
-) -> Result<Figures, Failure> {
-    let running = case.contender.start(ground)?;
-    let plan = plan(ground, case, effort);
+) -> Result<Figures, LoadError> {
+    let running = case.contender.start(env)?;
+    let plan = plan(env, case, effort);
     match method {
-        Method::Rate => Ok(Figures::of(&running.sample(ground, &plan)?)),
-        Method::HalfOfSaturation => {
-            let saturated = Figures::of(&running.sample(ground, &plan)?);
+        MeasureMethod::Rate => Ok(Figures::of(&running.sample(env, &plan)?)),
+        MeasureMethod::HalfOfSaturation => {
+            let saturated = Figures::of(&running.sample(env, &plan)?);
             let pace = Pace::Open {
                 rate: saturated.rate / 2.0,
             };
-            let half = running.sample(ground, &Plan { pace, ..plan })?;
+            let half = running.sample(env, &LoadPlan { pace, ..plan })?;
             let mut figures = Figures::of(&half);
             figures.value = figures.p99_ms;
             Ok(figures)
         }
-        Method::Memory => {
+        MeasureMethod::Memory => {
             let plan = by_orders(plan, effort.orders);
             // A first run fills fixed-size buffers and caches, so that they are not counted.
-            running.sample(ground, &plan)?;
-            let sample = running.sample(ground, &plan)?;
+            running.sample(env, &plan)?;
+            let sample = running.sample(env, &plan)?;
             let mut figures = Figures::of(&sample);
             figures.value = sample.server.map_or(f64::NAN, |used| {
                 used.resident_bytes as f64 / effort.orders as f64
             });
             Ok(figures)
         }
-        Method::Written => {
+        MeasureMethod::Written => {
             let plan = by_orders(plan, effort.orders);
             let logged = || match case.contender {
-                Contender::One => running.metric(ground, RECORD_BYTES),
+                Contender::OneNode => running.metric(env, RECORD_BYTES),
                 _ => Ok(f64::NAN),
             };
             let before = logged()?;
-            let sample: Sample = running.sample(ground, &plan)?;
+            let sample: Sample = running.sample(env, &plan)?;
             let mut figures = Figures::of(&sample);
             figures.record_bytes = (logged()? - before) / effort.orders as f64;
             figures.stored_bytes = running.stored_bytes() as f64 / effort.orders as f64;
@@ -162,17 +162,17 @@ fn figures(
     }
 }
 
-fn by_orders(plan: Plan, orders: u64) -> Plan {
-    Plan {
+fn by_orders(plan: LoadPlan, orders: u64) -> LoadPlan {
+    LoadPlan {
         warm_up: Duration::ZERO,
-        limit: Limit::Orders(orders),
+        limit: RunLimit::Orders(orders),
         ..plan
     }
 }
 
-fn plan(ground: &Ground, case: &Case, effort: Effort) -> Plan {
+fn plan(env: &BenchEnv, case: &Case, effort: Effort) -> LoadPlan {
     const SEED: u64 = 1;
-    Plan {
+    LoadPlan {
         workload: Arc::new(Workload::new(case.workload, SEED)),
         targets: Vec::new(),
         authorization: None,
@@ -181,27 +181,30 @@ fn plan(ground: &Ground, case: &Case, effort: Effort) -> Plan {
         pace: Pace::Closed,
         workers: 1,
         warm_up: effort.warm_up,
-        limit: Limit::Duration(effort.measured),
+        limit: RunLimit::Duration(effort.measured),
         timeout: TIMEOUT,
-        stop: Arc::<AtomicBool>::clone(&ground.stop),
+        stop: Arc::<AtomicBool>::clone(&env.stop),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::workload::Name;
+    use crate::workload::WorkloadKind;
 
     /// The Redis scripts support only single-item grabs.
-    fn redis_can(workload: Name) -> bool {
-        matches!(workload, Name::Spread | Name::Hot | Name::Stampede)
+    fn redis_supports(workload: WorkloadKind) -> bool {
+        matches!(
+            workload,
+            WorkloadKind::Spread | WorkloadKind::Hot | WorkloadKind::Stampede
+        )
     }
 
     #[test]
-    fn redis_is_asked_only_for_what_its_scripts_do() {
+    fn redis_gets_only_workloads_that_its_scripts_support() {
         for row in rows() {
             for case in row.cases.iter().filter(|case| is_redis(case)) {
-                assert!(redis_can(case.workload), "{} {}", row.name, case.label);
+                assert!(redis_supports(case.workload), "{} {}", row.name, case.label);
             }
         }
     }

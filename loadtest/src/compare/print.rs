@@ -3,8 +3,8 @@
 
 use serde::Serialize;
 
-use super::figures::{Figures, Spread};
-use super::rows::{Goal, Method, Row};
+use super::figures::{Figures, MinMedianMax};
+use super::rows::{ComparisonRow, Goal, MeasureMethod};
 use crate::report::{table, thousands};
 
 /// The results of one contender in a row.
@@ -13,27 +13,27 @@ pub struct ComparedCase {
     /// The contender's label.
     pub label: &'static str,
     /// The row's main figure over all rounds.
-    pub figure: Spread,
+    pub figure: MinMedianMax,
     /// Every measurement, in order.
     pub samples: Vec<Figures>,
 }
 
 /// A goal and its result.
 #[derive(Debug, Clone, Serialize)]
-pub struct Judged {
+pub struct GoalResult {
     /// A description of the goal.
     pub goal: String,
     /// The target value.
     pub target: f64,
     /// The measured value over all rounds. Its median is compared with the target.
-    pub reached: Spread,
+    pub reached: MinMedianMax,
     /// Whether the goal was met.
     pub is_reached: bool,
 }
 
 /// The results of one row.
 #[derive(Debug, Clone, Serialize)]
-pub struct Compared {
+pub struct ComparedRow {
     /// The row's name.
     pub row: &'static str,
     /// The row's description.
@@ -43,16 +43,16 @@ pub struct Compared {
     /// The contenders that ran.
     pub cases: Vec<ComparedCase>,
     /// The goals whose contenders all ran.
-    pub goals: Vec<Judged>,
+    pub goals: Vec<GoalResult>,
 }
 
-impl Compared {
+impl ComparedRow {
     /// Aggregates the samples of each case in a row.
-    pub(super) fn new(row: &Row, samples: Vec<Vec<Figures>>) -> Self {
+    pub(super) fn new(row: &ComparisonRow, samples: Vec<Vec<Figures>>) -> Self {
         let cases = row.cases.iter().zip(samples).filter_map(|(case, samples)| {
             (!samples.is_empty()).then(|| ComparedCase {
                 label: case.label,
-                figure: Spread::of(samples.iter().map(|figures| figures.value)),
+                figure: MinMedianMax::of(samples.iter().map(|figures| figures.value)),
                 samples,
             })
         });
@@ -61,7 +61,10 @@ impl Compared {
             let label = row.cases[number].label;
             cases.iter().find(|case| case.label == label)
         };
-        let goals = row.goals.iter().filter_map(|goal| reached(*goal, find));
+        let goals = row
+            .goals
+            .iter()
+            .filter_map(|goal| evaluate_goal(*goal, find));
         Self {
             row: row.name,
             title: row.title,
@@ -73,39 +76,42 @@ impl Compared {
 }
 
 /// Evaluates a goal. Returns `None` if a contender that it needs did not run.
-fn reached<'a>(goal: Goal, find: impl Fn(usize) -> Option<&'a ComparedCase>) -> Option<Judged> {
+fn evaluate_goal<'a>(
+    goal: Goal,
+    find: impl Fn(usize) -> Option<&'a ComparedCase>,
+) -> Option<GoalResult> {
     match goal {
-        Goal::Times { of, to, least } => {
+        Goal::MinRatio { of, to, least } => {
             let (of, to) = (find(of)?, find(to)?);
             // Compare samples of the same round, so that a slow period affects both sides.
             let pairs = of.samples.iter().zip(&to.samples);
-            let ratios = Spread::of(pairs.map(|(of, to)| of.value / to.value));
-            Some(Judged {
+            let ratios = MinMedianMax::of(pairs.map(|(of, to)| of.value / to.value));
+            Some(GoalResult {
                 goal: format!("{} / {}", of.label, to.label),
                 target: least,
                 reached: ratios,
                 is_reached: ratios.median >= least,
             })
         }
-        Goal::Least { of, least } => {
+        Goal::Min { of, least } => {
             let of = find(of)?;
-            Some(Judged {
+            Some(GoalResult {
                 goal: of.label.to_owned(),
                 target: least,
                 reached: of.figure,
                 is_reached: of.figure.median >= least,
             })
         }
-        Goal::Most {
+        Goal::Max {
             of,
             what,
             figure,
             most,
         } => {
             let of = find(of)?;
-            let figures = Spread::of(of.samples.iter().map(figure));
-            let target = Spread::of(of.samples.iter().map(most)).median;
-            Some(Judged {
+            let figures = MinMedianMax::of(of.samples.iter().map(figure));
+            let target = MinMedianMax::of(of.samples.iter().map(most)).median;
+            Some(GoalResult {
                 goal: format!("{}: {what}", of.label),
                 target,
                 reached: figures,
@@ -116,14 +122,14 @@ fn reached<'a>(goal: Goal, find: impl Fn(usize) -> Option<&'a ComparedCase>) -> 
 }
 
 /// Formats all rows as tables.
-pub fn tables(compared: &[Compared]) -> String {
-    let tables: Vec<String> = compared.iter().map(one).collect();
+pub fn tables(compared: &[ComparedRow]) -> String {
+    let tables: Vec<String> = compared.iter().map(row_table).collect();
     tables.join("\n\n")
 }
 
-fn one(row: &Compared) -> String {
+fn row_table(row: &ComparedRow) -> String {
     let median = |case: &ComparedCase, figure: fn(&Figures) -> f64| {
-        number(Spread::of(case.samples.iter().map(figure)).median)
+        number(MinMedianMax::of(case.samples.iter().map(figure)).median)
     };
     let first = row
         .cases
@@ -164,7 +170,7 @@ fn one(row: &Compared) -> String {
         ">RECYCLED µS",
     ];
     let mut text = format!("{}: {}\n{}", row.row, row.title, table(&columns, &cases));
-    if row.unit == Method::Written.unit() {
+    if row.unit == MeasureMethod::Written.unit() {
         let sizes = row.cases.iter().map(|case| {
             let record = median(case, |figures| figures.record_bytes);
             let stored = median(case, |figures| figures.stored_bytes);
@@ -184,7 +190,7 @@ fn one(row: &Compared) -> String {
     text
 }
 
-fn goal(goal: &Judged) -> Vec<String> {
+fn goal(goal: &GoalResult) -> Vec<String> {
     vec![
         goal.goal.clone(),
         number(goal.target),
@@ -211,7 +217,7 @@ fn number(number: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compare::disk::Disk;
+    use crate::compare::disk::DiskLatency;
     use crate::compare::rows;
 
     fn figures(value: f64) -> Figures {
@@ -226,23 +232,23 @@ mod tests {
             written_bytes: f64::NAN,
             record_bytes: f64::NAN,
             stored_bytes: f64::NAN,
-            disk: Disk {
+            disk: DiskLatency {
                 growing_us: 400,
                 recycled_us: 110,
             },
         }
     }
 
-    fn row(name: &str) -> Row {
+    fn row(name: &str) -> ComparisonRow {
         let mut rows = rows().into_iter();
         rows.find(|row| row.name == name).unwrap()
     }
 
     #[test]
-    fn a_ratio_is_of_neighbours() {
+    fn a_ratio_compares_samples_of_the_same_round() {
         let samples = [[100.0, 10.0], [20.0, 2.0], [40.0, 8.0]];
         let samples = samples.map(|values| values.map(figures).to_vec()).to_vec();
-        let compared = Compared::new(&row("grabs-x16"), samples);
+        let compared = ComparedRow::new(&row("grabs-x16"), samples);
         let ratio = &compared.goals[0];
         // The ratio is 5 in each round, although the machine was ten times slower in the second.
         assert_eq!((ratio.reached.min, ratio.reached.max), (5.0, 5.0));
@@ -253,12 +259,12 @@ mod tests {
     }
 
     #[test]
-    fn without_redis_the_rest_is_told() {
+    fn other_contenders_are_reported_without_redis() {
         let samples = vec![vec![figures(100.0)], vec![], vec![], vec![figures(200.0)]];
-        let without_goal = Compared::new(&row("grabs-64"), samples);
+        let without_goal = ComparedRow::new(&row("grabs-64"), samples);
         assert_eq!((without_goal.cases.len(), without_goal.goals.len()), (2, 0));
         let samples = vec![vec![figures(180.0)], vec![figures(200.0)], vec![]];
-        let compared = Compared::new(&row("sold-out-64"), samples);
+        let compared = ComparedRow::new(&row("sold-out-64"), samples);
         assert_eq!(compared.cases.len(), 2);
         let goals: Vec<_> = compared.goals.iter().map(|goal| &goal.goal[..]).collect();
         assert_eq!(goals, ["qiang, one node / bare hyper"]);
@@ -270,15 +276,15 @@ mod tests {
     }
 
     #[test]
-    fn a_goal_that_was_missed_is_told_so() {
-        let compared = Compared::new(&row("batch"), vec![vec![figures(400_000.0)]]);
+    fn a_missed_goal_is_reported() {
+        let compared = ComparedRow::new(&row("batch"), vec![vec![figures(400_000.0)]]);
         assert!(!compared.goals[0].is_reached);
         assert!(tables(&[compared]).contains("missed"));
     }
 
     #[test]
-    fn numbers_have_the_digits_that_say_something() {
-        let told = [f64::NAN, 0.114, 12.345, 123.4, 12_345.6].map(number);
-        assert_eq!(told, ["-", "0.11", "12.35", "123", "12,346"]);
+    fn precision_depends_on_magnitude() {
+        let output = [f64::NAN, 0.114, 12.345, 123.4, 12_345.6].map(number);
+        assert_eq!(output, ["-", "0.11", "12.35", "123", "12,346"]);
     }
 }

@@ -14,17 +14,17 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::failure::Failure;
+use crate::error::LoadError;
 
 /// Startup timeout. A four-node cluster forms in seconds, or in tens of seconds on a busy machine.
-const UP_WITHIN: Duration = Duration::from_mins(1);
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The polling interval while waiting for a server to start or exit.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long to wait for grandchildren to exit after their parent was killed. The kernel normally
 /// ends them at once.
-const GONE_WITHIN: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How many trailing bytes of a server's output are shown if it fails to start.
 const SHOWN_BYTES: usize = 2_000;
@@ -34,46 +34,47 @@ const SHOWN_BYTES: usize = 2_000;
 pub struct Servers {
     children: Vec<Child>,
     /// Processes that the children started. They exit with their parents.
-    others: Vec<u32>,
-    home: TempDir,
+    grandchildren: Vec<u32>,
+    dir: TempDir,
     stop: std::sync::Arc<AtomicBool>,
 }
 
 impl Servers {
     /// Creates an empty set of servers with a temporary directory in `parent`.
-    pub fn new(parent: &Path, stop: std::sync::Arc<AtomicBool>) -> Result<Self, Failure> {
-        let home = TempDir::with_prefix_in("qiang-load-", parent).map_err(|error| {
+    pub fn new(parent: &Path, stop: std::sync::Arc<AtomicBool>) -> Result<Self, LoadError> {
+        let dir = TempDir::with_prefix_in("qiang-load-", parent).map_err(|error| {
             let parent = parent.display();
-            Failure::Server(format!("cannot create a directory in {parent}: {error}"))
+            LoadError::Server(format!("cannot create a directory in {parent}: {error}"))
         })?;
         Ok(Self {
             children: Vec::new(),
-            others: Vec::new(),
-            home,
+            grandchildren: Vec::new(),
+            dir,
             stop,
         })
     }
 
     /// The servers' temporary directory.
-    pub fn home(&self) -> &Path {
-        self.home.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Creates a subdirectory in the temporary directory.
-    pub fn directory(&self, name: &str) -> Result<PathBuf, Failure> {
-        let path = self.home().join(name);
-        fs::create_dir_all(&path)
-            .map_err(|error| Failure::Server(format!("cannot create {}: {error}", path.display())))?;
+    pub fn directory(&self, name: &str) -> Result<PathBuf, LoadError> {
+        let path = self.dir().join(name);
+        fs::create_dir_all(&path).map_err(|error| {
+            LoadError::Server(format!("cannot create {}: {error}", path.display()))
+        })?;
         Ok(path)
     }
 
     /// Starts a server and redirects its output to a log file.
-    pub fn start(&mut self, command: &mut Command) -> Result<(), Failure> {
+    pub fn start(&mut self, command: &mut Command) -> Result<(), LoadError> {
         let failed = |error: std::io::Error, what: &str| {
-            Failure::Server(format!("cannot start {what}: {error}"))
+            LoadError::Server(format!("cannot start {what}: {error}"))
         };
         let program = command.get_program().to_string_lossy().into_owned();
-        let log = self.home().join(format!("log-{}", self.children.len()));
+        let log = self.dir().join(format!("log-{}", self.children.len()));
         let log = File::create(log).map_err(|error| failed(error, &program))?;
         let errors = log.try_clone().map_err(|error| failed(error, &program))?;
         command
@@ -96,8 +97,8 @@ impl Servers {
     }
 
     /// Registers grandchildren that must exit before the directory is removed.
-    pub fn also(&mut self, pids: &[u32]) {
-        self.others.extend_from_slice(pids);
+    pub fn track_grandchildren(&mut self, pids: &[u32]) {
+        self.grandchildren.extend_from_slice(pids);
     }
 
     /// The pids of the direct children.
@@ -109,8 +110,12 @@ impl Servers {
     ///
     /// # Errors
     /// A server exited, the timeout passed, or the comparison was interrupted.
-    pub fn wait<T>(&mut self, what: &str, mut up: impl FnMut() -> Option<T>) -> Result<T, Failure> {
-        let deadline = Instant::now() + UP_WITHIN;
+    pub fn wait<T>(
+        &mut self,
+        what: &str,
+        mut up: impl FnMut() -> Option<T>,
+    ) -> Result<T, LoadError> {
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
             if let Some(up) = up() {
                 return Ok(up);
@@ -124,21 +129,21 @@ impl Servers {
             } else if ended {
                 "the process exited".to_owned()
             } else if Instant::now() > deadline {
-                format!("not ready after {} s", UP_WITHIN.as_secs())
+                format!("not ready after {} s", START_TIMEOUT.as_secs())
             } else {
-                thread::sleep(LOOK_EVERY);
+                thread::sleep(POLL_INTERVAL);
                 continue;
             };
-            let said = self.said();
-            return Err(Failure::Server(format!(
-                "{what} failed to start: {why}. Its output:\n{said}"
+            let captured_output = self.captured_output();
+            return Err(LoadError::Server(format!(
+                "{what} failed to start: {why}. Its output:\n{captured_output}"
             )));
         }
     }
 
-    fn said(&self) -> String {
+    fn captured_output(&self) -> String {
         let logs = (0..self.children.len()).map(|number| {
-            let log = fs::read(self.home().join(format!("log-{number}"))).unwrap_or_default();
+            let log = fs::read(self.dir().join(format!("log-{number}"))).unwrap_or_default();
             let from = log.len().saturating_sub(SHOWN_BYTES);
             String::from_utf8_lossy(&log[from..]).into_owned()
         });
@@ -147,7 +152,7 @@ impl Servers {
 
     /// The total size of all files in the temporary directory, in bytes.
     pub fn stored_bytes(&self) -> u64 {
-        bytes_below(self.home())
+        bytes_below(self.dir())
     }
 }
 
@@ -158,15 +163,15 @@ impl Drop for Servers {
             drop(child.kill());
             drop(child.wait());
         }
-        let deadline = Instant::now() + GONE_WITHIN;
-        while self.others.iter().any(|pid| runs(*pid)) && Instant::now() < deadline {
-            thread::sleep(LOOK_EVERY);
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        while self.grandchildren.iter().any(|pid| is_running(*pid)) && Instant::now() < deadline {
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }
 
 /// Whether a process is running. A zombie is not.
-fn runs(pid: u32) -> bool {
+fn is_running(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat
         .rsplit(')')
@@ -176,21 +181,21 @@ fn runs(pid: u32) -> bool {
 }
 
 /// The first line that the first server printed, once the line is complete.
-pub fn line_in(home: &Path) -> Option<String> {
-    let text = fs::read_to_string(home.join("log-0")).ok()?;
+pub fn first_output_line(dir: &Path) -> Option<String> {
+    let text = fs::read_to_string(dir.join("log-0")).ok()?;
     text.split_once('\n').map(|(line, _)| line.to_owned())
 }
 
 /// The first JSON line that the first server printed.
-pub fn json_in(home: &Path) -> Option<serde_json::Value> {
-    let text = fs::read_to_string(home.join("log-0")).ok()?;
+pub fn first_json_line(dir: &Path) -> Option<serde_json::Value> {
+    let text = fs::read_to_string(dir.join("log-0")).ok()?;
     let line = text.lines().find(|line| line.starts_with('{'))?;
     serde_json::from_str(line).ok()
 }
 
 /// The error for a comparison that the user interrupted.
-pub fn interrupted() -> Failure {
-    Failure::Server("interrupted; the servers were stopped".to_owned())
+pub fn interrupted() -> LoadError {
+    LoadError::Server("interrupted; the servers were stopped".to_owned())
 }
 
 fn bytes_below(directory: &Path) -> u64 {
@@ -235,23 +240,26 @@ mod tests {
     }
 
     #[test]
-    fn no_server_outlives_its_value() {
+    fn dropping_servers_kills_them() {
         let mut servers = servers();
         servers.start(Command::new("sleep").arg("600")).unwrap();
         let pid = servers.pids()[0];
-        assert!(runs(pid));
+        assert!(is_running(pid));
         drop(servers);
-        assert!(!runs(pid));
+        assert!(!is_running(pid));
     }
 
     #[test]
-    fn what_a_server_said_is_shown_when_it_did_not_come_up() {
+    fn a_startup_error_includes_the_server_output() {
         let mut servers = servers();
         let mut command = Command::new("sh");
         command.args(["-c", "echo no disk; exit 1"]);
         servers.start(&mut command).unwrap();
-        let failure = servers.wait("the thing", || None::<()>).unwrap_err();
-        let text = failure.to_string();
-        assert!(text.contains("the thing failed to start: the process exited") && text.contains("no disk"));
+        let error = servers.wait("the thing", || None::<()>).unwrap_err();
+        let text = error.to_string();
+        assert!(
+            text.contains("the thing failed to start: the process exited")
+                && text.contains("no disk")
+        );
     }
 }

@@ -10,22 +10,22 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::process::{Servers, free_ports};
-use crate::client::{RedisScript, Resp, command};
-use crate::failure::Failure;
-use crate::identity::RunId;
+use crate::client::{RedisScript, RespCodec, command};
+use crate::error::LoadError;
+use crate::ids::RunId;
 use crate::workload::Workload;
 
 /// `q.lua`, the complete grab.
-const WHOLE: &str = include_str!("../../peers/redis/q.lua");
+const FULL_SCRIPT: &str = include_str!("../../peers/redis/q.lua");
 
 /// `q_min.lua`, the variant with the fewest calls.
-const FEWEST: &str = include_str!("../../peers/redis/q_min.lua");
+const MINIMAL_SCRIPT: &str = include_str!("../../peers/redis/q_min.lua");
 
 /// The published script that qiang recognizes. It takes the same arguments as `q.lua`.
-const PUBLISHED: &str = include_str!("../../../docs/redis/grab.lua");
+const PUBLISHED_SCRIPT: &str = include_str!("../../../docs/redis/grab.lua");
 
 /// The timeout of a setup command.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What Redis persists before it replies to a grab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub enum Persistence {
 
 /// The configuration of a Redis contender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Settings {
+pub struct RedisSettings {
     /// The script that decides a grab.
     pub script: RedisScript,
     /// The persistence mode.
@@ -49,16 +49,16 @@ pub struct Settings {
 
 /// Replicas that must acknowledge a grab. With the master that is three of four, like qiang's
 /// quorum.
-pub const WAITED_FOR: u64 = 2;
+pub const WAIT_REPLICAS: u64 = 2;
 
 /// Whether `redis-server` is installed.
 pub fn is_installed() -> bool {
-    let asked = Command::new("redis-server").arg("--version").output();
-    asked.is_ok_and(|output| output.status.success())
+    let version = Command::new("redis-server").arg("--version").output();
+    version.is_ok_and(|output| output.status.success())
 }
 
 /// Starts Redis, waits until its replicas are online, and returns the master's address.
-pub fn start(servers: &mut Servers, settings: Settings) -> Result<SocketAddr, Failure> {
+pub fn start(servers: &mut Servers, settings: RedisSettings) -> Result<SocketAddr, LoadError> {
     let first = free_ports(1 + settings.replicas);
     for number in 0..=settings.replicas {
         let mut command = Command::new("redis-server");
@@ -81,11 +81,11 @@ pub fn start(servers: &mut Servers, settings: Settings) -> Result<SocketAddr, Fa
     }
     let address = SocketAddr::from(([127, 0, 0, 1], first));
     servers.wait("Redis", || {
-        let told = Setup::connect(address)
+        let output = SetupConnection::connect(address)
             .ok()?
-            .ask(&[b"INFO", b"replication"])
+            .call(&[b"INFO", b"replication"])
             .ok()?;
-        let online = told.matches("state=online").count();
+        let online = output.matches("state=online").count();
         (online == usize::from(settings.replicas)).then_some(())
     })?;
     Ok(address)
@@ -97,17 +97,17 @@ pub fn prepare(
     script: RedisScript,
     run: RunId,
     workload: &Workload,
-) -> Result<String, Failure> {
-    let prepared = Setup::connect(address).and_then(|mut setup| {
+) -> Result<String, LoadError> {
+    let prepared = SetupConnection::connect(address).and_then(|mut setup| {
         let text = match script {
-            RedisScript::Whole => WHOLE,
-            RedisScript::Fewest => FEWEST,
+            RedisScript::Full => FULL_SCRIPT,
+            RedisScript::Minimal => MINIMAL_SCRIPT,
         };
         let quantity = workload.quantity.to_string();
         for promotion in 0..workload.promotions {
-            let key = Resp::keys(&run, script, promotion).swap_remove(0);
+            let key = RespCodec::keys(&run, script, promotion).swap_remove(0);
             let units = quantity.as_bytes();
-            setup.ask(&[
+            setup.call(&[
                 b"HSET",
                 key.as_bytes(),
                 b"o",
@@ -120,36 +120,37 @@ pub fn prepare(
                 b"0",
             ])?;
         }
-        setup.ask(&[b"SCRIPT", b"LOAD", text.as_bytes()])
+        setup.call(&[b"SCRIPT", b"LOAD", text.as_bytes()])
     });
-    prepared.map_err(|error| Failure::Server(format!("Redis at {address}: {error}")))
+    prepared.map_err(|error| LoadError::Server(format!("Redis at {address}: {error}")))
 }
 
 /// Loads the published script into qiang and returns its SHA-1.
-pub fn load_published(address: SocketAddr) -> Result<String, Failure> {
-    let load = |mut setup: Setup| setup.ask(&[b"SCRIPT", b"LOAD", PUBLISHED.as_bytes()]);
-    let loaded = Setup::connect(address).and_then(load);
-    loaded.map_err(|error| Failure::Server(format!("qiang's Redis port {address}: {error}")))
+pub fn load_published(address: SocketAddr) -> Result<String, LoadError> {
+    let load =
+        |mut setup: SetupConnection| setup.call(&[b"SCRIPT", b"LOAD", PUBLISHED_SCRIPT.as_bytes()]);
+    let loaded = SetupConnection::connect(address).and_then(load);
+    loaded.map_err(|error| LoadError::Server(format!("qiang's Redis port {address}: {error}")))
 }
 
 /// A blocking connection for setup commands, without pipelining.
-struct Setup {
+struct SetupConnection {
     stream: TcpStream,
     input: Vec<u8>,
 }
 
-impl Setup {
+impl SetupConnection {
     fn connect(address: SocketAddr) -> std::io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_WITHIN))?;
+        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
         let input = Vec::new();
         Ok(Self { stream, input })
     }
 
     /// Sends a command and returns its reply, which must be a simple string, an integer or a bulk
     /// string.
-    fn ask(&mut self, parts: &[&[u8]]) -> std::io::Result<String> {
+    fn call(&mut self, parts: &[&[u8]]) -> std::io::Result<String> {
         self.stream.write_all(&command(parts))?;
         let line = self.line()?;
         match line.split_at_checked(1) {

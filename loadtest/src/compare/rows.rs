@@ -4,13 +4,13 @@
 
 use super::contender::Contender;
 use super::figures::Figures;
-use super::redis::{Persistence, Settings};
+use super::redis::{Persistence, RedisSettings};
 use crate::client::RedisScript;
-use crate::workload::Name;
+use crate::workload::WorkloadKind;
 
 /// What a row measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Method {
+pub enum MeasureMethod {
     /// Responses per second in a closed loop.
     Rate,
     /// p99 latency in milliseconds, in an open loop at half the throughput of a preceding closed
@@ -22,14 +22,14 @@ pub enum Method {
     Written,
 }
 
-impl Method {
+impl MeasureMethod {
     /// The unit of the figure.
     pub fn unit(self) -> &'static str {
         match self {
-            Method::Rate => "answers/s",
-            Method::HalfOfSaturation => "p99 ms",
-            Method::Memory => "bytes/order",
-            Method::Written => "bytes/grab",
+            MeasureMethod::Rate => "answers/s",
+            MeasureMethod::HalfOfSaturation => "p99 ms",
+            MeasureMethod::Memory => "bytes/order",
+            MeasureMethod::Written => "bytes/grab",
         }
     }
 }
@@ -42,7 +42,7 @@ pub struct Case {
     /// The server setup.
     pub contender: Contender,
     /// The workload.
-    pub workload: Name,
+    pub workload: WorkloadKind,
     /// The number of connections.
     pub connections: usize,
     /// Requests in flight on each connection.
@@ -53,7 +53,7 @@ pub struct Case {
 #[derive(Debug, Clone, Copy)]
 pub enum Goal {
     /// A minimum ratio between the main figures of two cases.
-    Times {
+    MinRatio {
         /// The case in the numerator.
         of: usize,
         /// The case in the denominator.
@@ -62,14 +62,14 @@ pub enum Goal {
         least: f64,
     },
     /// A minimum for the main figure.
-    Least {
+    Min {
         /// The case.
         of: usize,
         /// The minimum.
         least: f64,
     },
     /// A maximum for any figure.
-    Most {
+    Max {
         /// The case.
         of: usize,
         /// A description of the figure.
@@ -83,13 +83,13 @@ pub enum Goal {
 
 /// A row of the comparison.
 #[derive(Debug, Clone)]
-pub struct Row {
+pub struct ComparisonRow {
     /// The name used with `--only`.
     pub name: &'static str,
     /// The row's description.
     pub title: &'static str,
     /// What the row measures.
-    pub method: Method,
+    pub method: MeasureMethod,
     /// The contenders and their loads.
     pub cases: Vec<Case>,
     /// The performance goals.
@@ -97,22 +97,22 @@ pub struct Row {
 }
 
 const fn redis(script: RedisScript, persistence: Persistence, replicas: u16) -> Contender {
-    Contender::Redis(Settings {
+    Contender::Redis(RedisSettings {
         script,
         persistence,
         replicas,
     })
 }
 
-const MEMORY_WHOLE: Contender = redis(RedisScript::Whole, Persistence::Memory, 0);
-const MEMORY_FEWEST: Contender = redis(RedisScript::Fewest, Persistence::Memory, 0);
-const ALWAYS_FEWEST: Contender = redis(RedisScript::Fewest, Persistence::Always, 0);
-const REPLICATED_FEWEST: Contender = redis(RedisScript::Fewest, Persistence::Always, 3);
+const MEMORY_FULL: Contender = redis(RedisScript::Full, Persistence::Memory, 0);
+const MEMORY_MINIMAL: Contender = redis(RedisScript::Minimal, Persistence::Memory, 0);
+const ALWAYS_MINIMAL: Contender = redis(RedisScript::Minimal, Persistence::Always, 0);
+const REPLICATED_MINIMAL: Contender = redis(RedisScript::Minimal, Persistence::Always, 3);
 
 const ONE_BY_SCRIPT: &str = "qiang, one node, by the script";
 
 /// All rows.
-pub fn rows() -> Vec<Row> {
+pub fn rows() -> Vec<ComparisonRow> {
     let mut rows = one_node();
     rows.extend(pipelined());
     rows.extend(four_nodes());
@@ -121,7 +121,12 @@ pub fn rows() -> Vec<Row> {
     rows
 }
 
-fn case(label: &'static str, contender: Contender, workload: Name, connections: usize) -> Case {
+fn case(
+    label: &'static str,
+    contender: Contender,
+    workload: WorkloadKind,
+    connections: usize,
+) -> Case {
     Case {
         label,
         contender,
@@ -132,18 +137,13 @@ fn case(label: &'static str, contender: Contender, workload: Name, connections: 
 }
 
 /// The cases of a single-node row: qiang, two Redis setups and the bare server.
-fn grabs(workload: Name, connections: usize) -> Vec<Case> {
+fn grabs(workload: WorkloadKind, connections: usize) -> Vec<Case> {
     vec![
-        case("qiang, one node", Contender::One, workload, connections),
-        case(
-            "Redis q.lua, in memory",
-            MEMORY_WHOLE,
-            workload,
-            connections,
-        ),
+        case("qiang, one node", Contender::OneNode, workload, connections),
+        case("Redis q.lua, in memory", MEMORY_FULL, workload, connections),
         case(
             "Redis q_min.lua, always",
-            ALWAYS_FEWEST,
+            ALWAYS_MINIMAL,
             workload,
             connections,
         ),
@@ -151,46 +151,51 @@ fn grabs(workload: Name, connections: usize) -> Vec<Case> {
     ]
 }
 
-fn one_node() -> Vec<Row> {
-    let memory = |least| Goal::Times {
+fn one_node() -> Vec<ComparisonRow> {
+    let memory = |least| Goal::MinRatio {
         of: 0,
         to: 1,
         least,
     };
-    let batch = case("qiang, one node", Contender::One, Name::Batch, 8);
+    let batch = case(
+        "qiang, one node",
+        Contender::OneNode,
+        WorkloadKind::Batch,
+        8,
+    );
     vec![
-        Row {
+        ComparisonRow {
             name: "grabs-64",
             title: "Grabs of 1,000 promotions over 64 connections, one per request, one node",
-            method: Method::Rate,
-            cases: grabs(Name::Spread, 64),
+            method: MeasureMethod::Rate,
+            cases: grabs(WorkloadKind::Spread, 64),
             goals: vec![memory(1.3)],
         },
-        Row {
+        ComparisonRow {
             name: "hot-64",
             title: "Grabs of one promotion over 64 connections, one per request, one node",
-            method: Method::Rate,
-            cases: grabs(Name::Hot, 64),
+            method: MeasureMethod::Rate,
+            cases: grabs(WorkloadKind::Hot, 64),
             goals: vec![memory(1.2)],
         },
-        Row {
+        ComparisonRow {
             name: "grabs-1024",
             title: "Grabs of 1,000 promotions over 1,024 connections, one per request, one node",
-            method: Method::Rate,
-            cases: grabs(Name::Spread, 1_024),
+            method: MeasureMethod::Rate,
+            cases: grabs(WorkloadKind::Spread, 1_024),
             goals: vec![memory(2.3)],
         },
-        Row {
+        ComparisonRow {
             name: "batch",
             title: "Batches of 1,000 grabs over 8 connections, one node",
-            method: Method::Rate,
+            method: MeasureMethod::Rate,
             cases: vec![batch],
             goals: vec![
-                Goal::Least {
+                Goal::Min {
                     of: 0,
                     least: 500_000.0,
                 },
-                Goal::Most {
+                Goal::Max {
                     of: 0,
                     what: "server CPU µs a grab",
                     figure: |figures| figures.server_cpu_us,
@@ -202,35 +207,38 @@ fn one_node() -> Vec<Row> {
 }
 
 /// The rows in which clients pipeline their requests.
-fn pipelined() -> Vec<Row> {
+fn pipelined() -> Vec<ComparisonRow> {
     let case = |label, contender| Case {
         pipeline: 16,
-        ..case(label, contender, Name::Spread, 64)
+        ..case(label, contender, WorkloadKind::Spread, 64)
     };
-    let row = |name, title, cases, least| Row {
+    let row = |name, title, cases, least| ComparisonRow {
         name,
         title,
-        method: Method::Rate,
+        method: MeasureMethod::Rate,
         cases,
         goals: by_both_protocols(least),
     };
     let one = vec![
-        case("qiang, one node", Contender::One),
-        case("Redis q.lua, in memory", MEMORY_WHOLE),
-        case(ONE_BY_SCRIPT, Contender::OneByScript),
-        case("Redis q_min.lua, in memory", MEMORY_FEWEST),
-        case("Redis q_min.lua, always", ALWAYS_FEWEST),
+        case("qiang, one node", Contender::OneNode),
+        case("Redis q.lua, in memory", MEMORY_FULL),
+        case(ONE_BY_SCRIPT, Contender::OneNodeViaScript),
+        case("Redis q_min.lua, in memory", MEMORY_MINIMAL),
+        case("Redis q_min.lua, always", ALWAYS_MINIMAL),
     ];
     let four = vec![
-        case("qiang, four nodes", Contender::Four { asked: 4 }),
-        case("Redis q_min.lua, 1 + 3, always, WAIT 2", REPLICATED_FEWEST),
+        case(
+            "qiang, four nodes",
+            Contender::FourNodes { target_count: 4 },
+        ),
+        case("Redis q_min.lua, 1 + 3, always, WAIT 2", REPLICATED_MINIMAL),
         case(
             "qiang, four nodes, the first by the script",
-            Contender::FourByScript,
+            Contender::FourNodesViaScript,
         ),
         case(
             "qiang, four nodes, all connections to the first",
-            Contender::Four { asked: 1 },
+            Contender::FourNodes { target_count: 1 },
         ),
     ];
     vec![
@@ -252,36 +260,36 @@ fn pipelined() -> Vec<Row> {
 /// Goals for case 0 (HTTP) and case 2 (the Redis script). Both are compared with Redis, which runs
 /// between them as case 1.
 fn by_both_protocols(least: f64) -> Vec<Goal> {
-    Vec::from([0, 2].map(|of| Goal::Times { of, to: 1, least }))
+    Vec::from([0, 2].map(|of| Goal::MinRatio { of, to: 1, least }))
 }
 
-fn four_nodes() -> Vec<Row> {
-    let row = |name, title, connections, least| Row {
+fn four_nodes() -> Vec<ComparisonRow> {
+    let row = |name, title, connections, least| ComparisonRow {
         name,
         title,
-        method: Method::Rate,
+        method: MeasureMethod::Rate,
         cases: vec![
             case(
                 "qiang, four nodes",
-                Contender::Four { asked: 4 },
-                Name::Spread,
+                Contender::FourNodes { target_count: 4 },
+                WorkloadKind::Spread,
                 connections,
             ),
             case(
                 "Redis q_min.lua, 1 + 3, always, WAIT 2",
-                REPLICATED_FEWEST,
-                Name::Spread,
+                REPLICATED_MINIMAL,
+                WorkloadKind::Spread,
                 connections,
             ),
             // This matches Redis, whose clients all connect to the master.
             case(
                 "qiang, four nodes, all connections to the first",
-                Contender::Four { asked: 1 },
-                Name::Spread,
+                Contender::FourNodes { target_count: 1 },
+                WorkloadKind::Spread,
                 connections,
             ),
         ],
-        goals: vec![Goal::Times {
+        goals: vec![Goal::MinRatio {
             of: 0,
             to: 1,
             least,
@@ -303,36 +311,36 @@ fn four_nodes() -> Vec<Row> {
     ]
 }
 
-fn sold_out() -> Vec<Row> {
-    let alone = |label, contender| case(label, contender, Name::Stampede, 64);
+fn sold_out() -> Vec<ComparisonRow> {
+    let alone = |label, contender| case(label, contender, WorkloadKind::Stampede, 64);
     let pipelined = |label, contender| Case {
         pipeline: 16,
         ..alone(label, contender)
     };
     vec![
-        Row {
+        ComparisonRow {
             name: "sold-out-64",
             title: "Stampede on 100 units over 64 connections, one per request, one node",
-            method: Method::Rate,
+            method: MeasureMethod::Rate,
             cases: vec![
-                alone("qiang, one node", Contender::One),
+                alone("qiang, one node", Contender::OneNode),
                 alone("bare hyper", Contender::Bare),
-                alone("Redis q_min.lua, in memory", MEMORY_FEWEST),
+                alone("Redis q_min.lua, in memory", MEMORY_MINIMAL),
             ],
-            goals: vec![Goal::Times {
+            goals: vec![Goal::MinRatio {
                 of: 0,
                 to: 1,
                 least: 0.8,
             }],
         },
-        Row {
+        ComparisonRow {
             name: "sold-out-x16",
             title: "Stampede on 100 units over 64 connections, 16 pipelined, one node",
-            method: Method::Rate,
+            method: MeasureMethod::Rate,
             cases: vec![
-                pipelined("qiang, one node", Contender::One),
-                pipelined("Redis q_min.lua, in memory", MEMORY_FEWEST),
-                pipelined(ONE_BY_SCRIPT, Contender::OneByScript),
+                pipelined("qiang, one node", Contender::OneNode),
+                pipelined("Redis q_min.lua, in memory", MEMORY_MINIMAL),
+                pipelined(ONE_BY_SCRIPT, Contender::OneNodeViaScript),
                 pipelined("bare hyper", Contender::Bare),
             ],
             goals: by_both_protocols(7.0),
@@ -340,26 +348,26 @@ fn sold_out() -> Vec<Row> {
     ]
 }
 
-fn costs() -> Vec<Row> {
+fn costs() -> Vec<ComparisonRow> {
     let pipelined = |label, contender, workload| Case {
         pipeline: 16,
         ..case(label, contender, workload, 64)
     };
     vec![
-        Row {
+        ComparisonRow {
             name: "p99",
             title: "p99 at half of saturation, open loop, 64 connections, one node",
-            method: Method::HalfOfSaturation,
+            method: MeasureMethod::HalfOfSaturation,
             // Each contender runs at half of its own maximum throughput.
-            cases: grabs(Name::Spread, 64),
+            cases: grabs(WorkloadKind::Spread, 64),
             goals: vec![
-                Goal::Most {
+                Goal::Max {
                     of: 0,
                     what: "p99 ms (at most 5 × fdatasync to a recycled file + 1 ms)",
                     figure: |figures| figures.p99_ms,
                     most: |figures| 5.0 * figures.disk.recycled_us as f64 / 1000.0 + 1.0,
                 },
-                Goal::Most {
+                Goal::Max {
                     of: 0,
                     what: "longest ms",
                     figure: |figures| figures.max_ms,
@@ -367,16 +375,20 @@ fn costs() -> Vec<Row> {
                 },
             ],
         },
-        Row {
+        ComparisonRow {
             name: "memory",
             title: "Resident memory of each held order, after as many others",
-            method: Method::Memory,
+            method: MeasureMethod::Memory,
             cases: vec![
-                pipelined("qiang, one node", Contender::One, Name::Spread),
-                pipelined("Redis q.lua, in memory", MEMORY_WHOLE, Name::Spread),
-                pipelined("Redis q_min.lua, in memory", MEMORY_FEWEST, Name::Spread),
+                pipelined("qiang, one node", Contender::OneNode, WorkloadKind::Spread),
+                pipelined("Redis q.lua, in memory", MEMORY_FULL, WorkloadKind::Spread),
+                pipelined(
+                    "Redis q_min.lua, in memory",
+                    MEMORY_MINIMAL,
+                    WorkloadKind::Spread,
+                ),
             ],
-            goals: vec![Goal::Most {
+            goals: vec![Goal::Max {
                 of: 0,
                 what: "bytes of RSS an order",
                 figure: |figures| figures.value,
@@ -398,20 +410,25 @@ fn costs() -> Vec<Row> {
     ]
 }
 
-fn written(name: &'static str, title: &'static str, connections: usize, pipeline: usize) -> Row {
+fn written(
+    name: &'static str,
+    title: &'static str,
+    connections: usize,
+    pipeline: usize,
+) -> ComparisonRow {
     let with = |label, contender| Case {
         pipeline,
-        ..case(label, contender, Name::Spread, connections)
+        ..case(label, contender, WorkloadKind::Spread, connections)
     };
-    Row {
+    ComparisonRow {
         name,
         title,
-        method: Method::Written,
+        method: MeasureMethod::Written,
         cases: vec![
-            with("qiang, one node", Contender::One),
-            with("Redis q_min.lua, always", ALWAYS_FEWEST),
+            with("qiang, one node", Contender::OneNode),
+            with("Redis q_min.lua, always", ALWAYS_MINIMAL),
         ],
-        goals: vec![Goal::Most {
+        goals: vec![Goal::Max {
             of: 0,
             what: "bytes a grab (at most 1.5 × its record + 32)",
             figure: |figures| figures.value,
@@ -425,12 +442,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn goals_are_about_cases_that_are_there() {
+    fn goals_refer_to_existing_cases() {
         for row in rows() {
             for goal in &row.goals {
                 let cases = match *goal {
-                    Goal::Times { of, to, .. } => [of, to],
-                    Goal::Least { of, .. } | Goal::Most { of, .. } => [of, of],
+                    Goal::MinRatio { of, to, .. } => [of, to],
+                    Goal::Min { of, .. } | Goal::Max { of, .. } => [of, of],
                 };
                 assert!(
                     cases.iter().all(|case| *case < row.cases.len()),

@@ -15,11 +15,11 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::pace::Turn;
+use super::pace::PaceDecision;
 use super::worker::Worker;
-use crate::client::{Answer, Protocol};
-use crate::failure::Failure;
-use crate::workload::{Behaviour, Script, Step};
+use crate::client::{Codec, ResponseStatus};
+use crate::error::LoadError;
+use crate::workload::{Behaviour, LoadStep, StepGenerator};
 
 /// The initial size of the read buffer. It grows to fit larger responses.
 const READ_BYTES: usize = 8 << 10;
@@ -28,17 +28,17 @@ const READ_BYTES: usize = 8 << 10;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long to keep reconnecting to a target. This is longer than a node takes to restart.
-const RECONNECT_WITHIN: Duration = Duration::from_mins(1);
+const RECONNECT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a buyer that disconnects without reading the response waits for it to arrive.
-const MISSED_WITHIN: Duration = Duration::from_secs(1);
+const DROPPED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request that awaits its response.
-struct Flight {
-    step: Step,
+struct InFlightRequest {
+    step: LoadStep,
     /// The time from which its latency is measured.
     started: Instant,
     /// When it was sent.
@@ -46,11 +46,11 @@ struct Flight {
 }
 
 /// Why the exchange on a socket ended.
-enum End {
+enum ConnectionEnd {
     /// There is nothing more to send.
-    Over,
+    Finished,
     /// The workload closes the connection on purpose.
-    Left,
+    Dropped,
     /// The connection failed, timed out or was closed by the server. Holds the error if a response
     /// was invalid.
     Lost(Option<String>),
@@ -60,14 +60,14 @@ enum End {
 pub(super) struct Connection<P> {
     worker: Rc<Worker>,
     target: SocketAddr,
-    protocol: P,
-    script: Script,
+    codec: P,
+    generator: StepGenerator,
     /// Notified when a request is due in an open loop.
     wake: Rc<Notify>,
     /// Whether this connection is in the worker's queue of idle connections.
-    waits: bool,
-    flights: VecDeque<Flight>,
-    answers: Vec<Answer>,
+    is_idle: bool,
+    in_flight: VecDeque<InFlightRequest>,
+    responses: Vec<ResponseStatus>,
     out: Vec<u8>,
     /// The number of bytes of `out` that have been written.
     written: usize,
@@ -77,24 +77,29 @@ pub(super) struct Connection<P> {
 }
 
 /// Connects with `TCP_NODELAY`.
-pub(super) async fn connect(target: SocketAddr) -> Result<TcpStream, Failure> {
+pub(super) async fn connect(target: SocketAddr) -> Result<TcpStream, LoadError> {
     let connecting = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await;
     let connected = connecting.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let stream = connected.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-    stream.map_err(|error| Failure::Connect(format!("cannot connect to {target}: {error}")))
+    stream.map_err(|error| LoadError::Connect(format!("cannot connect to {target}: {error}")))
 }
 
-impl<P: Protocol> Connection<P> {
-    pub(super) fn new(worker: Rc<Worker>, target: SocketAddr, protocol: P, script: Script) -> Self {
+impl<P: Codec> Connection<P> {
+    pub(super) fn new(
+        worker: Rc<Worker>,
+        target: SocketAddr,
+        codec: P,
+        generator: StepGenerator,
+    ) -> Self {
         Self {
             worker,
             target,
-            protocol,
-            script,
+            codec,
+            generator,
             wake: Rc::new(Notify::new()),
-            waits: false,
-            flights: VecDeque::new(),
-            answers: Vec::new(),
+            is_idle: false,
+            in_flight: VecDeque::new(),
+            responses: Vec::new(),
             out: Vec::new(),
             written: 0,
             input: vec![0; READ_BYTES],
@@ -106,15 +111,15 @@ impl<P: Protocol> Connection<P> {
     /// lost.
     pub(super) async fn run(mut self, mut stream: TcpStream) {
         loop {
-            let end = self.converse(&mut stream).await;
+            let end = self.exchange(&mut stream).await;
             match end {
-                End::Over => return,
+                ConnectionEnd::Finished => return,
                 // Close with a reset. Otherwise thousands of sockets would stay in TIME_WAIT.
-                End::Left => drop(stream.set_zero_linger()),
-                End::Lost(broken) => self.worker.on_lost(broken),
+                ConnectionEnd::Dropped => drop(stream.set_zero_linger()),
+                ConnectionEnd::Lost(broken) => self.worker.on_lost(broken),
             }
             drop(stream);
-            self.give_up();
+            self.fail_in_flight();
             match self.reconnect().await {
                 Some(again) => stream = again,
                 None => return,
@@ -124,9 +129,9 @@ impl<P: Protocol> Connection<P> {
 
     /// Reconnects. Returns `None` if there is nothing left to send or the target stays unreachable.
     async fn reconnect(&self) -> Option<TcpStream> {
-        let give_up_at = Instant::now() + RECONNECT_WITHIN;
-        while Instant::now() < give_up_at {
-            if self.worker.is_over() || self.script.is_done(&self.worker.desk().orders) {
+        let deadline = Instant::now() + RECONNECT_TIMEOUT;
+        while Instant::now() < deadline {
+            if self.worker.is_over() || self.generator.is_done(&self.worker.state().orders) {
                 return None;
             }
             if let Ok(stream) = connect(self.target).await {
@@ -137,43 +142,43 @@ impl<P: Protocol> Connection<P> {
         None
     }
 
-    async fn converse(&mut self, stream: &mut TcpStream) -> End {
+    async fn exchange(&mut self, stream: &mut TcpStream) -> ConnectionEnd {
         let (mut read, write) = stream.split();
         let timeout = self.worker.timeout();
         let watchdog = sleep(timeout);
         tokio::pin!(watchdog);
         loop {
-            let turn = self.fill();
+            let decision = self.fill();
             if self.write(&write).is_err() {
-                return End::Lost(None);
+                return ConnectionEnd::Lost(None);
             }
-            if let Some(behaviour) = self.leaves() {
-                self.leave(behaviour, &mut read, &write).await;
-                return End::Left;
+            if let Some(behaviour) = self.disconnects() {
+                self.disconnect(behaviour, &mut read, &write).await;
+                return ConnectionEnd::Dropped;
             }
-            if self.flights.is_empty() && turn == Turn::Over {
-                return End::Over;
+            if self.in_flight.is_empty() && decision == PaceDecision::Finished {
+                return ConnectionEnd::Finished;
             }
-            let may_start = self.waits;
+            let may_start = self.is_idle;
             let unsent = self.written < self.out.len();
             tokio::select! {
                 biased;
-                got = read.read(&mut self.input[self.filled..]), if !self.flights.is_empty() => {
+                got = read.read(&mut self.input[self.filled..]), if !self.in_flight.is_empty() => {
                     match got {
-                        Ok(0) | Err(_) => return End::Lost(None),
+                        Ok(0) | Err(_) => return ConnectionEnd::Lost(None),
                         Ok(bytes) => self.filled += bytes,
                     }
-                    if let Err(broken) = self.read_answers() {
-                        return End::Lost(Some(broken));
+                    if let Err(broken) = self.read_responses() {
+                        return ConnectionEnd::Lost(Some(broken));
                     }
                 }
                 _ = write.writable(), if unsent => {}
-                () = self.wake.notified(), if may_start => self.waits = false,
+                () = self.wake.notified(), if may_start => self.is_idle = false,
                 () = watchdog.as_mut() => {
-                    let oldest = self.flights.front().map(|flight| flight.sent);
+                    let oldest = self.in_flight.front().map(|request| request.sent);
                     let due = oldest.unwrap_or_else(Instant::now) + timeout;
                     if due <= Instant::now() {
-                        return End::Lost(None);
+                        return ConnectionEnd::Lost(None);
                     }
                     watchdog.as_mut().reset(due.into());
                 }
@@ -182,37 +187,38 @@ impl<P: Protocol> Connection<P> {
     }
 
     /// Encodes as many steps into the output buffer as may start now.
-    fn fill(&mut self) -> Turn {
+    fn fill(&mut self) -> PaceDecision {
         if self.written == self.out.len() {
             self.out.clear();
             self.written = 0;
         }
         // Read the clock once, because encoding a request takes less than a microsecond.
         let now = Instant::now();
-        let mut desk = self.worker.desk();
+        let mut state = self.worker.state();
         loop {
             // Send nothing after a buyer who will disconnect, so that few other requests are lost.
-            let full = self.flights.len() >= self.worker.pipeline() || self.leaves().is_some();
+            let full =
+                self.in_flight.len() >= self.worker.pipeline() || self.disconnects().is_some();
             if full {
-                return Turn::Wait;
+                return PaceDecision::Wait;
             }
-            let started = match desk.pacer.turn(now) {
-                Turn::Start(started) => started,
-                Turn::Wait => {
-                    if !self.waits {
-                        self.waits = true;
-                        desk.idle.push_back(self.wake.clone());
+            let started = match state.pacer.decide(now) {
+                PaceDecision::Start(started) => started,
+                PaceDecision::Wait => {
+                    if !self.is_idle {
+                        self.is_idle = true;
+                        state.idle.push_back(self.wake.clone());
                     }
-                    return Turn::Wait;
+                    return PaceDecision::Wait;
                 }
-                Turn::Over => return Turn::Over,
+                PaceDecision::Finished => return PaceDecision::Finished,
             };
-            let Some(step) = self.script.next(&mut desk.orders) else {
-                return Turn::Over;
+            let Some(step) = self.generator.next(&mut state.orders) else {
+                return PaceDecision::Finished;
             };
-            desk.pacer.on_start();
-            self.protocol.encode(&step, &mut self.out);
-            self.flights.push_back(Flight {
+            state.pacer.on_start();
+            self.codec.encode(&step, &mut self.out);
+            self.in_flight.push_back(InFlightRequest {
                 step,
                 started,
                 sent: now,
@@ -233,25 +239,25 @@ impl<P: Protocol> Connection<P> {
     }
 
     /// Decodes all complete responses in the input buffer.
-    fn read_answers(&mut self) -> Result<(), String> {
+    fn read_responses(&mut self) -> Result<(), String> {
         let now = Instant::now();
         let mut at = 0;
-        while let Some(flight) = self.flights.front() {
-            self.answers.clear();
+        while let Some(request) = self.in_flight.front() {
+            self.responses.clear();
             let input = &self.input[at..self.filled];
             if input.is_empty() {
                 break;
             }
-            let read = self.protocol.decode(&flight.step, input, &mut self.answers);
+            let read = self.codec.decode(&request.step, input, &mut self.responses);
             match read {
                 Ok(Some(bytes)) => at += bytes,
                 Ok(None) => break,
                 Err(broken) => return Err(broken.to_string()),
             }
-            let flight = self.flights.pop_front().expect("it is the front");
-            self.on_answers(&flight, Some(now));
+            let request = self.in_flight.pop_front().expect("it is the front");
+            self.on_responses(&request, Some(now));
         }
-        if self.flights.is_empty() && at < self.filled {
+        if self.in_flight.is_empty() && at < self.filled {
             return Err("received a response without a request".to_owned());
         }
         self.input.copy_within(at..self.filled, 0);
@@ -264,42 +270,42 @@ impl<P: Protocol> Connection<P> {
 
     /// Reports a step's results to the worker and the step generator. `now` is `None` if no
     /// response arrived.
-    fn on_answers(&mut self, flight: &Flight, now: Option<Instant>) {
-        let ending = self
-            .worker
-            .on_answers(&flight.step, flight.started, now, &self.answers);
-        self.script.on_end(&flight.step, ending);
+    fn on_responses(&mut self, request: &InFlightRequest, now: Option<Instant>) {
+        let step_result =
+            self.worker
+                .on_responses(&request.step, request.started, now, &self.responses);
+        self.generator.on_end(&request.step, step_result);
     }
 
     /// The behaviour of the last buyer in flight, if that buyer will disconnect.
-    fn leaves(&self) -> Option<Behaviour> {
-        let Step::Grab { order } = self.flights.back()?.step else {
+    fn disconnects(&self) -> Option<Behaviour> {
+        let LoadStep::Grab { order } = self.in_flight.back()?.step else {
             return None;
         };
         let behaviour = self.worker.workload().behaviour(order);
-        let leaves = matches!(behaviour, Behaviour::Leaves | Behaviour::MissesTheAnswer);
-        leaves.then_some(behaviour)
+        let disconnects = matches!(behaviour, Behaviour::Disconnects | Behaviour::DropsResponse);
+        disconnects.then_some(behaviour)
     }
 
-    async fn leave(&mut self, how: Behaviour, read: &mut ReadHalf<'_>, write: &WriteHalf<'_>) {
+    async fn disconnect(&mut self, how: Behaviour, read: &mut ReadHalf<'_>, write: &WriteHalf<'_>) {
         while self.written < self.out.len() {
             let can = write.writable().await;
             if can.and_then(|()| self.write(write)).is_err() {
                 return;
             }
         }
-        if how == Behaviour::MissesTheAnswer {
-            drop(tokio::time::timeout(MISSED_WITHIN, read.readable()).await);
+        if how == Behaviour::DropsResponse {
+            drop(tokio::time::timeout(DROPPED_RESPONSE_TIMEOUT, read.readable()).await);
         }
     }
 
     /// Reports all requests in flight on a lost connection as having no response.
-    fn give_up(&mut self) {
-        while let Some(flight) = self.flights.pop_front() {
-            self.answers.clear();
-            let none = std::iter::repeat_n(Answer::NONE, flight.step.answers());
-            self.answers.extend(none);
-            self.on_answers(&flight, None);
+    fn fail_in_flight(&mut self) {
+        while let Some(request) = self.in_flight.pop_front() {
+            self.responses.clear();
+            let none = std::iter::repeat_n(ResponseStatus::NONE, request.step.responses());
+            self.responses.extend(none);
+            self.on_responses(&request, None);
         }
         self.out.clear();
         self.written = 0;

@@ -25,24 +25,24 @@ pub use pace::Pace;
 
 use connection::{Connection, connect};
 use pace::Pacer;
-use worker::{Desk, Worker};
+use worker::{Worker, WorkerState};
 
-use crate::client::Protocol;
-use crate::failure::Failure;
-use crate::ledger::{Ledger, Stripe};
-use crate::record::{Record, Recorder, Second, Seconds, Window};
-use crate::workload::{Orders, Script, Workload};
+use crate::client::Codec;
+use crate::error::LoadError;
+use crate::ledger::{Ledger, WorkerLedger};
+use crate::record::{MeasuredWindow, Measurements, Recorder, SecondStats, TimeSeries};
+use crate::workload::{OrderSource, StepGenerator, Workload};
 
 /// The interval between progress updates.
-const TOLD_EVERY: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The delay between the last connection and the first request, so that every worker learns the
 /// start time first.
-const LEAD: Duration = Duration::from_millis(20);
+const START_DELAY: Duration = Duration::from_millis(20);
 
 /// The parameters of a run.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct LoadPlan {
     /// The workload.
     pub workload: Arc<Workload>,
     /// The target addresses. Connections are assigned to them round-robin.
@@ -60,7 +60,7 @@ pub struct Plan {
     /// The warm-up before the measurement.
     pub warm_up: Duration,
     /// When the run ends.
-    pub limit: Limit,
+    pub limit: RunLimit,
     /// The response timeout. A connection that times out is closed and reopened.
     pub timeout: Duration,
     /// Set to end the run early.
@@ -69,7 +69,7 @@ pub struct Plan {
 
 /// When a run ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Limit {
+pub enum RunLimit {
     /// After this duration, excluding the warm-up.
     Duration(Duration),
     /// After this many orders.
@@ -78,34 +78,34 @@ pub enum Limit {
 
 /// The result of running a workload.
 #[derive(Debug)]
-pub struct Driven {
+pub struct DriveResult {
     /// The client's record of every order.
     pub ledger: Ledger,
     /// The measurements of the whole run.
-    pub record: Record,
+    pub record: Measurements,
     /// The measurements per second.
-    pub seconds: Seconds,
+    pub seconds: TimeSeries,
     /// The length of the measured window.
     pub measured: Duration,
 }
 
 /// Receives progress updates during a run.
-pub trait Watch {
+pub trait ProgressObserver {
     /// Called with the time at which the measured window starts.
     fn on_start(&mut self, from: Instant);
     /// Called periodically with the measurements so far.
-    fn on_seconds(&mut self, seconds: &Seconds);
+    fn on_seconds(&mut self, seconds: &TimeSeries);
 }
 
 /// Runs the plan. `protocol` creates the codec for each connection to a target.
 ///
 /// # Errors
 /// An initial connection failed, or a runtime or timer could not be created.
-pub fn drive<P: Protocol + 'static>(
-    plan: &Plan,
-    protocol: &(impl Fn(SocketAddr) -> P + Sync),
-    watch: &mut impl Watch,
-) -> Result<Driven, Failure> {
+pub fn drive<P: Codec + 'static>(
+    plan: &LoadPlan,
+    codec: &(impl Fn(SocketAddr) -> P + Sync),
+    progress: &mut impl ProgressObserver,
+) -> Result<DriveResult, LoadError> {
     let start = OnceLock::new();
     // The workers and this thread meet twice: when all are connected, and when the start time is
     // set.
@@ -114,35 +114,35 @@ pub fn drive<P: Protocol + 'static>(
     thread::scope(|scope| {
         let mut workers = Vec::new();
         for number in 0..plan.workers {
-            let share = Share {
+            let setup = WorkerSetup {
                 plan,
                 number,
                 start: &start,
                 barrier: &barrier,
                 past: past.clone(),
             };
-            let run = move || share.run(protocol);
+            let run = move || setup.run(codec);
             let named = thread::Builder::new().name(format!("load-{number}"));
             let handle = named.spawn_scoped(scope, run);
             workers.push(handle.expect("a worker thread can be spawned"));
         }
         drop(past);
         barrier.wait();
-        let begins = Instant::now() + LEAD;
-        start.set(begins).expect("it is set once");
-        let from = begins + plan.warm_up;
+        let starts_at = Instant::now() + START_DELAY;
+        start.set(starts_at).expect("it is set once");
+        let from = starts_at + plan.warm_up;
         barrier.wait();
-        watch.on_start(from);
-        let mut all = Seconds::default();
+        progress.on_start(from);
+        let mut all = TimeSeries::default();
         loop {
-            match seconds.recv_timeout(TOLD_EVERY) {
+            match seconds.recv_timeout(PROGRESS_INTERVAL) {
                 Ok(second) => all.add(second),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            watch.on_seconds(&all);
+            progress.on_seconds(&all);
         }
-        let mut record: Option<Record> = None;
+        let mut record: Option<Measurements> = None;
         let mut stripes = Vec::new();
         for worker in workers {
             let (stripe, figures) = worker.join().expect("a worker does not panic")?;
@@ -153,14 +153,14 @@ pub fn drive<P: Protocol + 'static>(
             }
         }
         let record = record.expect("there is a worker");
-        let answered = record.last.unwrap_or(from) - from;
+        let last_response = record.last.unwrap_or(from) - from;
         let measured = match plan.limit {
             // The window is shorter if the run was stopped early, and longer if scheduled requests
             // got late responses. Time without responses counts too.
-            Limit::Duration(duration) => duration.min(from.elapsed()).max(answered),
-            Limit::Orders(_) => answered,
+            RunLimit::Duration(duration) => duration.min(from.elapsed()).max(last_response),
+            RunLimit::Orders(_) => last_response,
         };
-        Ok(Driven {
+        Ok(DriveResult {
             ledger: Ledger::new(stripes),
             record,
             seconds: all,
@@ -170,24 +170,22 @@ pub fn drive<P: Protocol + 'static>(
 }
 
 /// The inputs of one worker thread.
-struct Share<'a> {
-    plan: &'a Plan,
+struct WorkerSetup<'a> {
+    plan: &'a LoadPlan,
     number: usize,
     start: &'a OnceLock<Instant>,
     barrier: &'a Barrier,
-    past: Sender<Second>,
+    past: Sender<SecondStats>,
 }
 
-impl Share<'_> {
-    fn run<P: Protocol + 'static>(
+impl WorkerSetup<'_> {
+    fn run<P: Codec + 'static>(
         self,
-        protocol: &impl Fn(SocketAddr) -> P,
-    ) -> Result<(Stripe, Record), Failure> {
+        codec: &impl Fn(SocketAddr) -> P,
+    ) -> Result<(WorkerLedger, Measurements), LoadError> {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
-            Failure::Server(format!(
-                "cannot create a worker's async runtime: {error}"
-            ))
+            LoadError::Server(format!("cannot create a worker's async runtime: {error}"))
         });
         let local = LocalSet::new();
         let streams = runtime.and_then(|runtime| {
@@ -199,11 +197,11 @@ impl Share<'_> {
         self.barrier.wait();
         self.barrier.wait();
         let (runtime, streams) = streams?;
-        let begins = *self.start.get().expect("it is set between the barriers");
-        local.block_on(&runtime, self.drive(streams, begins, protocol))
+        let starts_at = *self.start.get().expect("it is set between the barriers");
+        local.block_on(&runtime, self.drive(streams, starts_at, codec))
     }
 
-    async fn connect_all(&self) -> Result<Vec<(usize, SocketAddr, TcpStream)>, Failure> {
+    async fn connect_all(&self) -> Result<Vec<(usize, SocketAddr, TcpStream)>, LoadError> {
         let mut streams = Vec::new();
         for number in (self.number..self.plan.connections).step_by(self.plan.workers) {
             let target = self.plan.targets[number % self.plan.targets.len()];
@@ -212,36 +210,36 @@ impl Share<'_> {
         Ok(streams)
     }
 
-    async fn drive<P: Protocol + 'static>(
+    async fn drive<P: Codec + 'static>(
         self,
         streams: Vec<(usize, SocketAddr, TcpStream)>,
-        begins: Instant,
-        protocol: &impl Fn(SocketAddr) -> P,
-    ) -> Result<(Stripe, Record), Failure> {
+        starts_at: Instant,
+        codec: &impl Fn(SocketAddr) -> P,
+    ) -> Result<(WorkerLedger, Measurements), LoadError> {
         let plan = self.plan;
         let (number, workers) = (self.number as u64, plan.workers as u64);
-        let from = begins + plan.warm_up;
+        let from = starts_at + plan.warm_up;
         let (until, orders) = match plan.limit {
-            Limit::Duration(duration) => (Some(from + duration), u64::MAX),
-            Limit::Orders(orders) => {
+            RunLimit::Duration(duration) => (Some(from + duration), u64::MAX),
+            RunLimit::Orders(orders) => {
                 let mine = orders / workers + u64::from(number < orders % workers);
                 (None, mine)
             }
         };
-        tokio::time::sleep_until(begins.into()).await;
-        let window = Window {
+        tokio::time::sleep_until(starts_at.into()).await;
+        let window = MeasuredWindow {
             from,
             until,
             by_due: matches!(plan.pace, Pace::Open { .. }),
         };
-        let desk = Desk {
-            orders: Orders::new(number, workers, orders),
+        let state = WorkerState {
+            orders: OrderSource::new(number, workers, orders),
             recorder: Recorder::new(window, self.past),
-            pacer: Pacer::new(plan.pace, number, workers, begins, until),
+            pacer: Pacer::new(plan.pace, number, workers, starts_at, until),
             idle: VecDeque::new(),
         };
         let worker = Rc::new(Worker::new(
-            desk,
+            state,
             plan.workload.clone(),
             plan.pipeline,
             plan.timeout,
@@ -250,8 +248,8 @@ impl Share<'_> {
         ));
         let mut connections = Vec::new();
         for (number, target, stream) in streams {
-            let script = Script::new(plan.workload.clone(), number as u64);
-            let connection = Connection::new(worker.clone(), target, protocol(target), script);
+            let generator = StepGenerator::new(plan.workload.clone(), number as u64);
+            let connection = Connection::new(worker.clone(), target, codec(target), generator);
             connections.push(tokio::task::spawn_local(connection.run(stream)));
         }
         let clock = matches!(plan.pace, Pace::Open { .. }).then(|| {
@@ -265,11 +263,11 @@ impl Share<'_> {
             clock.abort();
             if let Ok(Err(error)) = clock.await {
                 let message = format!("the request timer failed: {error}");
-                return Err(Failure::Server(message));
+                return Err(LoadError::Server(message));
             }
         }
         let worker = Rc::into_inner(worker).expect("its connections have ended");
-        let desk = worker.into_desk();
-        Ok((desk.orders.into_stripe(), desk.recorder.finish()))
+        let state = worker.into_state();
+        Ok((state.orders.into_stripe(), state.recorder.finish()))
     }
 }

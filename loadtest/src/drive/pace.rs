@@ -20,13 +20,13 @@ pub enum Pace {
 
 /// What a connection may do now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Turn {
+pub enum PaceDecision {
     /// Start a request, and measure its latency from this time.
     Start(Instant),
     /// No request is due yet.
     Wait,
     /// The run is over.
-    Over,
+    Finished,
 }
 
 /// The request schedule of one worker.
@@ -67,15 +67,15 @@ impl Pacer {
     }
 
     /// Whether a request may start now. Call [`Self::on_start`] after starting one.
-    pub fn turn(&self, now: Instant) -> Turn {
+    pub fn decide(&self, now: Instant) -> PaceDecision {
         match (self.until, self.next_due()) {
-            _ if self.over => Turn::Over,
+            _ if self.over => PaceDecision::Finished,
             // A request that was due before the end is still sent once a connection is free.
-            (Some(until), Some(due)) if due >= until => Turn::Over,
-            (Some(until), None) if now >= until => Turn::Over,
-            (_, Some(due)) if due > now => Turn::Wait,
-            (_, Some(due)) => Turn::Start(due),
-            (_, None) => Turn::Start(now),
+            (Some(until), Some(due)) if due >= until => PaceDecision::Finished,
+            (Some(until), None) if now >= until => PaceDecision::Finished,
+            (_, Some(due)) if due > now => PaceDecision::Wait,
+            (_, Some(due)) => PaceDecision::Start(due),
+            (_, None) => PaceDecision::Start(now),
         }
     }
 
@@ -129,22 +129,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_loop_counts_from_the_moment_due() {
+    fn an_open_loop_measures_from_the_scheduled_time() {
         let from = Instant::now();
         let at = |ms| from + Duration::from_millis(ms);
         let mut pacer = Pacer::new(Pace::Open { rate: 100.0 }, 0, 1, from, Some(at(40)));
-        assert_eq!(pacer.turn(at(0)), Turn::Start(at(0)));
+        assert_eq!(pacer.decide(at(0)), PaceDecision::Start(at(0)));
         pacer.on_start();
-        assert_eq!(pacer.turn(at(5)), Turn::Wait);
+        assert_eq!(pacer.decide(at(5)), PaceDecision::Wait);
         // After a stall of 25 ms, overdue requests start late but keep their scheduled times.
         assert_eq!(pacer.due(at(30)), 3);
-        assert_eq!(pacer.turn(at(30)), Turn::Start(at(10)));
+        assert_eq!(pacer.decide(at(30)), PaceDecision::Start(at(10)));
         pacer.on_start();
-        assert_eq!(pacer.turn(at(30)), Turn::Start(at(20)));
+        assert_eq!(pacer.decide(at(30)), PaceDecision::Start(at(20)));
         pacer.on_start();
-        assert_eq!(pacer.turn(at(50)), Turn::Start(at(30)));
+        assert_eq!(pacer.decide(at(50)), PaceDecision::Start(at(30)));
         pacer.on_start();
-        assert_eq!(pacer.turn(at(50)), Turn::Over);
+        assert_eq!(pacer.decide(at(50)), PaceDecision::Finished);
     }
 
     #[test]
@@ -160,13 +160,13 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_loop_goes_on_until_the_end() {
+    fn a_closed_loop_runs_until_the_end() {
         let from = Instant::now();
         let until = from + Duration::from_secs(1);
         let mut pacer = Pacer::new(Pace::Closed, 0, 1, from, Some(until));
-        assert_eq!(pacer.turn(from), Turn::Start(from));
-        assert_eq!(pacer.turn(until), Turn::Over);
+        assert_eq!(pacer.decide(from), PaceDecision::Start(from));
+        assert_eq!(pacer.decide(until), PaceDecision::Finished);
         pacer.end();
-        assert_eq!(pacer.turn(from), Turn::Over);
+        assert_eq!(pacer.decide(from), PaceDecision::Finished);
     }
 }

@@ -20,21 +20,21 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::sync::Notify;
 
 use super::pace::Pacer;
-use crate::client::Answer;
-use crate::ledger::{Entry, Grab, Word};
+use crate::client::ResponseStatus;
+use crate::ledger::{GrabResult, LedgerEntry, RequestResult};
 use crate::record::Recorder;
-use crate::workload::{Ending, Orders, Step, Workload};
+use crate::workload::{LoadStep, OrderSource, StepResult, Workload};
 
 /// The minimum interval between checks for due requests, and so the maximum delay that it adds.
 /// Waking up for each of 100,000 requests per second would cost more than sending them.
 const DUE_RESOLUTION: Duration = Duration::from_micros(50);
 
 /// The maximum interval between checks, so that the stop flag is noticed.
-const DUE_LOOK_MAX: Duration = Duration::from_millis(100);
+const DUE_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 /// The mutable state that a worker's connections share.
-pub(super) struct Desk {
-    pub(super) orders: Orders,
+pub(super) struct WorkerState {
+    pub(super) orders: OrderSource,
     pub(super) recorder: Recorder,
     pub(super) pacer: Pacer,
     /// Connections that wait for a request to become due, in FIFO order.
@@ -43,7 +43,7 @@ pub(super) struct Desk {
 
 /// The state and settings of one worker thread.
 pub(super) struct Worker {
-    desk: RefCell<Desk>,
+    state: RefCell<WorkerState>,
     workload: Arc<Workload>,
     pipeline: usize,
     timeout: Duration,
@@ -53,7 +53,7 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn new(
-        desk: Desk,
+        state: WorkerState,
         workload: Arc<Workload>,
         pipeline: usize,
         timeout: Duration,
@@ -61,7 +61,7 @@ impl Worker {
         stop: Arc<AtomicBool>,
     ) -> Self {
         Self {
-            desk: RefCell::new(desk),
+            state: RefCell::new(state),
             workload,
             pipeline,
             timeout,
@@ -71,16 +71,16 @@ impl Worker {
     }
 
     /// Borrows the shared state. The borrow must not be held across an `await`.
-    pub(super) fn desk(&self) -> RefMut<'_, Desk> {
-        let mut desk = self.desk.borrow_mut();
+    pub(super) fn state(&self) -> RefMut<'_, WorkerState> {
+        let mut state = self.state.borrow_mut();
         if self.stop.load(Ordering::Relaxed) {
-            desk.pacer.end();
+            state.pacer.end();
         }
-        desk
+        state
     }
 
-    pub(super) fn into_desk(self) -> Desk {
-        self.desk.into_inner()
+    pub(super) fn into_state(self) -> WorkerState {
+        self.state.into_inner()
     }
 
     pub(super) fn workload(&self) -> &Workload {
@@ -103,36 +103,37 @@ impl Worker {
     }
 
     pub(super) fn on_lost(&self, broken: Option<String>) {
-        self.desk.borrow_mut().recorder.on_lost(broken);
+        self.state.borrow_mut().recorder.on_lost(broken);
     }
 
     /// Records the results of a step in the measurements and in the ledger.
-    pub(super) fn on_answers(
+    pub(super) fn on_responses(
         &self,
-        step: &Step,
+        step: &LoadStep,
         started: Instant,
         now: Option<Instant>,
-        answers: &[Answer],
-    ) -> Ending {
-        let mut desk = self.desk.borrow_mut();
+        responses: &[ResponseStatus],
+    ) -> StepResult {
+        let mut state = self.state.borrow_mut();
         // A step without a response is still counted. It ends when its connection is lost.
         let ended = now.unwrap_or_else(Instant::now);
-        desk.recorder
-            .on_answers(step.kind(), started, ended, answers);
-        let mut ending = Ending::Refused;
-        for (index, answer) in answers.iter().enumerate() {
-            ending = if answer.is_success() {
-                Ending::Granted
-            } else if answer.is_unknown() {
-                Ending::Unknown
+        state
+            .recorder
+            .on_responses(step.kind(), started, ended, responses);
+        let mut step_result = StepResult::Refused;
+        for (index, response) in responses.iter().enumerate() {
+            step_result = if response.is_success() {
+                StepResult::Granted
+            } else if response.is_unknown() {
+                StepResult::Unknown
             } else {
-                Ending::Refused
+                StepResult::Refused
             };
             if let Some(order) = step.order(index) {
-                enter(desk.orders.stripe().entry(order), step, *answer);
+                record_response(state.orders.stripe().entry(order), step, *response);
             }
         }
-        ending
+        step_result
     }
 
     /// Wakes idle connections when requests become due, until the run is over.
@@ -143,26 +144,28 @@ impl Worker {
         loop {
             let now = Instant::now();
             let next = {
-                let mut desk = self.desk();
-                for _ in 0..desk.pacer.due(now) {
-                    let Some(idle) = desk.idle.pop_front() else {
+                let mut state = self.state();
+                for _ in 0..state.pacer.due(now) {
+                    let Some(idle) = state.idle.pop_front() else {
                         break;
                     };
                     idle.notify_one();
                 }
                 // A due request that finds no idle connection is sent by the next one that becomes
                 // free.
-                desk.pacer.next_after(now)
+                state.pacer.next_after(now)
             };
             if self.is_over() {
                 break;
             }
-            let ahead = next.map_or(DUE_LOOK_MAX, |due| due.saturating_duration_since(now));
-            let ahead = ahead.clamp(DUE_RESOLUTION, DUE_LOOK_MAX);
+            let ahead = next.map_or(DUE_CHECK_INTERVAL_MAX, |due| {
+                due.saturating_duration_since(now)
+            });
+            let ahead = ahead.clamp(DUE_RESOLUTION, DUE_CHECK_INTERVAL_MAX);
             wait(&timer, &timer_in, ahead).await?;
         }
         // Wake the remaining idle connections, so that they see that the run is over.
-        for idle in self.desk().idle.drain(..) {
+        for idle in self.state().idle.drain(..) {
             idle.notify_one();
         }
         Ok(())
@@ -194,80 +197,85 @@ async fn wait(timer: &OwnedFd, timer_in: &Receiver, ahead: Duration) -> io::Resu
 }
 
 /// Records the response to a step in the order's ledger entry.
-fn enter(entry: &mut Entry, step: &Step, answer: Answer) {
-    let word = if answer.is_success() {
-        Word::Done
-    } else if answer.is_unknown() {
-        Word::Unknown
+fn record_response(entry: &mut LedgerEntry, step: &LoadStep, response: ResponseStatus) {
+    let result = if response.is_success() {
+        RequestResult::Done
+    } else if response.is_unknown() {
+        RequestResult::Unknown
     } else {
-        Word::Refused
+        RequestResult::Refused
     };
-    let denied = entry.grab() == Grab::Granted && answer.denies_the_order();
+    let denied = entry.grab() == GrabResult::Granted && response.denies_order();
     match step {
-        Step::Grab { .. } | Step::Repeat { .. } | Step::Batch { .. } => entry.on_grab(match word {
-            Word::Done => Grab::Granted,
-            Word::Unknown => Grab::Unknown,
-            _ if denied => Grab::Contradicted,
-            _ => Grab::Refused,
-        }),
-        Step::Confirm { .. } => entry.on_confirm(word),
-        Step::Cancel { .. } => entry.on_cancel(word),
-        Step::ReadOrder { .. } if denied => entry.on_grab(Grab::Contradicted),
-        Step::ReadOrder { .. } | Step::ReadPromotion { .. } => {}
+        LoadStep::Grab { .. } | LoadStep::Repeat { .. } | LoadStep::Batch { .. } => {
+            entry.on_grab(match result {
+                RequestResult::Done => GrabResult::Granted,
+                RequestResult::Unknown => GrabResult::Unknown,
+                _ if denied => GrabResult::Contradicted,
+                _ => GrabResult::Refused,
+            })
+        }
+        LoadStep::Confirm { .. } => entry.on_confirm(result),
+        LoadStep::Cancel { .. } => entry.on_cancel(result),
+        LoadStep::ReadOrder { .. } if denied => entry.on_grab(GrabResult::Contradicted),
+        LoadStep::ReadOrder { .. } | LoadStep::ReadPromotion { .. } => {}
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Code;
+    use crate::client::ResponseCode;
 
-    fn answer(status: u16, code: &str) -> Answer {
-        Answer {
+    fn response(status: u16, code: &str) -> ResponseStatus {
+        ResponseStatus {
             status,
-            code: Code::of(code.as_bytes()),
+            code: ResponseCode::of(code.as_bytes()),
         }
     }
 
     #[test]
-    fn answers_are_entered_as_what_they_mean() {
-        let mut entry = Entry::default();
-        let grab = Step::Grab { order: 0 };
-        enter(&mut entry, &grab, answer(504, "outcome_unknown"));
-        assert_eq!(entry.grab(), Grab::Unknown);
-        enter(&mut entry, &grab, answer(200, "granted"));
-        assert_eq!(entry.grab(), Grab::Granted);
-        let confirm = Step::Confirm {
+    fn responses_update_the_ledger_entry() {
+        let mut entry = LedgerEntry::default();
+        let grab = LoadStep::Grab { order: 0 };
+        record_response(&mut entry, &grab, response(504, "outcome_unknown"));
+        assert_eq!(entry.grab(), GrabResult::Unknown);
+        record_response(&mut entry, &grab, response(200, "granted"));
+        assert_eq!(entry.grab(), GrabResult::Granted);
+        let confirm = LoadStep::Confirm {
             order: 0,
             promotion: 0,
         };
-        enter(&mut entry, &confirm, Answer::NONE);
+        record_response(&mut entry, &confirm, ResponseStatus::NONE);
         assert_eq!(
             (entry.confirm(), entry.cancel()),
-            (Word::Unknown, Word::Unasked)
+            (RequestResult::Unknown, RequestResult::Unsent)
         );
     }
 
     #[test]
     fn a_granted_order_that_is_denied_is_a_contradiction() {
         let granted = || {
-            let mut entry = Entry::default();
-            entry.on_grab(Grab::Granted);
+            let mut entry = LedgerEntry::default();
+            entry.on_grab(GrabResult::Granted);
             entry
         };
-        let repeat = Step::Repeat { order: 0 };
-        let read = Step::ReadOrder {
+        let repeat = LoadStep::Repeat { order: 0 };
+        let read = LoadStep::ReadOrder {
             order: 0,
             promotion: 0,
         };
-        let ends_as = |step: &Step, status, code| {
+        let ends_as = |step: &LoadStep, status, code| {
             let mut entry = granted();
-            enter(&mut entry, step, answer(status, code));
+            record_response(&mut entry, step, response(status, code));
             entry.grab()
         };
-        assert_eq!(ends_as(&repeat, 409, "sold_out"), Grab::Contradicted);
-        assert_eq!(ends_as(&read, 404, "order_not_found"), Grab::Contradicted);
-        assert_eq!(ends_as(&repeat, 409, "order_returned"), Grab::Granted);
-        assert_eq!(ends_as(&repeat, 429, "overloaded"), Grab::Granted);
+        assert_eq!(ends_as(&repeat, 409, "sold_out"), GrabResult::Contradicted);
+        assert_eq!(
+            ends_as(&read, 404, "order_not_found"),
+            GrabResult::Contradicted
+        );
+        assert_eq!(ends_as(&repeat, 409, "order_returned"), GrabResult::Granted);
+        assert_eq!(ends_as(&repeat, 429, "overloaded"), GrabResult::Granted);
     }
 }

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-pub use seconds::{Point, Second, Seconds};
+pub use seconds::{SecondStats, SecondSummary, TimeSeries};
 
-use crate::client::{Answer, CODES, Code};
-use crate::workload::Kind;
+use crate::client::{CODES, ResponseCode, ResponseStatus};
+use crate::workload::RequestKind;
 
 /// The highest latency that the histogram tracks, in microseconds. Ten minutes covers any timeout.
 const LATENCY_MAX_US: u64 = 600_000_000;
@@ -26,13 +26,12 @@ const LATENCY_DIGITS: u8 = 3;
 
 /// Creates an empty histogram of latencies in microseconds.
 pub fn latencies() -> Histogram<u64> {
-    Histogram::new_with_max(LATENCY_MAX_US, LATENCY_DIGITS)
-        .expect("the histogram bounds are valid")
+    Histogram::new_with_max(LATENCY_MAX_US, LATENCY_DIGITS).expect("the histogram bounds are valid")
 }
 
 /// The period in which responses are counted.
 #[derive(Debug, Clone, Copy)]
-pub struct Window {
+pub struct MeasuredWindow {
     /// The end of the warm-up.
     pub from: Instant,
     /// The end of the run. `None` if the run ends after a number of orders.
@@ -42,43 +41,43 @@ pub struct Window {
     pub by_due: bool,
 }
 
-impl Window {
-    fn holds(&self, at: Instant) -> bool {
+impl MeasuredWindow {
+    fn contains(&self, at: Instant) -> bool {
         at >= self.from && self.until.is_none_or(|until| at < until)
     }
 }
 
 /// Response counts by code.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Counts([u64; CODES]);
+pub struct CodeCounts([u64; CODES]);
 
-impl Default for Counts {
+impl Default for CodeCounts {
     fn default() -> Self {
         Self([0; CODES])
     }
 }
 
-impl Counts {
+impl CodeCounts {
     /// Counts one response.
-    pub fn add(&mut self, code: Code) {
+    pub fn add(&mut self, code: ResponseCode) {
         self.0[code.index()] += 1;
     }
 
     /// Adds the counts of `other`.
-    pub fn merge(&mut self, other: &Counts) {
+    pub fn merge(&mut self, other: &CodeCounts) {
         for (count, other) in self.0.iter_mut().zip(other.0) {
             *count += other;
         }
     }
 
     /// The number of responses with this code.
-    pub fn of(&self, code: Code) -> u64 {
+    pub fn of(&self, code: ResponseCode) -> u64 {
         self.0[code.index()]
     }
 
     /// The codes that occurred, most frequent first.
-    pub fn by_frequency(&self) -> Vec<(Code, u64)> {
-        let mut found: Vec<_> = Code::all()
+    pub fn by_frequency(&self) -> Vec<(ResponseCode, u64)> {
+        let mut found: Vec<_> = ResponseCode::all()
             .map(|code| (code, self.of(code)))
             .filter(|(_, count)| *count > 0)
             .collect();
@@ -94,23 +93,23 @@ impl Counts {
 
 /// The measurements of one kind of request.
 #[derive(Debug, Clone)]
-pub struct KindRecord {
+pub struct KindMeasurements {
     /// The request latencies.
     pub latency: Histogram<u64>,
     /// The response counts. A batch counts once per grab.
-    pub answers: Counts,
+    pub responses: CodeCounts,
 }
 
 /// The measurements of one worker, or of all workers.
 #[derive(Debug)]
-pub struct Record {
+pub struct Measurements {
     /// The measurements per request kind, in the order of [`RequestKind::ALL`]. `None` for a kind
     /// that did not occur.
-    pub kinds: [Option<Box<KindRecord>>; Kind::ALL.len()],
+    pub kinds: [Option<Box<KindMeasurements>>; RequestKind::ALL.len()],
     /// All completed requests, including those outside the measured window.
-    pub requests_ever: u64,
+    pub requests_total: u64,
     /// All responses, including those outside the measured window. A batch counts once per grab.
-    pub answers_ever: u64,
+    pub responses_total: u64,
     /// Lost connections, excluding those that the workload closes on purpose.
     pub connections_lost: u64,
     /// The error of the last invalid response.
@@ -119,38 +118,38 @@ pub struct Record {
     pub last: Option<Instant>,
 }
 
-impl Record {
+impl Measurements {
     fn new() -> Self {
         Self {
             kinds: Default::default(),
-            requests_ever: 0,
-            answers_ever: 0,
+            requests_total: 0,
+            responses_total: 0,
             connections_lost: 0,
             broken: None,
             last: None,
         }
     }
 
-    fn kind(&mut self, kind: Kind) -> &mut KindRecord {
+    fn kind(&mut self, kind: RequestKind) -> &mut KindMeasurements {
         self.kinds[kind as usize].get_or_insert_with(|| {
-            Box::new(KindRecord {
+            Box::new(KindMeasurements {
                 latency: latencies(),
-                answers: Counts::default(),
+                responses: CodeCounts::default(),
             })
         })
     }
 
     /// Adds another worker's measurements.
-    pub fn merge(&mut self, other: Record) {
-        for (kind, other) in Kind::ALL.into_iter().zip(other.kinds) {
+    pub fn merge(&mut self, other: Measurements) {
+        for (kind, other) in RequestKind::ALL.into_iter().zip(other.kinds) {
             if let Some(other) = other {
                 let mine = self.kind(kind);
                 mine.latency.add(&other.latency).expect("equal bounds");
-                mine.answers.merge(&other.answers);
+                mine.responses.merge(&other.responses);
             }
         }
-        self.requests_ever += other.requests_ever;
-        self.answers_ever += other.answers_ever;
+        self.requests_total += other.requests_total;
+        self.responses_total += other.responses_total;
         self.connections_lost += other.connections_lost;
         self.broken = self.broken.take().or(other.broken);
         self.last = self.last.max(other.last);
@@ -166,10 +165,10 @@ impl Record {
     }
 
     /// The response counts of all request kinds.
-    pub fn answers(&self) -> Counts {
-        let mut all = Counts::default();
+    pub fn responses(&self) -> CodeCounts {
+        let mut all = CodeCounts::default();
         for kind in self.kinds.iter().flatten() {
-            all.merge(&kind.answers);
+            all.merge(&kind.responses);
         }
         all
     }
@@ -178,42 +177,48 @@ impl Record {
 /// Collects the measurements of one worker.
 #[derive(Debug)]
 pub struct Recorder {
-    window: Window,
-    record: Record,
-    second: Second,
-    past: Sender<Second>,
+    window: MeasuredWindow,
+    record: Measurements,
+    second: SecondStats,
+    past: Sender<SecondStats>,
 }
 
 impl Recorder {
     /// Creates a recorder that sends each completed second to `past`.
-    pub fn new(window: Window, past: Sender<Second>) -> Self {
+    pub fn new(window: MeasuredWindow, past: Sender<SecondStats>) -> Self {
         Self {
             window,
-            record: Record::new(),
-            second: Second::new(0),
+            record: Measurements::new(),
+            second: SecondStats::new(0),
             past,
         }
     }
 
     /// Records the results of a request that started at `started` and completed at `now`.
-    pub fn on_answers(&mut self, kind: Kind, started: Instant, now: Instant, answers: &[Answer]) {
-        self.record.requests_ever += 1;
-        self.record.answers_ever += answers.len() as u64;
+    pub fn on_responses(
+        &mut self,
+        kind: RequestKind,
+        started: Instant,
+        now: Instant,
+        responses: &[ResponseStatus],
+    ) {
+        self.record.requests_total += 1;
+        self.record.responses_total += responses.len() as u64;
         let counts_at = if self.window.by_due { started } else { now };
-        if !self.window.holds(counts_at) {
+        if !self.window.contains(counts_at) {
             return;
         }
         let number = (counts_at - self.window.from).as_secs() as usize;
         if number != self.second.number {
-            self.hand_over(number);
+            self.flush_second(number);
         }
         let latency_us = micros(now - started);
         let record = self.record.kind(kind);
         record.latency.saturating_record(latency_us);
         self.second.latency.saturating_record(latency_us);
-        for answer in answers {
-            record.answers.add(answer.code);
-            self.second.answers.add(answer.code);
+        for response in responses {
+            record.responses.add(response.code);
+            self.second.responses.add(response.code);
         }
         self.record.last = Some(now);
     }
@@ -225,15 +230,15 @@ impl Recorder {
     }
 
     /// Sends the last second and returns the totals.
-    pub fn finish(mut self) -> Record {
-        self.hand_over(0);
+    pub fn finish(mut self) -> Measurements {
+        self.flush_second(0);
         self.record
     }
 
-    fn hand_over(&mut self, next: usize) {
-        let past = std::mem::replace(&mut self.second, Second::new(next));
+    fn flush_second(&mut self, next: usize) {
+        let past = std::mem::replace(&mut self.second, SecondStats::new(next));
         // The receiver may be gone. The totals of the run do not depend on it.
-        if past.answers.total() > 0 {
+        if past.responses.total() > 0 {
             drop(self.past.send(past));
         }
     }
@@ -247,19 +252,19 @@ fn micros(latency: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    fn granted(count: usize) -> Vec<Answer> {
-        let answer = Answer {
+    fn granted(count: usize) -> Vec<ResponseStatus> {
+        let response = ResponseStatus {
             status: 200,
-            code: Code::GRANTED,
+            code: ResponseCode::GRANTED,
         };
-        vec![answer; count]
+        vec![response; count]
     }
 
     #[test]
-    fn only_answers_inside_the_window_count() {
+    fn only_responses_inside_the_window_count() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let window = Window {
+        let window = MeasuredWindow {
             from: at(100),
             until: Some(at(3_100)),
             by_due: false,
@@ -267,41 +272,41 @@ mod tests {
         let (past, seconds) = std::sync::mpsc::channel();
         let mut recorder = Recorder::new(window, past);
         for now in [50, 100, 1_099, 1_100, 3_099, 3_100] {
-            recorder.on_answers(Kind::Grab, at(now - 10), at(now), &granted(1));
+            recorder.on_responses(RequestKind::Grab, at(now - 10), at(now), &granted(1));
         }
         let record = recorder.finish();
-        assert_eq!(record.answers().total(), 4);
-        assert_eq!((record.requests_ever, record.answers_ever), (6, 6));
+        assert_eq!(record.responses().total(), 4);
+        assert_eq!((record.requests_total, record.responses_total), (6, 6));
         assert_eq!(record.latency().len(), 4);
         let seconds: Vec<_> = seconds.iter().collect();
-        let told: Vec<_> = seconds
+        let counts: Vec<_> = seconds
             .iter()
-            .map(|second| (second.number, second.answers.total()))
+            .map(|second| (second.number, second.responses.total()))
             .collect();
-        assert_eq!(told, [(0, 2), (1, 1), (2, 1)]);
+        assert_eq!(counts, [(0, 2), (1, 1), (2, 1)]);
     }
 
     #[test]
-    fn what_was_due_in_time_counts_however_late_it_is_answered() {
+    fn a_request_due_inside_the_window_counts_despite_a_late_response() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let window = Window {
+        let window = MeasuredWindow {
             from: start,
             until: Some(at(1_000)),
             by_due: true,
         };
         let mut recorder = Recorder::new(window, std::sync::mpsc::channel().0);
-        recorder.on_answers(Kind::Grab, at(900), at(1_500), &granted(1));
-        recorder.on_answers(Kind::Grab, at(1_000), at(1_100), &granted(1));
+        recorder.on_responses(RequestKind::Grab, at(900), at(1_500), &granted(1));
+        recorder.on_responses(RequestKind::Grab, at(1_000), at(1_100), &granted(1));
         let latency = recorder.finish().latency();
         assert_eq!(latency.len(), 1);
         assert!((599_000..602_000).contains(&latency.max()));
     }
 
     #[test]
-    fn a_batch_has_one_latency_and_many_answers() {
+    fn a_batch_has_one_latency_and_many_results() {
         let start = Instant::now();
-        let window = Window {
+        let window = MeasuredWindow {
             from: start,
             until: None,
             by_due: false,
@@ -309,12 +314,15 @@ mod tests {
         let (past, _seconds) = std::sync::mpsc::channel();
         let mut recorder = Recorder::new(window, past.clone());
         let later = start + Duration::from_micros(1_500);
-        recorder.on_answers(Kind::Batch, start, later, &granted(1_000));
+        recorder.on_responses(RequestKind::Batch, start, later, &granted(1_000));
         let mut record = recorder.finish();
         record.merge(Recorder::new(window, past).finish());
         assert_eq!(record.latency().len(), 1);
         assert!((1_499..=1_501).contains(&record.latency().max()));
-        assert_eq!(record.answers().by_frequency(), [(Code::GRANTED, 1_000)]);
+        assert_eq!(
+            record.responses().by_frequency(),
+            [(ResponseCode::GRANTED, 1_000)]
+        );
         assert_eq!(record.last, Some(later));
     }
 }

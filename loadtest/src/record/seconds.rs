@@ -3,38 +3,38 @@
 
 use hdrhistogram::Histogram;
 
-use super::{Counts, LATENCY_MAX_US};
-use crate::client::Code;
+use super::{CodeCounts, LATENCY_MAX_US};
+use crate::client::ResponseCode;
 
 /// The significant digits of a per-second latency. A plot cannot show more.
 const SECOND_DIGITS: u8 = 2;
 
 /// One worker's measurements for one second.
 #[derive(Debug)]
-pub struct Second {
+pub struct SecondStats {
     /// Seconds since the end of the warm-up.
     pub number: usize,
     /// The request latencies, in microseconds.
     pub latency: Histogram<u32>,
     /// The response counts by code.
-    pub answers: Counts,
+    pub responses: CodeCounts,
 }
 
-impl Second {
+impl SecondStats {
     /// Creates an empty second.
     pub fn new(number: usize) -> Self {
         Self {
             number,
             latency: Histogram::new_with_max(LATENCY_MAX_US, SECOND_DIGITS)
                 .expect("the histogram bounds are valid"),
-            answers: Counts::default(),
+            responses: CodeCounts::default(),
         }
     }
 }
 
 /// The summary of one second of the run.
 #[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
-pub struct Point {
+pub struct SecondSummary {
     /// Seconds since the end of the warm-up.
     pub second: usize,
     /// Requests that completed in this second. In an open loop, requests that were due in it.
@@ -53,53 +53,53 @@ pub struct Point {
 
 /// The per-second measurements, merged over all workers.
 #[derive(Debug, Default)]
-pub struct Seconds(Vec<Option<Second>>);
+pub struct TimeSeries(Vec<Option<SecondStats>>);
 
-impl Seconds {
+impl TimeSeries {
     /// Merges in one worker's second.
-    pub fn add(&mut self, second: Second) {
+    pub fn add(&mut self, second: SecondStats) {
         if self.0.len() <= second.number {
             self.0.resize_with(second.number + 1, || None);
         }
         match &mut self.0[second.number] {
             Some(all) => {
                 all.latency.add(&second.latency).expect("equal bounds");
-                all.answers.merge(&second.answers);
+                all.responses.merge(&second.responses);
             }
-            place => *place = Some(second),
+            slot => *slot = Some(second),
         }
     }
 
     /// The latest second that has data.
-    pub fn last(&self) -> Option<Point> {
+    pub fn last(&self) -> Option<SecondSummary> {
         self.0.iter().flatten().last().map(point)
     }
 
     /// The number of responses so far.
-    pub fn answers(&self) -> u64 {
+    pub fn responses(&self) -> u64 {
         let seconds = self.0.iter().flatten();
-        seconds.map(|second| second.answers.total()).sum()
+        seconds.map(|second| second.responses.total()).sum()
     }
 
     /// A summary of every second, including empty ones.
-    pub fn points(&self) -> Vec<Point> {
+    pub fn points(&self) -> Vec<SecondSummary> {
         let all = self.0.iter().enumerate();
         all.map(|(number, second)| {
             second
                 .as_ref()
-                .map_or_else(|| point(&Second::new(number)), point)
+                .map_or_else(|| point(&SecondStats::new(number)), point)
         })
         .collect()
     }
 }
 
-fn point(second: &Second) -> Point {
+fn point(second: &SecondStats) -> SecondSummary {
     let latency = &second.latency;
-    Point {
+    SecondSummary {
         second: second.number,
         requests: latency.len(),
-        answers: second.answers.total(),
-        granted: second.answers.of(Code::GRANTED),
+        answers: second.responses.total(),
+        granted: second.responses.of(ResponseCode::GRANTED),
         p50_us: latency.value_at_quantile(0.5),
         p99_us: latency.value_at_quantile(0.99),
         max_us: latency.max(),
@@ -111,17 +111,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_of_workers_are_added_and_silence_is_told() {
-        let mut seconds = Seconds::default();
+    fn seconds_are_merged_and_gaps_are_reported_as_zero() {
+        let mut seconds = TimeSeries::default();
         for (number, latency_us) in [(0, 100), (2, 300), (0, 200)] {
-            let mut second = Second::new(number);
+            let mut second = SecondStats::new(number);
             second.latency.record(latency_us).unwrap();
-            second.answers.add(Code::GRANTED);
+            second.responses.add(ResponseCode::GRANTED);
             seconds.add(second);
         }
         let points = seconds.points();
-        let told: Vec<_> = points.iter().map(|p| (p.second, p.granted)).collect();
-        assert_eq!(told, [(0, 2), (1, 0), (2, 1)]);
+        let counts: Vec<_> = points.iter().map(|p| (p.second, p.granted)).collect();
+        assert_eq!(counts, [(0, 2), (1, 0), (2, 1)]);
         assert!(points[0].max_us >= 199 && points[1].max_us == 0);
         assert_eq!(seconds.last(), Some(points[2]));
     }

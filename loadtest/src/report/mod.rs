@@ -6,5 +6,5 @@ mod summary;
 mod table;
 
 pub use page::page;
-pub use summary::{Latency, Summary};
+pub use summary::{Latency, RunSummary};
 pub use table::{ms, report, table, thousands};

@@ -1,7 +1,7 @@
 //! The HTML report of a run. The page is self-contained, and all text in it is escaped.
 
 use super::plot;
-use super::summary::{Answered, Summary};
+use super::summary::{CodeCount, RunSummary};
 use super::table::report;
 
 /// The response codes that count as success.
@@ -11,12 +11,12 @@ const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:900px;mar
 pre{background:#f6f6f6;padding:1em;overflow-x:auto;font-size:13px}h2{margin-top:2em}svg{max-width:100%;height:auto}";
 
 /// Renders the HTML report.
-pub fn page(summary: &Summary) -> String {
-    let refused: Vec<Answered> = summary
+pub fn page(summary: &RunSummary) -> String {
+    let refused: Vec<CodeCount> = summary
         .answers
         .iter()
         .copied()
-        .filter(|answered| !SUCCESSES.contains(&answered.code))
+        .filter(|code_count| !SUCCESSES.contains(&code_count.code))
         .collect();
     let mut plots = vec![
         ("Throughput over time", plot::throughput(summary)),

@@ -3,7 +3,7 @@
 use plotters::coord::Shift;
 use plotters::prelude::*;
 
-use super::summary::{Answered, Summary};
+use super::summary::{CodeCount, RunSummary};
 
 /// Width and height of a plot, in pixels.
 const SIZE: (u32, u32) = (860, 300);
@@ -13,30 +13,30 @@ const GREEN_LINE: RGBColor = RGBColor(34, 139, 84);
 const RED_LINE: RGBColor = RGBColor(196, 56, 48);
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
-type Drawn = Result<(), Box<dyn std::error::Error>>;
+type DrawResult = Result<(), Box<dyn std::error::Error>>;
 
 /// One line of a plot.
-struct Line {
+struct PlotLine {
     name: &'static str,
     colour: RGBColor,
     points: Vec<(f64, f64)>,
 }
 
 /// Plots responses per second over time.
-pub(super) fn throughput(summary: &Summary) -> String {
-    let points = |value: fn(&crate::record::Point) -> u64| {
+pub(super) fn throughput(summary: &RunSummary) -> String {
+    let points = |value: fn(&crate::record::SecondSummary) -> u64| {
         let seconds = summary.seconds.iter();
         seconds
             .map(|point| (point.second as f64, value(point) as f64))
             .collect()
     };
     let lines = [
-        Line {
+        PlotLine {
             name: "answers",
             colour: BLUE_LINE,
             points: points(|point| point.answers),
         },
-        Line {
+        PlotLine {
             name: "granted",
             colour: GREEN_LINE,
             points: points(|point| point.granted),
@@ -46,25 +46,25 @@ pub(super) fn throughput(summary: &Summary) -> String {
 }
 
 /// Plots latency over time.
-pub(super) fn latency(summary: &Summary) -> String {
-    let points = |value: fn(&crate::record::Point) -> u64| {
+pub(super) fn latency(summary: &RunSummary) -> String {
+    let points = |value: fn(&crate::record::SecondSummary) -> u64| {
         let seconds = summary.seconds.iter();
         seconds
             .map(|point| (point.second as f64, value(point) as f64 / 1000.0))
             .collect()
     };
     let lines = [
-        Line {
+        PlotLine {
             name: "p50",
             colour: GREEN_LINE,
             points: points(|point| point.p50_us),
         },
-        Line {
+        PlotLine {
             name: "p99",
             colour: BLUE_LINE,
             points: points(|point| point.p99_us),
         },
-        Line {
+        PlotLine {
             name: "max",
             colour: RED_LINE,
             points: points(|point| point.max_us),
@@ -75,7 +75,7 @@ pub(super) fn latency(summary: &Summary) -> String {
 
 /// Plots latency by percentile. The axis is logarithmic, so p90, p99, p99.9 and p99.99 are evenly
 /// spaced.
-pub(super) fn distribution(summary: &Summary) -> String {
+pub(super) fn distribution(summary: &RunSummary) -> String {
     const LABELS: usize = 6;
     plot(|area| {
         // x is the number of nines: the negative logarithm of the fraction that was slower.
@@ -111,9 +111,9 @@ pub(super) fn distribution(summary: &Summary) -> String {
 }
 
 /// Plots the number of refusals by code.
-pub(super) fn refusals(refused: &[Answered]) -> String {
+pub(super) fn refusals(refused: &[CodeCount]) -> String {
     plot(|area| {
-        let most = refused.iter().map(|answered| answered.count).max();
+        let most = refused.iter().map(|code_count| code_count.count).max();
         let right = most.unwrap_or(1) as f64 * 1.15;
         let mut chart = ChartBuilder::on(area)
             .margin(10)
@@ -129,10 +129,13 @@ pub(super) fn refusals(refused: &[Answered]) -> String {
             .light_line_style(TRANSPARENT)
             .draw()?;
         let rows = refused.iter().rev().enumerate();
-        for (row, answered) in rows {
+        for (row, code_count) in rows {
             let bottom = row as f64;
-            let bar = [(0.0, bottom + 0.15), (answered.count as f64, bottom + 0.85)];
-            let text = format!("{}: {}", answered.code, answered.count);
+            let bar = [
+                (0.0, bottom + 0.15),
+                (code_count.count as f64, bottom + 0.85),
+            ];
+            let text = format!("{}: {}", code_count.code, code_count.count);
             let style = ("sans-serif", 14).into_font().color(&BLACK);
             chart.draw_series([Rectangle::new(bar, RED_LINE.mix(0.35).filled())])?;
             chart.draw_series([Text::new(text, (right * 0.01, bottom + 0.65), style)])?;
@@ -141,7 +144,7 @@ pub(super) fn refusals(refused: &[Answered]) -> String {
     })
 }
 
-fn over_time(area: &Area<'_>, lines: &[Line], unit: &str) -> Drawn {
+fn over_time(area: &Area<'_>, lines: &[PlotLine], unit: &str) -> DrawResult {
     let points = || lines.iter().flat_map(|line| &line.points);
     let right = points().map(|(x, _)| *x).fold(1.0, f64::max);
     let top = points().map(|(_, y)| *y).fold(0.001, f64::max) * 1.1;
@@ -188,7 +191,7 @@ fn short(number: f64) -> String {
     format!("{text}{unit}")
 }
 
-fn plot(draw: impl FnOnce(&Area<'_>) -> Drawn) -> String {
+fn plot(draw: impl FnOnce(&Area<'_>) -> DrawResult) -> String {
     let mut svg = String::new();
     {
         let area = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
@@ -208,7 +211,7 @@ mod tests {
 
     #[test]
     fn numbers_on_axes_are_short() {
-        let told = [0.0, 0.25, 1_500.0, 20_000.0, 1_250_000.0].map(short);
-        assert_eq!(told, ["0", "0.25", "1500", "20k", "1.25M"]);
+        let formatted = [0.0, 0.25, 1_500.0, 20_000.0, 1_250_000.0].map(short);
+        assert_eq!(formatted, ["0", "0.25", "1500", "20k", "1.25M"]);
     }
 }

@@ -4,11 +4,11 @@
 use serde::Serialize;
 
 use crate::audit::Findings;
-use crate::drive::{Pace, Plan};
-use crate::ledger::{Grab, Word};
-use crate::record::{Counts, Point};
-use crate::run::{Outcome, rate};
-use crate::workload::{Kind, Name};
+use crate::drive::{LoadPlan, Pace};
+use crate::ledger::{GrabResult, RequestResult};
+use crate::record::{CodeCounts, SecondSummary};
+use crate::run::{RunResult, rate};
+use crate::workload::{RequestKind, WorkloadKind};
 
 /// Request latency, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -43,7 +43,7 @@ impl Latency {
 
 /// The number of responses with one code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Answered {
+pub struct CodeCount {
     /// The response code.
     pub code: &'static str,
     /// The number of responses.
@@ -54,18 +54,18 @@ pub struct Answered {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct KindSummary {
     /// The request kind.
-    pub kind: Kind,
+    pub kind: RequestKind,
     /// The number of requests.
     pub requests: u64,
     /// Their latency.
     pub latency: Latency,
     /// Their response counts by code. A batch counts once per grab.
-    pub answers: Vec<Answered>,
+    pub answers: Vec<CodeCount>,
 }
 
 /// Order counts as the client saw them, including the warm-up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct Orders {
+pub struct OrderCounts {
     /// All orders.
     pub begun: u64,
     /// Orders with an acknowledged grant.
@@ -95,13 +95,13 @@ pub struct AuditSummary {
 
 /// The summary of a run.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Summary {
+pub struct RunSummary {
     /// The run id.
     pub run: String,
     /// When the run ended (RFC 3339).
     pub at: String,
     /// The workload.
-    pub workload: Name,
+    pub workload: WorkloadKind,
     /// The workload's seed.
     pub seed: u64,
     /// The addresses of the target nodes.
@@ -131,31 +131,31 @@ pub struct Summary {
     /// The summaries per request kind.
     pub kinds: Vec<KindSummary>,
     /// The response counts by code.
-    pub answers: Vec<Answered>,
+    pub answers: Vec<CodeCount>,
     /// The number of lost connections.
     pub connections_lost: u64,
     /// The error of an invalid response, if there was one.
     pub broken: Option<String>,
     /// The order counts.
-    pub orders: Orders,
+    pub orders: OrderCounts,
     /// The summary of each second.
-    pub seconds: Vec<Point>,
+    pub seconds: Vec<SecondSummary>,
     /// The generator's CPU time per request, in microseconds.
     pub client_cpu_us_per_request: f64,
     /// The result of the audit.
     pub audit: AuditSummary,
 }
 
-impl Summary {
+impl RunSummary {
     /// Summarizes a run.
-    pub fn of(plan: &Plan, targets: &[String], outcome: &Outcome) -> Self {
-        let driven = &outcome.driven;
-        let (record, measured) = (&driven.record, driven.measured);
+    pub fn of(plan: &LoadPlan, targets: &[String], result: &RunResult) -> Self {
+        let load = &result.load;
+        let (record, measured) = (&load.record, load.measured);
         let latency = record.latency();
-        let answers = record.answers();
+        let responses = record.responses();
         let per_second = |count| rate(count, measured);
         Self {
-            run: outcome.run.to_string(),
+            run: result.run.to_string(),
             at: jiff::Timestamp::now().to_string(),
             workload: plan.workload.name,
             seed: plan.workload.seed,
@@ -170,19 +170,19 @@ impl Summary {
             },
             measured_ms: measured.as_millis() as u64,
             requests_per_second: per_second(latency.len()),
-            answers_per_second: per_second(answers.total()),
-            granted_per_second: per_second(answers.of(crate::client::Code::GRANTED)),
+            answers_per_second: per_second(responses.total()),
+            granted_per_second: per_second(responses.of(crate::client::ResponseCode::GRANTED)),
             latency: Latency::of(&latency),
             distribution: distribution(&latency),
-            kinds: kinds(outcome),
-            answers: answered(&answers),
+            kinds: kinds(result),
+            answers: code_counts(&responses),
             connections_lost: record.connections_lost,
             broken: record.broken.clone(),
-            orders: orders(outcome),
-            seconds: driven.seconds.points(),
-            client_cpu_us_per_request: outcome.client_cpu_seconds * 1e6
-                / record.requests_ever as f64,
-            audit: audit(&outcome.findings),
+            orders: orders(result),
+            seconds: load.seconds.points(),
+            client_cpu_us_per_request: result.client_cpu_seconds * 1e6
+                / record.requests_total as f64,
+            audit: audit(&result.findings),
         }
     }
 }
@@ -197,17 +197,17 @@ fn audit(findings: &Findings) -> AuditSummary {
     }
 }
 
-fn answered(counts: &Counts) -> Vec<Answered> {
+fn code_counts(counts: &CodeCounts) -> Vec<CodeCount> {
     let all = counts.by_frequency().into_iter();
-    all.map(|(code, count)| Answered {
+    all.map(|(code, count)| CodeCount {
         code: code.as_str(),
         count,
     })
     .collect()
 }
 
-fn kinds(outcome: &Outcome) -> Vec<KindSummary> {
-    let kinds = Kind::ALL.into_iter().zip(&outcome.driven.record.kinds);
+fn kinds(result: &RunResult) -> Vec<KindSummary> {
+    let kinds = RequestKind::ALL.into_iter().zip(&result.load.record.kinds);
     kinds
         .filter_map(|(kind, record)| {
             let record = record.as_ref()?;
@@ -215,24 +215,24 @@ fn kinds(outcome: &Outcome) -> Vec<KindSummary> {
                 kind,
                 requests: record.latency.len(),
                 latency: Latency::of(&record.latency),
-                answers: answered(&record.answers),
+                answers: code_counts(&record.responses),
             })
         })
         .collect()
 }
 
-fn orders(outcome: &Outcome) -> Orders {
-    let mut orders = Orders::default();
-    for (_, entry) in outcome.driven.ledger.orders() {
+fn orders(result: &RunResult) -> OrderCounts {
+    let mut orders = OrderCounts::default();
+    for (_, entry) in result.load.ledger.orders() {
         orders.begun += 1;
         match entry.grab() {
-            Grab::Granted | Grab::Contradicted => orders.granted += 1,
-            Grab::Refused => orders.refused += 1,
-            Grab::Unknown => orders.unknown += 1,
-            Grab::Unsent => {}
+            GrabResult::Granted | GrabResult::Contradicted => orders.granted += 1,
+            GrabResult::Refused => orders.refused += 1,
+            GrabResult::Unknown => orders.unknown += 1,
+            GrabResult::Unsent => {}
         }
-        orders.cancelled += u64::from(entry.cancel() == Word::Done);
-        orders.confirmed += u64::from(entry.confirm() == Word::Done);
+        orders.cancelled += u64::from(entry.cancel() == RequestResult::Done);
+        orders.confirmed += u64::from(entry.confirm() == RequestResult::Done);
     }
     orders
 }

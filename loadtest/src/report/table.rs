@@ -3,7 +3,7 @@
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 
-use super::summary::{Latency, Summary};
+use super::summary::{Latency, RunSummary};
 
 /// Spaces between columns.
 const GAP: u16 = 3;
@@ -45,7 +45,7 @@ pub fn thousands(number: f64) -> String {
 }
 
 /// Formats the complete report.
-pub fn report(summary: &Summary) -> String {
+pub fn report(summary: &RunSummary) -> String {
     let mut parts = vec![overview(summary), kinds(summary), codes(summary)];
     if let Some(broken) = &summary.broken {
         parts.push(format!("a response was invalid: {broken}"));
@@ -62,7 +62,7 @@ pub fn report(summary: &Summary) -> String {
     parts.join("\n\n")
 }
 
-fn overview(summary: &Summary) -> String {
+fn overview(summary: &RunSummary) -> String {
     let loop_ = match summary.rate {
         None => "closed loop".to_owned(),
         Some(rate) => format!("open loop, {} requests/s due", thousands(rate)),
@@ -125,7 +125,7 @@ fn overview(summary: &Summary) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-fn kinds(summary: &Summary) -> String {
+fn kinds(summary: &RunSummary) -> String {
     let row = |name: &str, requests: u64, latency: &Latency| {
         vec![
             name.to_owned(),
@@ -153,14 +153,14 @@ fn kinds(summary: &Summary) -> String {
     table(&columns, &rows)
 }
 
-fn codes(summary: &Summary) -> String {
+fn codes(summary: &RunSummary) -> String {
     let mut rows = Vec::new();
     for kind in &summary.kinds {
-        for answered in &kind.answers {
+        for code_count in &kind.answers {
             rows.push(vec![
                 kind.kind.as_str().to_owned(),
-                answered.code.to_owned(),
-                answered.count.to_string(),
+                code_count.code.to_owned(),
+                code_count.count.to_string(),
             ]);
         }
     }

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     fn growth(value: impl Fn(u32) -> u32) -> Option<(f64, f64)> {
-        let values = (0..30).map(|look| f64::from(value(look))).collect();
+        let values = (0..30).map(|sample| f64::from(value(sample))).collect();
         let (name, slack) = ("it", 1.0);
         Curve {
             name,
@@ -50,9 +50,9 @@ mod tests {
     }
 
     #[test]
-    fn only_what_goes_on_rising_grows() {
-        assert_eq!(growth(|look| look), Some((16.0, 25.0)));
-        assert_eq!(growth(|look| look.min(12)), None);
-        assert_eq!(growth(|look| if look == 28 { 900 } else { 9 }), None);
+    fn only_a_sustained_rise_counts_as_growth() {
+        assert_eq!(growth(|sample| sample), Some((16.0, 25.0)));
+        assert_eq!(growth(|sample| sample.min(12)), None);
+        assert_eq!(growth(|sample| if sample == 28 { 900 } else { 9 }), None);
     }
 }

@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::client::Plain;
-use crate::compare::Ground;
+use crate::client::AdminClient;
+use crate::compare::BenchEnv;
 use crate::compare::contender::start_four;
 use crate::compare::process::{Servers, interrupted};
-use crate::failure::Failure;
-use crate::usage::Usage;
+use crate::error::LoadError;
+use crate::usage::ProcessUsage;
 use curve::Curve;
 use shop::{ROUNDS_PER_SECOND, Shop};
 
@@ -25,7 +25,7 @@ use shop::{ROUNDS_PER_SECOND, Shop};
 pub const SETTLING_MINUTES: u64 = 2;
 
 /// How often resource usage is sampled.
-const LOOKS_PER_MINUTE: u64 = 6;
+const SAMPLES_PER_MINUTE: u64 = 6;
 
 /// One in this many rounds may fail, for example during an election on a busy machine.
 const FAILING_ONE_IN: u64 = 10;
@@ -69,27 +69,31 @@ impl Soak {
     /// Too many rounds failed, a curve does not level off, or the counters differ from the flows.
     pub fn run(
         self,
-        ground: &Ground,
-        print: impl Fn(&str) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let mut servers = Servers::new(&ground.directory, Arc::clone(&ground.stop))?;
-        let (targets, pids) = start_four(&mut servers, ground, self.base_port, &SETTINGS)?;
-        let nodes: Vec<Plain> = targets.iter().map(|at| Plain::new((*at).into())).collect();
+        env: &BenchEnv,
+        print: impl Fn(&str) -> Result<(), LoadError>,
+    ) -> Result<(), LoadError> {
+        let mut servers = Servers::new(&env.directory, Arc::clone(&env.stop))?;
+        let (targets, pids) = start_four(&mut servers, env, self.base_port, &SETTINGS)?;
+        let nodes: Vec<AdminClient> = targets
+            .iter()
+            .map(|at| AdminClient::new((*at).into()))
+            .collect();
         let mut curves = CURVES.map(|(name, slack)| Curve {
             name,
             slack,
             values: Vec::new(),
         });
         let mut shop = Shop::new(&nodes, self.rate);
-        let mut may_fail = self.minutes * 60 * ROUNDS_PER_SECOND / FAILING_ONE_IN;
+        let mut failures_left = self.minutes * 60 * ROUNDS_PER_SECOND / FAILING_ONE_IN;
         print(&line("minute", CURVES.map(|(name, _)| name.to_owned())))?;
         for minute in 1..=self.minutes {
             let mut values = [0.0; CURVES.len()];
-            for _ in 0..LOOKS_PER_MINUTE {
-                ground
+            for _ in 0..SAMPLES_PER_MINUTE {
+                env.runtime
+                    .block_on(sell_until_next_sample(&mut shop, env, &mut failures_left))?;
+                values = env
                     .runtime
-                    .block_on(sell_until_next_look(&mut shop, ground, &mut may_fail))?;
-                values = ground.runtime.block_on(look(&nodes, &pids, &servers))?;
+                    .block_on(sample_usage(&nodes, &pids, &servers))?;
                 for (curve, value) in curves.iter_mut().zip(values) {
                     curve.values.push(value);
                 }
@@ -99,13 +103,15 @@ impl Soak {
                 values.map(|value| format!("{value:.0}")),
             ))?;
         }
-        let cpu_seconds = Usage::of_all(&pids).ok_or_else(gone)?.cpu_seconds;
+        let cpu_seconds = ProcessUsage::of_all(&pids)
+            .ok_or_else(node_exited)?
+            .cpu_seconds;
         print(&format!(
             "{} orders; the nodes used {cpu_seconds:.0} s of CPU time",
             shop.granted
         ))?;
-        verify(ground, &nodes[0])?;
-        judge(&curves)?;
+        verify(env, &nodes[0])?;
+        check_growth(&curves)?;
         print("every curve levels off, and the counters equal the flows")
     }
 }
@@ -117,20 +123,20 @@ fn line(first: &str, cells: [String; CURVES.len()]) -> String {
     )
 }
 
-async fn sell_until_next_look(
+async fn sell_until_next_sample(
     shop: &mut Shop<'_>,
-    ground: &Ground,
-    may_fail: &mut u64,
-) -> Result<(), Failure> {
+    env: &BenchEnv,
+    failures_left: &mut u64,
+) -> Result<(), LoadError> {
     let mut pace = tokio::time::interval(Duration::from_millis(1_000 / ROUNDS_PER_SECOND));
     pace.tick().await;
-    for _ in 0..60 / LOOKS_PER_MINUTE * ROUNDS_PER_SECOND {
-        if ground.stop.load(Ordering::Relaxed) {
+    for _ in 0..60 / SAMPLES_PER_MINUTE * ROUNDS_PER_SECOND {
+        if env.stop.load(Ordering::Relaxed) {
             return Err(interrupted());
         }
-        if let Err(failure) = shop.run_round().await {
-            eprintln!("a round failed: {failure}");
-            *may_fail = may_fail.checked_sub(1).ok_or(failure)?;
+        if let Err(error) = shop.run_round().await {
+            eprintln!("a round failed: {error}");
+            *failures_left = failures_left.checked_sub(1).ok_or(error)?;
         }
         pace.tick().await;
     }
@@ -138,11 +144,11 @@ async fn sell_until_next_look(
 }
 
 /// Samples each curve's maximum over the nodes. For disk usage, it takes the mean.
-async fn look(
-    nodes: &[Plain],
+async fn sample_usage(
+    nodes: &[AdminClient],
     pids: &[u32],
     servers: &Servers,
-) -> Result<[f64; CURVES.len()], Failure> {
+) -> Result<[f64; CURVES.len()], LoadError> {
     let disk_mb = servers.stored_bytes() as f64 / 1e6 / nodes.len() as f64;
     let mut highest = [0.0_f64; CURVES.len()];
     for (node, pid) in nodes.iter().zip(pids) {
@@ -153,13 +159,16 @@ async fn look(
             let entries = std::fs::read_dir(format!("/proc/{pid}/{folder}"));
             entries
                 .map(|entries| entries.count() as f64)
-                .map_err(|_| gone())
+                .map_err(|_| node_exited())
         };
         let values = [
             metric(&page, "qiang_promotions_kept")?,
             orders,
             metric(&page, "qiang_filter_keys")? - FILTER_KEYS_PER_ORDER * orders,
-            Usage::of(*pid).ok_or_else(gone)?.resident_bytes as f64 / 1e6,
+            ProcessUsage::of(*pid)
+                .ok_or_else(node_exited)?
+                .resident_bytes as f64
+                / 1e6,
             disk_mb,
             entries("task")?,
             entries("fd")?,
@@ -172,38 +181,39 @@ async fn look(
 }
 
 /// The sum of a metric over all its labels.
-fn metric(page: &str, name: &str) -> Result<f64, Failure> {
+fn metric(page: &str, name: &str) -> Result<f64, LoadError> {
     let lines = page
         .lines()
         .filter(|line| line.split([' ', '{']).next() == Some(name));
     let values = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
     let sum = values.reduce(|sum, value| sum + value);
-    sum.ok_or_else(|| Failure::Server(format!("a node has no metric {name}")))
+    sum.ok_or_else(|| LoadError::Server(format!("a node has no metric {name}")))
 }
 
-fn gone() -> Failure {
-    Failure::Server("a node's process has exited".to_owned())
+fn node_exited() -> LoadError {
+    LoadError::Server("a node's process has exited".to_owned())
 }
 
-fn verify(ground: &Ground, node: &Plain) -> Result<(), Failure> {
+fn verify(env: &BenchEnv, node: &AdminClient) -> Result<(), LoadError> {
     let server = format!("http://{}", node.address());
-    let mut command = Command::new(&ground.qiang);
+    let mut command = Command::new(&env.qiang);
     let output = command
         .args(["flows", "verify", "--server", &server])
         .output();
-    let output = output.map_err(|error| Failure::Server(format!("cannot start qiang: {error}")))?;
+    let output =
+        output.map_err(|error| LoadError::Server(format!("cannot start qiang: {error}")))?;
     if output.status.success() {
         return Ok(());
     }
-    let said = [output.stdout, output.stderr].concat();
-    Err(Failure::Audit(format!(
+    let text = [output.stdout, output.stderr].concat();
+    Err(LoadError::Audit(format!(
         "qiang flows verify: {}",
-        String::from_utf8_lossy(&said)
+        String::from_utf8_lossy(&text)
     )))
 }
 
-fn judge(curves: &[Curve]) -> Result<(), Failure> {
-    let settling = (SETTLING_MINUTES * LOOKS_PER_MINUTE) as usize;
+fn check_growth(curves: &[Curve]) -> Result<(), LoadError> {
+    let settling = (SETTLING_MINUTES * SAMPLES_PER_MINUTE) as usize;
     let growth = |curve: &Curve| {
         let (earlier, later) = curve.growth(settling)?;
         Some(format!("{} from {earlier:.0} to {later:.0}", curve.name))
@@ -212,7 +222,7 @@ fn judge(curves: &[Curve]) -> Result<(), Failure> {
     if growing.is_empty() {
         Ok(())
     } else {
-        Err(Failure::Audit(format!(
+        Err(LoadError::Audit(format!(
             "resource usage is still growing: {}",
             growing.join(", ")
         )))

@@ -9,8 +9,8 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::client::Plain;
-use crate::failure::Failure;
+use crate::client::AdminClient;
+use crate::error::LoadError;
 
 /// Rounds per second. Each round puts a promotion on sale.
 pub const ROUNDS_PER_SECOND: u64 = 2;
@@ -28,11 +28,11 @@ const PAY_WITHIN_MS: u64 = 5_000;
 const CARTS_ONE_IN: u64 = 4;
 
 /// How long an event subscriber stays connected.
-const LISTENS_FOR: Duration = Duration::from_secs(5);
+const SUBSCRIPTION_DURATION: Duration = Duration::from_secs(5);
 
 /// The client that generates the soak test's load.
 pub struct Shop<'a> {
-    nodes: &'a [Plain],
+    nodes: &'a [AdminClient],
     orders_per_round: u64,
     /// The number of completed rounds.
     rounds: u64,
@@ -43,7 +43,7 @@ pub struct Shop<'a> {
 
 impl<'a> Shop<'a> {
     /// Creates a shop that sends `rate` orders per second.
-    pub fn new(nodes: &'a [Plain], rate: u64) -> Self {
+    pub fn new(nodes: &'a [AdminClient], rate: u64) -> Self {
         Shop {
             nodes,
             orders_per_round: rate / ROUNDS_PER_SECOND,
@@ -54,9 +54,9 @@ impl<'a> Shop<'a> {
     }
 
     /// Runs the next round against the next node. The next call repeats a round that failed.
-    pub async fn run_round(&mut self) -> Result<(), Failure> {
+    pub async fn run_round(&mut self) -> Result<(), LoadError> {
         let (round, nodes) = (self.rounds, self.nodes);
-        let node = |turn: u64| &nodes[turn as usize % nodes.len()];
+        let node = |index: u64| &nodes[index as usize % nodes.len()];
         let every = |seconds: u64| {
             let rounds = seconds * ROUNDS_PER_SECOND;
             round.is_multiple_of(rounds).then(|| node(round / rounds))
@@ -65,12 +65,12 @@ impl<'a> Shop<'a> {
             configure(node).await?;
             let node = node.clone();
             let listen = async move { node.get("/v1/events").await };
-            tokio::spawn(tokio::time::timeout(LISTENS_FOR, listen));
+            tokio::spawn(tokio::time::timeout(SUBSCRIPTION_DURATION, listen));
         }
         if let Some(node) = every(15) {
             node.post("/v1/cluster/snapshot", &json!({})).await?;
         }
-        self.offer(node(round)).await?;
+        self.create_promotions(node(round)).await?;
         self.sell(node(round)).await?;
         self.read(node(round)).await?;
         if let Some(old) = round.checked_sub(ON_SALE_ROUNDS) {
@@ -83,7 +83,7 @@ impl<'a> Shop<'a> {
     }
 
     /// Creates one promotion that gets orders, and one that ends without any.
-    async fn offer(&self, node: &Plain) -> Result<(), Failure> {
+    async fn create_promotions(&self, node: &AdminClient) -> Result<(), LoadError> {
         let sale = json!({
             "promotion_id": format!("sale-{}", self.rounds),
             "quantity": 1_000_000,
@@ -101,7 +101,7 @@ impl<'a> Shop<'a> {
     }
 
     /// Sends one round's orders. One is confirmed, one is cancelled, and the rest expire.
-    async fn sell(&mut self, node: &Plain) -> Result<(), Failure> {
+    async fn sell(&mut self, node: &AdminClient) -> Result<(), LoadError> {
         for (verb, body) in [
             ("confirm", json!({})),
             ("cancel", json!({"reason": "user"})),
@@ -114,15 +114,15 @@ impl<'a> Shop<'a> {
         let grabs: Vec<Value> = (2..self.orders_per_round)
             .map(|_| self.next_grab())
             .collect();
-        let answer = node
+        let response = node
             .post("/v1/grabs/batch", &json!({"grabs": grabs}))
             .await?;
-        let granted = memchr::memmem::find_iter(&answer, br#""outcome":"granted""#).count();
+        let granted = memchr::memmem::find_iter(&response, br#""outcome":"granted""#).count();
         self.granted += granted as u64;
         if granted < grabs.len() {
-            let (address, asked) = (node.address(), grabs.len());
-            return Err(Failure::Server(format!(
-                "{address} granted {granted} of {asked} orders"
+            let (address, requested) = (node.address(), grabs.len());
+            return Err(LoadError::Server(format!(
+                "{address} granted {granted} of {requested} orders"
             )));
         }
         Ok(())
@@ -146,7 +146,7 @@ impl<'a> Shop<'a> {
         })
     }
 
-    async fn read(&self, node: &Plain) -> Result<(), Failure> {
+    async fn read(&self, node: &AdminClient) -> Result<(), LoadError> {
         node.get("/v1/promotions?state=active&limit=10").await?;
         // This promotion is old enough to exist on every replica.
         if let Some(sale) = self.rounds.checked_sub(ON_SALE_ROUNDS) {
@@ -161,7 +161,7 @@ impl<'a> Shop<'a> {
 }
 
 /// Stores a new version of the cluster configuration, with the shortest retention.
-async fn configure(node: &Plain) -> Result<(), Failure> {
+async fn configure(node: &AdminClient) -> Result<(), LoadError> {
     let config = node.get_json("/v1/config").await?;
     let version = config["version"].as_u64().unwrap_or_default();
     let next = json!({

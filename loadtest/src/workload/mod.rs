@@ -3,18 +3,18 @@
 //! Invariant: the content of order number *n* depends only on the seed and *n*. A retry is
 //! therefore the same request, and the audit can compute what should have been granted.
 
-mod script;
+mod generator;
 mod step;
 
 use clap::ValueEnum;
 use serde_json::{Value, json};
 use smallvec::SmallVec;
 
-pub use script::{Ending, Orders, Script};
-pub use step::{Kind, Step};
+pub use generator::{OrderSource, StepGenerator, StepResult};
+pub use step::{LoadStep, RequestKind};
 
-use crate::chance::Chance;
-use crate::identity::RunId;
+use crate::ids::RunId;
+use crate::rng::SeededRng;
 
 /// The default payment timeout: a month, so that no order expires during a run.
 const PAYMENT_MS: u64 = 30 * 24 * 3_600_000;
@@ -44,7 +44,7 @@ const BEHAVIOUR: u64 = 0x6265_6861_7669_6f75;
 /// The available workloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, ValueEnum, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Name {
+pub enum WorkloadKind {
     /// Grabs spread evenly over 1,000 promotions
     Spread,
     /// All grabs go to one promotion
@@ -61,37 +61,37 @@ pub enum Name {
     Batch,
 }
 
-impl Name {
+impl WorkloadKind {
     /// The default number of promotions.
     fn promotions(self) -> u32 {
         match self {
-            Name::Spread | Name::Batch => 1_000,
-            Name::Hot | Name::Stampede => 1,
-            Name::Retry | Name::Mixed | Name::Cart => 64,
+            WorkloadKind::Spread | WorkloadKind::Batch => 1_000,
+            WorkloadKind::Hot | WorkloadKind::Stampede => 1,
+            WorkloadKind::Retry | WorkloadKind::Mixed | WorkloadKind::Cart => 64,
         }
     }
 
     /// The default number of connections. `batch` uses fewer, because 64 batches of 1,000 would
     /// exceed a node's admission limit of 20,000 grabs.
     pub fn connections(self) -> u32 {
-        if self == Name::Batch { 8 } else { 64 }
+        if self == WorkloadKind::Batch { 8 } else { 64 }
     }
 
     /// The default units per promotion. Workloads that should not sell out get plenty.
     fn quantity(self) -> u32 {
         match self {
-            Name::Spread | Name::Hot | Name::Batch => 2_000_000_000,
-            Name::Stampede => 100,
-            Name::Cart => 100_000,
+            WorkloadKind::Spread | WorkloadKind::Hot | WorkloadKind::Batch => 2_000_000_000,
+            WorkloadKind::Stampede => 100,
+            WorkloadKind::Cart => 100_000,
             // Some promotions should sell out within seconds and be restocked by cancels.
-            Name::Retry | Name::Mixed => 2_000,
+            WorkloadKind::Retry | WorkloadKind::Mixed => 2_000,
         }
     }
 }
 
 /// One item of an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Item {
+pub struct OrderItem {
     /// The promotion's number.
     pub promotion: u32,
     /// The number of units.
@@ -99,26 +99,26 @@ pub struct Item {
 }
 
 /// The items of an order. No promotion appears twice.
-pub type Items = SmallVec<[Item; CART_ITEMS.1 as usize]>;
+pub type OrderItems = SmallVec<[OrderItem; CART_ITEMS.1 as usize]>;
 
 /// How the buyer of an order behaves in `retry`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Behaviour {
     /// Sends the grab once.
-    Plain,
+    SendsOnce,
     /// Sends the grab again after the response.
     Repeats,
     /// Disconnects right after sending the grab, then retries.
-    Leaves,
+    Disconnects,
     /// Disconnects when the response has arrived, without reading it, then retries.
-    MissesTheAnswer,
+    DropsResponse,
 }
 
 /// The workload of one run.
 #[derive(Debug, Clone)]
 pub struct Workload {
     /// The kind of workload.
-    pub name: Name,
+    pub name: WorkloadKind,
     /// The seed of all random choices.
     pub seed: u64,
     /// The number of promotions.
@@ -133,7 +133,7 @@ pub struct Workload {
 
 impl Workload {
     /// Creates a workload with its default parameters.
-    pub fn new(name: Name, seed: u64) -> Self {
+    pub fn new(name: WorkloadKind, seed: u64) -> Self {
         Self {
             name,
             seed,
@@ -145,30 +145,30 @@ impl Workload {
     }
 
     /// The items of an order.
-    pub fn items(&self, order: u64) -> Items {
-        let mut chance = Chance::new(self.seed, order);
-        let mut any = |most: u64| Item {
-            promotion: chance.below(u64::from(self.promotions)) as u32,
-            quantity: 1 + chance.below(most) as u32,
+    pub fn items(&self, order: u64) -> OrderItems {
+        let mut rng = SeededRng::new(self.seed, order);
+        let mut any = |most: u64| OrderItem {
+            promotion: rng.below(u64::from(self.promotions)) as u32,
+            quantity: 1 + rng.below(most) as u32,
         };
         match self.name {
-            Name::Mixed => Items::from_slice(&[any(2)]),
-            Name::Cart => self.cart(order),
-            _ => Items::from_slice(&[any(1)]),
+            WorkloadKind::Mixed => OrderItems::from_slice(&[any(2)]),
+            WorkloadKind::Cart => self.cart(order),
+            _ => OrderItems::from_slice(&[any(1)]),
         }
     }
 
-    fn cart(&self, order: u64) -> Items {
-        let mut chance = Chance::new(self.seed, order);
+    fn cart(&self, order: u64) -> OrderItems {
+        let mut rng = SeededRng::new(self.seed, order);
         let (least, most) = self.cart_items;
-        let wanted = least + chance.below(u64::from(most - least + 1)) as u32;
+        let wanted = least + rng.below(u64::from(most - least + 1)) as u32;
         let wanted = wanted.min(self.promotions) as usize;
-        let mut items = Items::new();
+        let mut items = OrderItems::new();
         while items.len() < wanted {
-            let promotion = chance.below(u64::from(self.promotions)) as u32;
+            let promotion = rng.below(u64::from(self.promotions)) as u32;
             if items.iter().all(|item| item.promotion != promotion) {
-                let quantity = 1 + chance.below(2) as u32;
-                items.push(Item {
+                let quantity = 1 + rng.below(2) as u32;
+                items.push(OrderItem {
                     promotion,
                     quantity,
                 });
@@ -179,27 +179,28 @@ impl Workload {
 
     /// The last three bytes of the buyer's IP address, which is in 10.0.0.0/8.
     pub fn ip(&self, order: u64) -> [u8; 3] {
-        let [a, b, c, ..] = Chance::new(!self.seed, order).number().to_le_bytes();
+        let [a, b, c, ..] = SeededRng::new(!self.seed, order).number().to_le_bytes();
         [a, b, c]
     }
 
     /// How the buyer of an order behaves.
     pub fn behaviour(&self, order: u64) -> Behaviour {
-        if self.name != Name::Retry {
-            return Behaviour::Plain;
+        if self.name != WorkloadKind::Retry {
+            return Behaviour::SendsOnce;
         }
         // Reconnecting is expensive, so only a few percent of the buyers disconnect.
-        match Chance::new(self.seed ^ BEHAVIOUR, order).below(100) {
-            0..3 => Behaviour::Leaves,
-            3..6 => Behaviour::MissesTheAnswer,
+        match SeededRng::new(self.seed ^ BEHAVIOUR, order).below(100) {
+            0..3 => Behaviour::Disconnects,
+            3..6 => Behaviour::DropsResponse,
             6..36 => Behaviour::Repeats,
-            _ => Behaviour::Plain,
+            _ => Behaviour::SendsOnce,
         }
     }
 
     /// The request body that creates a promotion.
-    pub fn terms(&self, run: &RunId, promotion: u32) -> Value {
-        let expires = self.name == Name::Mixed && promotion % EXPIRING_EVERY == EXPIRING_EVERY - 1;
+    pub fn create_request(&self, run: &RunId, promotion: u32) -> Value {
+        let expires =
+            self.name == WorkloadKind::Mixed && promotion % EXPIRING_EVERY == EXPIRING_EVERY - 1;
         json!({
             "promotion_id": run.promotion(promotion),
             "title": "load test",
@@ -216,8 +217,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_order_asks_always_for_the_same() {
-        for name in Name::value_variants() {
+    fn order_content_is_deterministic() {
+        for name in WorkloadKind::value_variants() {
             let (one, two) = (Workload::new(*name, 5), Workload::new(*name, 5));
             for order in [0, 1, 99, 1 << 40] {
                 assert_eq!(one.items(order), two.items(order));
@@ -229,14 +230,14 @@ mod tests {
 
     #[test]
     fn a_cart_has_as_many_promotions_as_was_asked_for() {
-        let mut workload = Workload::new(Name::Cart, 1);
+        let mut workload = Workload::new(WorkloadKind::Cart, 1);
         workload.cart_items = (7, 7);
         assert!((0..100).all(|order| workload.items(order).len() == 7));
     }
 
     #[test]
     fn a_cart_has_two_to_five_promotions_and_none_twice() {
-        let workload = Workload::new(Name::Cart, 1);
+        let workload = Workload::new(WorkloadKind::Cart, 1);
         let mut sizes = [0; 6];
         for order in 0..1_000 {
             let items = workload.items(order);
@@ -252,14 +253,14 @@ mod tests {
 
     #[test]
     fn a_cart_is_no_larger_than_the_sale() {
-        let mut workload = Workload::new(Name::Cart, 1);
+        let mut workload = Workload::new(WorkloadKind::Cart, 1);
         workload.promotions = 1;
         assert!((0..100).all(|order| workload.items(order).len() == 1));
     }
 
     #[test]
     fn orders_spread_over_all_promotions() {
-        let workload = Workload::new(Name::Spread, 3);
+        let workload = Workload::new(WorkloadKind::Spread, 3);
         let mut grabs = vec![0_u32; workload.promotions as usize];
         for order in 0..100_000 {
             grabs[workload.items(order)[0].promotion as usize] += 1;

@@ -1,12 +1,12 @@
 //! A step is one request of a run. It refers to orders and promotions by number, and a codec turns
 //! it into bytes.
 
-use super::Item;
+use super::OrderItem;
 
 /// The kinds of request. Measurements are grouped by kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum RequestKind {
     /// A grab sent for the first time.
     Grab,
     /// A retry of a grab, with the same order id.
@@ -21,33 +21,33 @@ pub enum Kind {
     Read,
 }
 
-impl Kind {
+impl RequestKind {
     /// All kinds, in the order of reports.
-    pub const ALL: [Kind; 6] = [
-        Kind::Grab,
-        Kind::Repeat,
-        Kind::Batch,
-        Kind::Confirm,
-        Kind::Cancel,
-        Kind::Read,
+    pub const ALL: [RequestKind; 6] = [
+        RequestKind::Grab,
+        RequestKind::Repeat,
+        RequestKind::Batch,
+        RequestKind::Confirm,
+        RequestKind::Cancel,
+        RequestKind::Read,
     ];
 
     /// The kind's name in reports.
     pub fn as_str(self) -> &'static str {
         match self {
-            Kind::Grab => "grab",
-            Kind::Repeat => "repeat",
-            Kind::Batch => "batch",
-            Kind::Confirm => "confirm",
-            Kind::Cancel => "cancel",
-            Kind::Read => "read",
+            RequestKind::Grab => "grab",
+            RequestKind::Repeat => "repeat",
+            RequestKind::Batch => "batch",
+            RequestKind::Confirm => "confirm",
+            RequestKind::Cancel => "cancel",
+            RequestKind::Read => "read",
         }
     }
 }
 
 /// One request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum LoadStep {
     /// Sends an order's grab for the first time.
     Grab {
         /// The order number.
@@ -79,7 +79,7 @@ pub enum Step {
         /// The order number.
         order: u64,
         /// The order's item.
-        item: Item,
+        item: OrderItem,
         /// Whether the cancel is sent before the order's grab.
         ahead: bool,
     },
@@ -97,23 +97,23 @@ pub enum Step {
     },
 }
 
-impl Step {
+impl LoadStep {
     /// The request kind.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> RequestKind {
         match self {
-            Step::Grab { .. } => Kind::Grab,
-            Step::Repeat { .. } => Kind::Repeat,
-            Step::Batch { .. } => Kind::Batch,
-            Step::Confirm { .. } => Kind::Confirm,
-            Step::Cancel { .. } => Kind::Cancel,
-            Step::ReadPromotion { .. } | Step::ReadOrder { .. } => Kind::Read,
+            LoadStep::Grab { .. } => RequestKind::Grab,
+            LoadStep::Repeat { .. } => RequestKind::Repeat,
+            LoadStep::Batch { .. } => RequestKind::Batch,
+            LoadStep::Confirm { .. } => RequestKind::Confirm,
+            LoadStep::Cancel { .. } => RequestKind::Cancel,
+            LoadStep::ReadPromotion { .. } | LoadStep::ReadOrder { .. } => RequestKind::Read,
         }
     }
 
     /// The number of results in the response: one per grab for a batch, otherwise one.
-    pub fn answers(&self) -> usize {
+    pub fn responses(&self) -> usize {
         match self {
-            Step::Batch { count, .. } => *count as usize,
+            LoadStep::Batch { count, .. } => *count as usize,
             _ => 1,
         }
     }
@@ -121,13 +121,13 @@ impl Step {
     /// The number of the step's `index`-th order. `None` if the step concerns no order.
     pub fn order(&self, index: usize) -> Option<u64> {
         match self {
-            Step::Batch { first, stride, .. } => Some(first + index as u64 * stride),
-            Step::Grab { order }
-            | Step::Repeat { order }
-            | Step::Confirm { order, .. }
-            | Step::Cancel { order, .. }
-            | Step::ReadOrder { order, .. } => Some(*order),
-            Step::ReadPromotion { .. } => None,
+            LoadStep::Batch { first, stride, .. } => Some(first + index as u64 * stride),
+            LoadStep::Grab { order }
+            | LoadStep::Repeat { order }
+            | LoadStep::Confirm { order, .. }
+            | LoadStep::Cancel { order, .. }
+            | LoadStep::ReadOrder { order, .. } => Some(*order),
+            LoadStep::ReadPromotion { .. } => None,
         }
     }
 }

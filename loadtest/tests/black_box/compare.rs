@@ -66,7 +66,7 @@ fn a_row_is_compared_and_everything_is_stopped() {
 }
 
 #[test]
-fn qiang_is_also_asked_by_the_published_script_and_audited() {
+fn qiang_is_also_measured_and_audited_through_the_redis_script() {
     let (row, _) = compare("sold-out-x16");
     let labels = labels(&row);
     assert!(labels.contains(&"qiang, one node, by the script"), "{row}");

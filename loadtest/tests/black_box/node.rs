@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// The startup timeout, long enough for a loaded machine.
-const START_WITHIN: Duration = Duration::from_mins(1);
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The `qiang` binary: `QIANG_BINARY`, or `qiang` in the parent of the test executable's directory.
 pub fn qiang() -> PathBuf {
@@ -48,13 +48,13 @@ fn free_port() -> u16 {
 }
 
 /// A fresh one-node cluster.
-pub struct Node {
+pub struct TestNode {
     child: Child,
     pub address: String,
     _home: TempDir,
 }
 
-impl Node {
+impl TestNode {
     pub fn start() -> Self {
         let home = TempDir::with_prefix("qiang-load-test-").expect("a temporary directory");
         let address = format!("127.0.0.1:{}", free_port());
@@ -74,7 +74,7 @@ impl Node {
             address,
             _home: home,
         };
-        let deadline = Instant::now() + START_WITHIN;
+        let deadline = Instant::now() + START_TIMEOUT;
         while !node.is_ready() {
             assert!(Instant::now() < deadline, "the node is not ready");
             // This is only the polling interval.
@@ -85,24 +85,24 @@ impl Node {
 
     fn is_ready(&self) -> bool {
         self.get("/readyz")
-            .is_some_and(|answer| answer.starts_with("HTTP/1.1 200"))
+            .is_some_and(|response| response.starts_with("HTTP/1.1 200"))
     }
 
     /// Sends a `GET` request and returns the raw response, including its headers.
     pub fn get(&self, path: &str) -> Option<String> {
         let mut stream = TcpStream::connect(&self.address).ok()?;
         let request = format!("GET {path} HTTP/1.1\r\nhost: n\r\nconnection: close\r\n\r\n");
-        let mut answer = String::new();
+        let mut response = String::new();
         stream.write_all(request.as_bytes()).ok()?;
-        stream.read_to_string(&mut answer).ok()?;
-        Some(answer)
+        stream.read_to_string(&mut response).ok()?;
+        Some(response)
     }
 
     /// Waits until the node has received grabs, then kills it.
-    pub fn kill_when_asked(&mut self) {
-        let deadline = Instant::now() + START_WITHIN;
-        let was_asked = |answer: String| answer.contains("route=\"grabs\"");
-        while !self.get("/metrics").is_some_and(was_asked) {
+    pub fn kill_after_first_grab(&mut self) {
+        let deadline = Instant::now() + START_TIMEOUT;
+        let got_grab = |response: String| response.contains("route=\"grabs\"");
+        while !self.get("/metrics").is_some_and(got_grab) {
             assert!(Instant::now() < deadline, "the node received no grab");
             // This is only the polling interval.
             std::thread::sleep(Duration::from_millis(20));
@@ -112,12 +112,12 @@ impl Node {
     }
 
     /// Runs a workload against this node, with JSON output.
-    pub fn load(&self, workload: &str, arguments: &[&str]) -> Run {
+    pub fn load(&self, workload: &str, arguments: &[&str]) -> FinishedRun {
         load_at(&self.address, workload, arguments)
     }
 }
 
-impl Drop for Node {
+impl Drop for TestNode {
     fn drop(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());
@@ -132,10 +132,10 @@ pub fn qiang_load(arguments: &[&str]) -> Output {
 }
 
 /// Runs a workload against the node at `address`, with JSON output.
-pub fn load_at(address: &str, workload: &str, arguments: &[&str]) -> Run {
+pub fn load_at(address: &str, workload: &str, arguments: &[&str]) -> FinishedRun {
     let fixed = ["run", workload, "--target", address, "-o", "json"];
     let output = qiang_load(&[&fixed, arguments].concat());
-    Run {
+    FinishedRun {
         code: output.status.code(),
         errors: String::from_utf8_lossy(&output.stderr).into_owned(),
         summary: serde_json::from_slice(&output.stdout).unwrap_or_default(),
@@ -144,13 +144,13 @@ pub fn load_at(address: &str, workload: &str, arguments: &[&str]) -> Run {
 
 /// The exit code and output of a finished run.
 #[derive(Debug)]
-pub struct Run {
+pub struct FinishedRun {
     pub code: Option<i32>,
     pub errors: String,
     pub summary: Value,
 }
 
-impl Run {
+impl FinishedRun {
     /// Asserts that the run succeeded with a clean audit.
     #[track_caller]
     pub fn clean(self) -> Self {
@@ -172,11 +172,11 @@ impl Run {
     }
 
     /// The number of responses with this code.
-    pub fn answers(&self, code: &str) -> u64 {
+    pub fn responses(&self, code: &str) -> u64 {
         let answers = self.summary["answers"].as_array().into_iter().flatten();
-        let found = answers.filter(|answered| answered["code"] == code);
+        let found = answers.filter(|code_count| code_count["code"] == code);
         found
-            .filter_map(|answered| answered["count"].as_u64())
+            .filter_map(|code_count| code_count["count"].as_u64())
             .sum()
     }
 }

@@ -6,31 +6,34 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::node::{Node, load_at};
+use super::node::{TestNode, load_at};
 
 /// Alters a response body, given the request's path.
-type Lie = Arc<dyn Fn(&str, String) -> String + Send + Sync>;
+type Tamper = Arc<dyn Fn(&str, String) -> String + Send + Sync>;
 
 /// Starts a proxy that forwards requests to `node` and alters the responses. Returns its address.
-fn liar(node: &Node, lie: impl Fn(&str, String) -> String + Send + Sync + 'static) -> String {
+fn tampering_proxy(
+    node: &TestNode,
+    tamper: impl Fn(&str, String) -> String + Send + Sync + 'static,
+) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("a bound address").to_string();
-    let (node, lie): (_, Lie) = (node.address.clone(), Arc::new(lie));
+    let (node, tamper): (_, Tamper) = (node.address.clone(), Arc::new(tamper));
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            let (stream, node, lie) = (
+            let (stream, node, tamper) = (
                 stream.expect("a connection"),
                 node.clone(),
-                Arc::clone(&lie),
+                Arc::clone(&tamper),
             );
             // The thread ends when either side closes its connection.
-            std::thread::spawn(move || drop(pass_on(stream, &node, &lie)));
+            std::thread::spawn(move || drop(forward(stream, &node, &tamper)));
         }
     });
     address
 }
 
-fn pass_on(buyer: TcpStream, node: &str, lie: &Lie) -> std::io::Result<()> {
+fn forward(buyer: TcpStream, node: &str, tamper: &Tamper) -> std::io::Result<()> {
     let node = TcpStream::connect(node)?;
     let (mut to_node, mut to_buyer) = (node.try_clone()?, buyer.try_clone()?);
     let (mut from_node, mut from_buyer) = (BufReader::new(node), BufReader::new(buyer));
@@ -39,7 +42,7 @@ fn pass_on(buyer: TcpStream, node: &str, lie: &Lie) -> std::io::Result<()> {
         let path = head[0].split(' ').nth(1).unwrap_or_default().to_owned();
         send(&mut to_node, &head, &body)?;
         let (head, body) = message(&mut from_node)?;
-        send(&mut to_buyer, &head, &lie(&path, body))?;
+        send(&mut to_buyer, &head, &tamper(&path, body))?;
     }
 }
 
@@ -102,9 +105,9 @@ fn assert_caught(address: &str, workload: &str, named: &str) {
 }
 
 #[test]
-fn what_passes_unchanged_is_clean() {
-    let node = Node::start();
-    let address = liar(&node, |_, body| body);
+fn unaltered_responses_pass_the_audit() {
+    let node = TestNode::start();
+    let address = tampering_proxy(&node, |_, body| body);
     load_at(
         &address,
         "stampede",
@@ -115,23 +118,23 @@ fn what_passes_unchanged_is_clean() {
 
 #[test]
 fn a_grant_that_is_not_among_the_flows_is_caught_as_a_loss() {
-    let node = Node::start();
-    let address = liar(&node, on_first_grant(|_| String::new()));
+    let node = TestNode::start();
+    let address = tampering_proxy(&node, on_first_grant(|_| String::new()));
     assert_caught(&address, "spread", "has no grant flow: a lost grant");
 }
 
 #[test]
 fn a_grant_that_is_there_twice_is_caught() {
-    let node = Node::start();
-    let address = liar(&node, on_first_grant(|line| format!("{line}\n{line}\n")));
+    let node = TestNode::start();
+    let address = tampering_proxy(&node, on_first_grant(|line| format!("{line}\n{line}\n")));
     assert_caught(&address, "stampede", "a double grant");
 }
 
 #[test]
 fn one_granted_too_many_is_caught_as_an_oversell() {
-    let node = Node::start();
+    let node = TestNode::start();
     // Make the promotion's quantity one less than the server granted.
-    let address = liar(&node, |path, body| {
+    let address = tampering_proxy(&node, |path, body| {
         if path.starts_with("/v1/flows") {
             let fewer = "\"quantity\":99,\"kind\"";
             body.replace("\"quantity\":100,\"kind\"", fewer)
@@ -144,8 +147,8 @@ fn one_granted_too_many_is_caught_as_an_oversell() {
 
 #[test]
 fn a_counter_that_is_off_by_one_is_caught() {
-    let node = Node::start();
-    let address = liar(&node, |path, body| {
+    let node = TestNode::start();
+    let address = tampering_proxy(&node, |path, body| {
         if path.starts_with("/v1/promotions/") {
             body.replace("\"granted\":100", "\"granted\":101")
         } else {
@@ -160,10 +163,10 @@ fn a_counter_that_is_off_by_one_is_caught() {
 }
 
 #[test]
-fn an_answer_about_another_order_is_caught() {
-    let node = Node::start();
+fn a_response_for_another_order_is_caught() {
+    let node = TestNode::start();
     let done = AtomicBool::new(false);
-    let address = liar(&node, move |path, body| {
+    let address = tampering_proxy(&node, move |path, body| {
         let granted = path == "/v1/grabs" && body.contains("\"outcome\":\"granted\"");
         if granted && !done.swap(true, Ordering::Relaxed) {
             // Change only the order id. The status stays 200.

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::node::{Node, qiang};
+use super::node::{TestNode, qiang};
 
 #[test]
 fn the_rehearsal_works_as_printed_and_leaves_nothing_on_sale() {
@@ -12,7 +12,7 @@ fn the_rehearsal_works_as_printed_and_leaves_nothing_on_sale() {
     let page = std::fs::read_to_string(page).expect("the page");
     let (_, section) = page.split_once("## Rehearse\n").expect("the section");
     let block = section.split("```").nth(1).expect("a block");
-    let node = Node::start();
+    let node = TestNode::start();
     let mut script = block.trim_start_matches("sh").to_owned();
     for port in 7400..7404 {
         script = script.replace(&format!("127.0.0.1:{port}"), &node.address);

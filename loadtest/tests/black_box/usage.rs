@@ -1,7 +1,7 @@
 //! Tests of flags, reports and exit codes. An error must name the invalid input, and no load is
 //! sent after one.
 
-use super::node::{Node, load_at, qiang_load};
+use super::node::{TestNode, load_at, qiang_load};
 
 #[track_caller]
 fn assert_refused(arguments: &[&str], code: i32, named: &str) {
@@ -12,7 +12,7 @@ fn assert_refused(arguments: &[&str], code: i32, named: &str) {
 }
 
 #[test]
-fn wrong_use_is_named() {
+fn usage_errors_name_the_argument() {
     assert_refused(&["run", "sprea"], 2, "sprea");
     assert_refused(&["run", "spread", "--connections", "0"], 2, "--connections");
     assert_refused(&["run", "spread", "--rate", "fast"], 2, "--rate");
@@ -32,7 +32,7 @@ fn wrong_use_is_named() {
 }
 
 #[test]
-fn a_node_that_is_not_there_is_named() {
+fn the_error_names_an_unreachable_node() {
     assert_refused(
         &["run", "spread", "--target", "127.0.0.1:1"],
         3,
@@ -46,8 +46,8 @@ fn a_node_that_is_not_there_is_named() {
 }
 
 #[test]
-fn one_target_that_is_not_there_ends_the_run_before_it_begins() {
-    let node = Node::start();
+fn one_unreachable_target_prevents_the_run() {
+    let node = TestNode::start();
     let run = load_at(
         &node.address,
         "spread",
@@ -71,8 +71,8 @@ fn every_command_helps_with_an_example() {
 }
 
 #[test]
-fn the_page_is_whole_in_itself() {
-    let node = Node::start();
+fn the_html_report_is_self_contained() {
+    let node = TestNode::start();
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("report.html");
     let html = path.to_str().unwrap();
@@ -90,8 +90,8 @@ fn the_page_is_whole_in_itself() {
 }
 
 #[test]
-fn the_table_tells_the_audit() {
-    let node = Node::start();
+fn the_text_report_includes_the_audit() {
+    let node = TestNode::start();
     let output = qiang_load(&[
         "run",
         "stampede",

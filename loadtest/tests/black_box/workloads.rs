@@ -1,18 +1,18 @@
 //! Runs every workload against a real node. Each test requires a clean audit and checks that the
 //! workload had its intended effect.
 
-use super::node::{Node, load_at};
+use super::node::{TestNode, load_at};
 
 #[test]
 fn spread_is_granted_and_audited() {
-    let run = Node::start()
+    let run = TestNode::start()
         .load("spread", &["--count", "3000", "--promotions", "50"])
         .clean();
     assert_eq!(run.number("/orders/begun"), 3_000);
     assert_eq!(run.number("/orders/granted"), 3_000);
     // There is one flow per grant and one per promotion.
     assert_eq!(run.number("/audit/flows"), 3_050);
-    assert_eq!(run.answers("granted"), 3_000);
+    assert_eq!(run.responses("granted"), 3_000);
 }
 
 #[test]
@@ -27,23 +27,23 @@ fn hot_with_pipelining_and_two_threads_is_clean() {
         "--threads",
         "2",
     ];
-    let run = Node::start().load("hot", &arguments).clean();
+    let run = TestNode::start().load("hot", &arguments).clean();
     assert_eq!(run.number("/orders/granted"), 4_001);
 }
 
 #[test]
 fn a_stampede_is_granted_exactly_what_there_is() {
-    let run = Node::start()
+    let run = TestNode::start()
         .load("stampede", &["--count", "5000", "--pipeline", "4"])
         .clean();
     assert_eq!(run.number("/orders/granted"), 100);
     assert_eq!(run.number("/orders/refused"), 4_900);
-    assert_eq!(run.answers("sold_out"), 4_900);
+    assert_eq!(run.responses("sold_out"), 4_900);
 }
 
 #[test]
 fn a_run_that_cleans_up_leaves_nothing_of_its_own_and_all_of_others() {
-    let node = Node::start();
+    let node = TestNode::start();
     node.load("stampede", &["--count", "7"]).clean();
     let arguments = ["--count", "2000", "--promotions", "5", "--clean-up"];
     let run = node.load("mixed", &arguments).clean();
@@ -58,24 +58,24 @@ fn a_run_that_cleans_up_leaves_nothing_of_its_own_and_all_of_others() {
 
 #[test]
 fn retries_are_replayed_and_never_granted_twice() {
-    let run = Node::start()
+    let run = TestNode::start()
         .load("retry", &["--count", "4000", "--quantity", "40"])
         .clean();
-    assert!(run.answers("replayed") > 0, "{}", run.summary);
-    assert!(run.answers("no_answer") > 0, "{}", run.summary);
-    assert!(run.answers("sold_out") > 0, "{}", run.summary);
+    assert!(run.responses("replayed") > 0, "{}", run.summary);
+    assert!(run.responses("no_answer") > 0, "{}", run.summary);
+    assert!(run.responses("sold_out") > 0, "{}", run.summary);
     assert!(run.number("/orders/granted") <= 64 * 40);
 }
 
 #[test]
 fn mixed_confirms_cancels_expires_and_reads() {
-    let run = Node::start()
+    let run = TestNode::start()
         .load("mixed", &["--duration-s", "3", "--connections", "16"])
         .clean();
     assert!(run.number("/orders/confirmed") > 0, "{}", run.summary);
     assert!(run.number("/orders/cancelled") > 0, "{}", run.summary);
     // These orders were cancelled before their grab, or expired.
-    assert!(run.answers("order_returned") > 0, "{}", run.summary);
+    assert!(run.responses("order_returned") > 0, "{}", run.summary);
     let kinds = run.summary["kinds"].as_array().unwrap();
     let names: Vec<_> = kinds
         .iter()
@@ -86,16 +86,16 @@ fn mixed_confirms_cancels_expires_and_reads() {
 
 #[test]
 fn carts_are_all_or_nothing() {
-    let run = Node::start()
+    let run = TestNode::start()
         .load("cart", &["--count", "1500", "--quantity", "60"])
         .clean();
     assert!(run.number("/orders/granted") > 0);
-    assert!(run.answers("sold_out") > 0, "{}", run.summary);
+    assert!(run.responses("sold_out") > 0, "{}", run.summary);
 }
 
 #[test]
 fn every_grab_of_a_batch_is_audited() {
-    let run = Node::start()
+    let run = TestNode::start()
         .load("batch", &["--count", "10500", "--promotions", "20"])
         .clean();
     assert_eq!(run.number("/orders/granted"), 10_500);
@@ -114,15 +114,15 @@ fn an_open_loop_sends_what_is_due() {
         "--promotions",
         "10",
     ];
-    let run = Node::start().load("spread", &arguments).clean();
+    let run = TestNode::start().load("spread", &arguments).clean();
     assert_eq!(run.number("/orders/begun"), 1_500);
     let seconds = run.summary["seconds"].as_array().unwrap();
     assert!((1..=2).contains(&seconds.len()), "{seconds:?}");
 }
 
 #[test]
-fn runs_one_after_the_other_do_not_meet() {
-    let node = Node::start();
+fn consecutive_runs_do_not_interfere() {
+    let node = TestNode::start();
     let first = node.load("stampede", &["--count", "300"]).clean();
     let second = node.load("stampede", &["--count", "300"]).clean();
     assert_ne!(first.summary["run"], second.summary["run"]);
@@ -130,8 +130,8 @@ fn runs_one_after_the_other_do_not_meet() {
 }
 
 #[test]
-fn a_node_that_goes_away_ends_its_connections_and_no_others() {
-    let (stays, mut leaves) = (Node::start(), Node::start());
+fn a_killed_node_affects_only_its_own_connections() {
+    let (stays, mut leaves) = (TestNode::start(), TestNode::start());
     // The promotions exist only on the first node. The second node refuses every grab until it is
     // killed.
     let address = stays.address.clone();
@@ -147,10 +147,10 @@ fn a_node_that_goes_away_ends_its_connections_and_no_others() {
         ];
         load_at(&address, "hot", &arguments)
     });
-    leaves.kill_when_asked();
+    leaves.kill_after_first_grab();
     let run = load.join().unwrap();
     assert_eq!(run.code, Some(0), "{}", run.errors);
     // The dying node may accept one more connection, so the count can be higher.
     assert!(run.number("/connections_lost") >= 2, "{}", run.summary);
-    assert!(run.answers("promotion_not_found") > 0 && run.answers("granted") > 0);
+    assert!(run.responses("promotion_not_found") > 0 && run.responses("granted") > 0);
 }

@@ -5,9 +5,9 @@
 
 /// `SplitMix64` (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
 #[derive(Debug, Clone)]
-pub struct Chance(u64);
+pub struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     /// Creates the independent stream number `stream` of `seed`.
     pub fn new(seed: u64, stream: u64) -> Self {
         // Mix the stream number, so that one stream is not the continuation of another.
@@ -39,20 +39,20 @@ mod tests {
 
     #[test]
     fn a_seed_gives_the_same_numbers_always() {
-        let mut chance = Chance::new(1, 0);
-        let first: Vec<u64> = (0..4).map(|_| chance.below(1000)).collect();
-        let mut again = Chance::new(1, 0);
+        let mut rng = SeededRng::new(1, 0);
+        let first: Vec<u64> = (0..4).map(|_| rng.below(1000)).collect();
+        let mut again = SeededRng::new(1, 0);
         assert_eq!(first, (0..4).map(|_| again.below(1000)).collect::<Vec<_>>());
-        let mut other = Chance::new(1, 1);
+        let mut other = SeededRng::new(1, 1);
         assert_ne!(first, (0..4).map(|_| other.below(1000)).collect::<Vec<_>>());
     }
 
     #[test]
     fn numbers_fill_their_range() {
-        let mut chance = Chance::new(7, 7);
+        let mut rng = SeededRng::new(7, 7);
         let mut seen = [false; 10];
         for _ in 0..1000 {
-            seen[chance.below(10) as usize] = true;
+            seen[rng.below(10) as usize] = true;
         }
         assert_eq!(seen, [true; 10]);
     }

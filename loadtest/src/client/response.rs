@@ -54,30 +54,30 @@ pub(crate) const CODES: usize = NAMES.len();
 
 /// A result code of the API, stored as an index into the known codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Code(u8);
+pub struct ResponseCode(u8);
 
-impl Code {
+impl ResponseCode {
     /// A grab was granted.
-    pub const GRANTED: Code = Code(0);
+    pub const GRANTED: ResponseCode = ResponseCode(0);
     /// Fewer units remain than were requested.
-    pub const SOLD_OUT: Code = Code(1);
+    pub const SOLD_OUT: ResponseCode = ResponseCode(1);
     /// An idempotent replay of an earlier grant.
-    pub const REPLAYED: Code = Code(2);
+    pub const REPLAYED: ResponseCode = ResponseCode(2);
     /// A request other than a grab succeeded.
-    pub const OK: Code = Code(3);
+    pub const OK: ResponseCode = ResponseCode(3);
     /// No response arrived.
-    pub const NO_ANSWER: Code = Code(31);
+    pub const NO_ANSWER: ResponseCode = ResponseCode(31);
     /// Redis only: too few replicas acknowledged the write.
-    pub const NOT_REPLICATED: Code = Code(32);
+    pub const NOT_REPLICATED: ResponseCode = ResponseCode(32);
     /// Redis replied with an error.
-    pub const REDIS_ERROR: Code = Code(41);
+    pub const REDIS_ERROR: ResponseCode = ResponseCode(41);
     /// A code that is not in the list of known codes.
-    pub const OTHER: Code = Code(42);
+    pub const OTHER: ResponseCode = ResponseCode(42);
 
     /// Looks up a code by name.
     pub fn of(name: &[u8]) -> Self {
         let at = NAMES.iter().position(|known| known.as_bytes() == name);
-        at.map_or(Self::OTHER, |at| Code(at as u8))
+        at.map_or(Self::OTHER, |at| ResponseCode(at as u8))
     }
 
     /// The code's name.
@@ -91,25 +91,25 @@ impl Code {
     }
 
     /// All codes.
-    pub(crate) fn all() -> impl Iterator<Item = Code> {
-        (0..CODES as u8).map(Code)
+    pub(crate) fn all() -> impl Iterator<Item = ResponseCode> {
+        (0..CODES as u8).map(ResponseCode)
     }
 }
 
 /// The result of one request, or of one grab in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answer {
+pub struct ResponseStatus {
     /// The HTTP status, or its equivalent for a Redis reply.
     pub status: u16,
     /// The result code.
-    pub code: Code,
+    pub code: ResponseCode,
 }
 
-impl Answer {
+impl ResponseStatus {
     /// The connection was lost before a response arrived.
-    pub const NONE: Answer = Answer {
+    pub const NONE: ResponseStatus = ResponseStatus {
         status: 0,
-        code: Code::NO_ANSWER,
+        code: ResponseCode::NO_ANSWER,
     };
 
     /// Whether the request succeeded.
@@ -120,13 +120,13 @@ impl Answer {
     /// Whether the request may or may not have taken effect: there was no response, or a 5xx status
     /// such as `outcome_unknown`. The exception is `unavailable`, which guarantees no effect.
     pub fn is_unknown(self) -> bool {
-        self.status == 0 || (self.status >= 500 && self.code != Code::of(b"unavailable"))
+        self.status == 0 || (self.status >= 500 && self.code != ResponseCode::of(b"unavailable"))
     }
 
     /// Whether the response implies that the order does not exist. An order that was granted must
     /// never get such a response. Refusals for the promotion's state, channel or rate limit are not
     /// included, because the server checks those before it looks up the order.
-    pub fn denies_the_order(self) -> bool {
+    pub fn denies_order(self) -> bool {
         const DENIALS: [&str; 6] = [
             "sold_out",
             "pin_limit",
@@ -144,36 +144,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_told_by_their_names() {
+    fn codes_round_trip_through_their_names() {
         for (code, name) in [
-            (Code::GRANTED, "granted"),
-            (Code::SOLD_OUT, "sold_out"),
-            (Code::REPLAYED, "replayed"),
-            (Code::OK, "ok"),
-            (Code::NO_ANSWER, "no_answer"),
-            (Code::NOT_REPLICATED, "not_replicated"),
-            (Code::REDIS_ERROR, "redis_error"),
-            (Code::OTHER, "other"),
+            (ResponseCode::GRANTED, "granted"),
+            (ResponseCode::SOLD_OUT, "sold_out"),
+            (ResponseCode::REPLAYED, "replayed"),
+            (ResponseCode::OK, "ok"),
+            (ResponseCode::NO_ANSWER, "no_answer"),
+            (ResponseCode::NOT_REPLICATED, "not_replicated"),
+            (ResponseCode::REDIS_ERROR, "redis_error"),
+            (ResponseCode::OTHER, "other"),
         ] {
-            assert_eq!((code.as_str(), Code::of(name.as_bytes())), (name, code));
+            assert_eq!(
+                (code.as_str(), ResponseCode::of(name.as_bytes())),
+                (name, code)
+            );
         }
-        assert_eq!(Code::of(b"something_new"), Code::OTHER);
-        assert!(Code::all().all(|code| Code::of(code.as_str().as_bytes()) == code));
+        assert_eq!(ResponseCode::of(b"something_new"), ResponseCode::OTHER);
+        assert!(ResponseCode::all().all(|code| ResponseCode::of(code.as_str().as_bytes()) == code));
     }
 
     #[test]
-    fn what_was_refused_is_not_unknown() {
-        let answer = |status, code: &str| Answer {
+    fn a_refusal_is_not_an_unknown_outcome() {
+        let response = |status, code: &str| ResponseStatus {
             status,
-            code: Code::of(code.as_bytes()),
+            code: ResponseCode::of(code.as_bytes()),
         };
-        assert!(answer(504, "outcome_unknown").is_unknown());
-        assert!(answer(500, "internal").is_unknown());
-        assert!(Answer::NONE.is_unknown());
-        assert!(!answer(503, "unavailable").is_unknown());
-        assert!(!answer(409, "sold_out").is_unknown());
-        assert!(answer(409, "sold_out").denies_the_order());
-        assert!(!answer(409, "stopped").denies_the_order());
-        assert!(!answer(429, "overloaded").denies_the_order());
+        assert!(response(504, "outcome_unknown").is_unknown());
+        assert!(response(500, "internal").is_unknown());
+        assert!(ResponseStatus::NONE.is_unknown());
+        assert!(!response(503, "unavailable").is_unknown());
+        assert!(!response(409, "sold_out").is_unknown());
+        assert!(response(409, "sold_out").denies_order());
+        assert!(!response(409, "stopped").denies_order());
+        assert!(!response(429, "overloaded").denies_order());
     }
 }

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_nobody() {
+    fn foreign_ids_are_not_parsed() {
         let run = RunId::from_number(5);
         let other = RunId::from_number(6);
         assert_eq!(run.parse_order(&other.order(1)), None);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_has_always_as_many_digits() {
+    fn run_ids_have_a_fixed_length() {
         assert_eq!(RunId::from_number(5).as_str(), "0000005");
         assert_eq!(RunId::from_number(u64::MAX).as_str().len(), DIGITS);
         assert_eq!(RunId::now().as_str().len(), DIGITS);

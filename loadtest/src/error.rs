@@ -8,7 +8,7 @@ pub(crate) const SERVER: u8 = 5;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum LoadError {
     /// Invalid arguments: exit code 2.
     #[error("{0}")]
     Usage(String),
@@ -23,29 +23,29 @@ pub enum Failure {
     Audit(String),
     /// The reader of stdout closed the pipe (`qiang-load … | head`). Not an error: exit code 0.
     #[error("stdout was closed")]
-    ReaderGone,
+    StdoutClosed,
 }
 
-impl Failure {
+impl LoadError {
     /// The process's exit code.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Failure::ReaderGone => 0,
-            Failure::Usage(_) => USAGE,
-            Failure::Connect(_) => 3,
-            Failure::Server(_) => SERVER,
-            Failure::Audit(_) => 6,
+            LoadError::StdoutClosed => 0,
+            LoadError::Usage(_) => USAGE,
+            LoadError::Connect(_) => 3,
+            LoadError::Server(_) => SERVER,
+            LoadError::Audit(_) => 6,
         }
     }
 }
 
 /// Converts an error from writing to stdout: either a closed pipe or a real I/O failure.
-impl From<std::io::Error> for Failure {
+impl From<std::io::Error> for LoadError {
     fn from(error: std::io::Error) -> Self {
         if error.kind() == std::io::ErrorKind::BrokenPipe {
-            Failure::ReaderGone
+            LoadError::StdoutClosed
         } else {
-            Failure::Server(format!("cannot write the output: {error}"))
+            LoadError::Server(format!("cannot write the output: {error}"))
         }
     }
 }
@@ -55,19 +55,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_failure_has_the_exit_code_of_the_contract() {
+    fn every_error_has_its_documented_exit_code() {
         let text = String::new;
-        assert_eq!(Failure::Usage(text()).exit_code(), 2);
-        assert_eq!(Failure::Connect(text()).exit_code(), 3);
-        assert_eq!(Failure::Server(text()).exit_code(), 5);
-        assert_eq!(Failure::Audit(text()).exit_code(), 6);
+        assert_eq!(LoadError::Usage(text()).exit_code(), 2);
+        assert_eq!(LoadError::Connect(text()).exit_code(), 3);
+        assert_eq!(LoadError::Server(text()).exit_code(), 5);
+        assert_eq!(LoadError::Audit(text()).exit_code(), 6);
     }
 
     #[test]
-    fn a_reader_that_left_is_no_error() {
+    fn a_closed_stdout_is_not_an_error() {
         let broken = std::io::Error::from(std::io::ErrorKind::BrokenPipe);
-        assert_eq!(Failure::from(broken).exit_code(), 0);
+        assert_eq!(LoadError::from(broken).exit_code(), 0);
         let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
-        assert_eq!(Failure::from(full).exit_code(), 5);
+        assert_eq!(LoadError::from(full).exit_code(), 5);
     }
 }

@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::difference::{Difference, Differences};
-use super::flow::{Flow, FlowItem, parse};
-use super::part::{Part, State};
-use crate::identity::RunId;
-use crate::ledger::{Entry, Grab, Ledger, Word};
-use crate::sale::Counters;
+use super::flow::{FlowLine, FlowLineItem, parse};
+use super::part::{OrderPart, PartState};
+use crate::ids::RunId;
+use crate::ledger::{GrabResult, Ledger, LedgerEntry, RequestResult};
+use crate::sale::PromotionCounters;
 use crate::workload::Workload;
 
 /// The client's record of a run.
 #[derive(Debug, Clone, Copy)]
-pub struct Client<'a> {
+pub struct ClientView<'a> {
     /// The run's id.
     pub run: &'a RunId,
     /// Determines the items of each order.
@@ -26,9 +26,9 @@ pub struct Client<'a> {
 
 /// An order that spans several shards.
 #[derive(Debug, Default)]
-struct Cart {
+struct MultiShardOrder {
     /// The order's state on each of its shards.
-    parts: BTreeMap<u16, Part>,
+    parts: BTreeMap<u16, OrderPart>,
     /// Units that its parts reserve (tentatively or not), by promotion.
     units: BTreeMap<u32, i64>,
     /// Whether the shard of its first item has sealed (committed) it.
@@ -37,24 +37,24 @@ struct Cart {
 
 /// The state computed from the flows replayed so far.
 #[derive(Debug)]
-pub struct Fold<'a> {
-    client: Client<'a>,
-    promotions: Vec<Option<Counters>>,
+pub struct FlowReplay<'a> {
+    client: ClientView<'a>,
+    promotions: Vec<Option<PromotionCounters>>,
     /// Single-shard orders, indexed by order number.
-    orders: Vec<Part>,
+    orders: Vec<OrderPart>,
     /// Multi-shard orders, by order number.
-    carts: HashMap<u64, Cart>,
+    carts: HashMap<u64, MultiShardOrder>,
     differences: Differences,
     flows: u64,
 }
 
-impl<'a> Fold<'a> {
+impl<'a> FlowReplay<'a> {
     /// Creates an empty replay.
-    pub fn new(client: Client<'a>) -> Self {
+    pub fn new(client: ClientView<'a>) -> Self {
         Self {
             client,
             promotions: vec![None; client.workload.promotions as usize],
-            orders: vec![Part::default(); client.ledger.end() as usize],
+            orders: vec![OrderPart::default(); client.ledger.end() as usize],
             carts: HashMap::new(),
             differences: Differences::default(),
             flows: 0,
@@ -90,7 +90,7 @@ impl<'a> Fold<'a> {
         Ok(())
     }
 
-    fn on_created(&mut self, flow: &Flow<'_>) {
+    fn on_created(&mut self, flow: &FlowLine<'_>) {
         let Some(number) = flow
             .promotion_id
             .and_then(|id| self.client.run.parse_promotion(id))
@@ -98,16 +98,16 @@ impl<'a> Fold<'a> {
             return;
         };
         let quantity = flow.quantity.unwrap_or_default();
-        if let Some(place) = self.promotions.get_mut(number as usize) {
-            *place = Some(Counters {
+        if let Some(slot) = self.promotions.get_mut(number as usize) {
+            *slot = Some(PromotionCounters {
                 original: quantity,
                 remaining: quantity,
-                ..Counters::default()
+                ..PromotionCounters::default()
             });
         }
     }
 
-    fn on_changed(&mut self, flow: &Flow<'_>) {
+    fn on_changed(&mut self, flow: &FlowLine<'_>) {
         let units = flow.add_quantity.unwrap_or_default();
         if let Some(id) = flow.promotion_id {
             self.change(id, flow, |counters| {
@@ -119,7 +119,11 @@ impl<'a> Fold<'a> {
 
     /// Applies a flow about an order of this run. A flow about an order that was never sent is
     /// recorded as a difference.
-    fn on_order(&mut self, flow: &Flow<'_>, fold: fn(&mut Self, &Flow<'_>, u64, Entry)) {
+    fn on_order(
+        &mut self,
+        flow: &FlowLine<'_>,
+        apply: fn(&mut Self, &FlowLine<'_>, u64, LedgerEntry),
+    ) {
         let number = flow.order_id.and_then(|id| self.client.run.parse_order(id));
         let Some(number) = number else {
             return;
@@ -128,13 +132,14 @@ impl<'a> Fold<'a> {
         if number >= self.orders.len() as u64 || is_unsent(entry) {
             let order = self.client.run.order(number);
             let cursor = flow.cursor.to_owned();
-            self.differences.push(Difference::Unasked { order, cursor });
+            self.differences
+                .push(Difference::NeverSent { order, cursor });
             return;
         }
-        fold(self, flow, number, entry);
+        apply(self, flow, number, entry);
     }
 
-    fn on_granted(&mut self, flow: &Flow<'_>, number: u64, _: Entry) {
+    fn on_granted(&mut self, flow: &FlowLine<'_>, number: u64, _: LedgerEntry) {
         let cart = flow.cart.is_some();
         if cart {
             let cart = self.carts.entry(number).or_default();
@@ -146,7 +151,11 @@ impl<'a> Fold<'a> {
         } else {
             self.check_content(flow, number, &flow.items);
         }
-        let to = if cart { State::Tentative } else { State::Held };
+        let to = if cart {
+            PartState::Tentative
+        } else {
+            PartState::Held
+        };
         self.step(flow, number, "granted", to);
         self.change_all(flow, |counters, units| {
             counters.remaining -= units;
@@ -155,7 +164,7 @@ impl<'a> Fold<'a> {
         });
     }
 
-    fn on_sealed(&mut self, flow: &Flow<'_>, number: u64, _: Entry) {
+    fn on_sealed(&mut self, flow: &FlowLine<'_>, number: u64, _: LedgerEntry) {
         if !flow.order_items.is_empty() {
             self.check_content(flow, number, &flow.order_items);
             let cart = self.carts.entry(number).or_default();
@@ -164,39 +173,39 @@ impl<'a> Fold<'a> {
                 return;
             }
         }
-        self.step(flow, number, "sealed", State::Held);
+        self.step(flow, number, "sealed", PartState::Held);
     }
 
-    fn on_confirmed(&mut self, flow: &Flow<'_>, number: u64, entry: Entry) {
-        if entry.confirm() == Word::Unasked {
+    fn on_confirmed(&mut self, flow: &FlowLine<'_>, number: u64, entry: LedgerEntry) {
+        if entry.confirm() == RequestResult::Unsent {
             let (order, cursor) = (self.client.run.order(number), flow.cursor.to_owned());
-            let difference = Difference::ConfirmedUnasked { order, cursor };
+            let difference = Difference::UnrequestedConfirm { order, cursor };
             self.differences.push(difference);
         }
-        self.step(flow, number, "confirmed", State::Confirmed);
+        self.step(flow, number, "confirmed", PartState::Confirmed);
         self.change_all(flow, |counters, units| {
             counters.confirmed += units;
             counters.held -= units;
         });
     }
 
-    fn on_returned(&mut self, flow: &Flow<'_>, number: u64, entry: Entry) {
+    fn on_returned(&mut self, flow: &FlowLine<'_>, number: u64, entry: LedgerEntry) {
         let reason = flow.reason.unwrap_or_default();
-        let unasked = reason != "expired" && entry.cancel() == Word::Unasked;
+        let unrequested = reason != "expired" && entry.cancel() == RequestResult::Unsent;
         // The server may release a tentative reservation without a cancel request.
-        if unasked && flow.from != Some("tentative") {
-            self.differences.push(Difference::ReturnedUnasked {
+        if unrequested && flow.from != Some("tentative") {
+            self.differences.push(Difference::UnrequestedReturn {
                 order: self.client.run.order(number),
                 cursor: flow.cursor.to_owned(),
                 reason: reason.to_owned(),
             });
         }
-        let was_confirmed = self.state(number, flow.shard) == State::Confirmed;
+        let was_confirmed = self.state(number, flow.shard) == PartState::Confirmed;
         if flow.from == Some("unknown") {
-            self.step(flow, number, "cancelled in advance", State::Returned);
+            self.step(flow, number, "cancelled in advance", PartState::Returned);
             return;
         }
-        self.step(flow, number, "returned", State::Returned);
+        self.step(flow, number, "returned", PartState::Returned);
         self.change_all(flow, |counters, units| {
             counters.remaining += units;
             counters.returned += units;
@@ -208,7 +217,7 @@ impl<'a> Fold<'a> {
         });
     }
 
-    fn on_undone(&mut self, flow: &Flow<'_>, number: u64, _: Entry) {
+    fn on_undone(&mut self, flow: &FlowLine<'_>, number: u64, _: LedgerEntry) {
         // An attempt that was aborted before it reached the shard reserved nothing.
         if flow.items.is_empty() {
             return;
@@ -220,7 +229,7 @@ impl<'a> Fold<'a> {
                 }
             }
         }
-        self.step(flow, number, "undone", State::Nothing);
+        self.step(flow, number, "undone", PartState::Nothing);
         self.change_all(flow, |counters, units| {
             counters.remaining += units;
             counters.granted -= units;
@@ -229,7 +238,7 @@ impl<'a> Fold<'a> {
     }
 
     /// Changes the order's state on the flow's shard, or records an invalid transition.
-    fn step(&mut self, flow: &Flow<'_>, number: u64, verb: &'static str, to: State) {
+    fn step(&mut self, flow: &FlowLine<'_>, number: u64, verb: &'static str, to: PartState) {
         let part = match self.carts.get_mut(&number) {
             Some(cart) => cart.parts.entry(flow.shard).or_default(),
             None => &mut self.orders[number as usize],
@@ -242,7 +251,7 @@ impl<'a> Fold<'a> {
             self.granted_twice(flow, number);
             return;
         }
-        self.differences.push(Difference::OutOfTurn {
+        self.differences.push(Difference::InvalidTransition {
             order: self.client.run.order(number),
             verb,
             state: before.as_str(),
@@ -250,33 +259,38 @@ impl<'a> Fold<'a> {
         });
     }
 
-    fn granted_twice(&mut self, flow: &Flow<'_>, number: u64) {
+    fn granted_twice(&mut self, flow: &FlowLine<'_>, number: u64) {
         let (order, cursor) = (self.client.run.order(number), flow.cursor.to_owned());
         self.differences
             .push(Difference::GrantedTwice { order, cursor });
     }
 
-    fn state(&self, number: u64, shard: u16) -> State {
+    fn state(&self, number: u64, shard: u16) -> PartState {
         match self.carts.get(&number) {
             Some(cart) => cart.parts.get(&shard).copied().unwrap_or_default().state(),
             None => self.orders[number as usize].state(),
         }
     }
 
-    fn change_all(&mut self, flow: &Flow<'_>, change: impl Fn(&mut Counters, i64)) {
+    fn change_all(&mut self, flow: &FlowLine<'_>, change: impl Fn(&mut PromotionCounters, i64)) {
         for item in &flow.items {
             self.change(item.promotion_id, flow, |c| change(c, item.quantity));
         }
     }
 
     /// Changes a promotion's counters. A negative `remaining` is recorded as an oversell.
-    fn change(&mut self, id: &str, flow: &Flow<'_>, change: impl FnOnce(&mut Counters)) {
+    fn change(
+        &mut self,
+        id: &str,
+        flow: &FlowLine<'_>,
+        change: impl FnOnce(&mut PromotionCounters),
+    ) {
         let number = self.client.run.parse_promotion(id);
         let found = number.and_then(|number| self.promotions.get_mut(number as usize)?.as_mut());
         let (promotion, cursor) = (id.to_owned(), flow.cursor.to_owned());
         let Some(counters) = found else {
             self.differences
-                .push(Difference::NoPromotion { promotion, cursor });
+                .push(Difference::UnknownPromotion { promotion, cursor });
             return;
         };
         change(counters);
@@ -290,30 +304,30 @@ impl<'a> Fold<'a> {
         }
     }
 
-    fn check_content(&mut self, flow: &Flow<'_>, number: u64, granted: &[FlowItem<'_>]) {
-        let asked = self.client.workload.items(number);
-        let same = asked.len() == granted.len()
-            && asked.iter().all(|asked| {
+    fn check_content(&mut self, flow: &FlowLine<'_>, number: u64, granted: &[FlowLineItem<'_>]) {
+        let requested = self.client.workload.items(number);
+        let same = requested.len() == granted.len()
+            && requested.iter().all(|requested| {
                 granted.iter().any(|granted| {
                     let promotion = self.client.run.parse_promotion(granted.promotion_id);
-                    promotion == Some(asked.promotion)
-                        && granted.quantity == i64::from(asked.quantity)
+                    promotion == Some(requested.promotion)
+                        && granted.quantity == i64::from(requested.quantity)
                 })
             });
         if same {
             return;
         }
-        let asked = asked.iter().map(|item| {
+        let requested = requested.iter().map(|item| {
             let promotion = self.client.run.promotion(item.promotion);
             format!("{promotion}:{}", item.quantity)
         });
-        let asked = asked.collect::<Vec<_>>().join(" ");
+        let requested = requested.collect::<Vec<_>>().join(" ");
         let granted = granted
             .iter()
             .map(|item| format!("{}:{}", item.promotion_id, item.quantity));
-        self.differences.push(Difference::OtherContent {
+        self.differences.push(Difference::WrongItems {
             order: self.client.run.order(number),
-            asked,
+            requested,
             granted: granted.collect::<Vec<_>>().join(" "),
             cursor: flow.cursor.to_owned(),
         });
@@ -321,23 +335,25 @@ impl<'a> Fold<'a> {
 
     /// Compares the replayed state with the client's ledger and with the counters that the server
     /// reports. `reported` is indexed by promotion number.
-    pub fn judge(&self, told: &[Counters]) -> Differences {
+    pub fn check(&self, reported: &[PromotionCounters]) -> Differences {
         let mut found = self.differences.clone();
         for (number, entry) in self.client.ledger.orders() {
-            self.judge_order(number, entry, &mut found);
+            self.check_order(number, entry, &mut found);
         }
         for (number, cart) in &self.carts {
-            self.judge_parts(*number, cart, &mut found);
+            self.check_parts(*number, cart, &mut found);
         }
-        for (number, told) in told.iter().enumerate() {
-            let folded = self.promotions[number].unwrap_or_default();
-            for ((counter, told), (_, folded)) in told.named().into_iter().zip(folded.named()) {
-                if told != folded {
-                    found.push(Difference::CounterOff {
+        for (number, reported) in reported.iter().enumerate() {
+            let replayed = self.promotions[number].unwrap_or_default();
+            for ((counter, reported), (_, replayed)) in
+                reported.named().into_iter().zip(replayed.named())
+            {
+                if reported != replayed {
+                    found.push(Difference::CounterMismatch {
                         promotion: self.client.run.promotion(number as u32),
                         counter,
-                        told,
-                        folded,
+                        reported,
+                        replayed,
                     });
                 }
             }
@@ -345,68 +361,68 @@ impl<'a> Fold<'a> {
         found
     }
 
-    fn judge_order(&self, number: u64, entry: Entry, found: &mut Differences) {
+    fn check_order(&self, number: u64, entry: LedgerEntry, found: &mut Differences) {
         let order = || self.client.run.order(number);
-        let part = self.whole(number);
+        let part = self.overall_state(number);
         match (entry.grab(), part.was_granted()) {
-            (Grab::Granted, false) => found.push(Difference::Lost(order())),
-            (Grab::Refused, true) => found.push(Difference::RefusedButGranted(order())),
-            (Grab::Contradicted, _) => found.push(Difference::Contradicted(order())),
+            (GrabResult::Granted, false) => found.push(Difference::Lost(order())),
+            (GrabResult::Refused, true) => found.push(Difference::RefusedButGranted(order())),
+            (GrabResult::Contradicted, _) => found.push(Difference::Contradicted(order())),
             _ => {}
         }
-        if entry.cancel() == Word::Done && part.state() != State::Returned {
+        if entry.cancel() == RequestResult::Done && part.state() != PartState::Returned {
             found.push(Difference::CancelLost(order()));
         }
-        if entry.confirm() == Word::Done && !part.was_confirmed() {
+        if entry.confirm() == RequestResult::Done && !part.was_confirmed() {
             found.push(Difference::ConfirmLost(order()));
         }
     }
 
     /// The overall state of an order. For a sealed multi-shard order, this is the state of its most
     /// advanced part.
-    fn whole(&self, number: u64) -> Part {
+    fn overall_state(&self, number: u64) -> OrderPart {
         match self.carts.get(&number) {
             None => self.orders[number as usize],
             Some(cart) if cart.sealed => {
                 let furthest = cart.parts.values().max_by_key(|part| part.state());
                 furthest.copied().unwrap_or_default()
             }
-            Some(_) => Part::default(),
+            Some(_) => OrderPart::default(),
         }
     }
 
     /// Checks that all parts of an order have the same state and together cover all its items.
-    fn judge_parts(&self, number: u64, cart: &Cart, found: &mut Differences) {
+    fn check_parts(&self, number: u64, cart: &MultiShardOrder, found: &mut Differences) {
         let mut states = cart.parts.values().map(|part| part.state());
         let same = if cart.sealed {
-            let asked = self.client.workload.items(number);
-            let whole = asked.iter().all(|item| {
+            let requested = self.client.workload.items(number);
+            let complete = requested.iter().all(|item| {
                 cart.units.get(&item.promotion).copied() == Some(i64::from(item.quantity))
             });
             let first = states.next().unwrap_or_default();
-            whole && first != State::Tentative && states.all(|state| state == first)
+            complete && first != PartState::Tentative && states.all(|state| state == first)
         } else {
-            states.all(|state| matches!(state, State::Nothing | State::Returned))
+            states.all(|state| matches!(state, PartState::Nothing | PartState::Returned))
         };
         if same {
             return;
         }
-        let told = cart
+        let reported = cart
             .parts
             .iter()
             .map(|(shard, part)| format!("shard {shard} {}", part.state().as_str()));
-        found.push(Difference::PartsDisagree {
+        found.push(Difference::ShardsDisagree {
             order: self.client.run.order(number),
-            told: told.collect::<Vec<_>>().join(", "),
+            reported: reported.collect::<Vec<_>>().join(", "),
         });
     }
 }
 
 /// Whether the client sent neither a grab nor a cancel for the order.
-fn is_unsent(entry: Entry) -> bool {
-    entry.grab() == Grab::Unsent && entry.cancel() == Word::Unasked
+fn is_unsent(entry: LedgerEntry) -> bool {
+    entry.grab() == GrabResult::Unsent && entry.cancel() == RequestResult::Unsent
 }
 
 #[cfg(test)]
-#[path = "fold_tests.rs"]
+#[path = "replay_tests.rs"]
 mod tests;

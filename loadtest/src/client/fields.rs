@@ -4,17 +4,17 @@
 
 use memchr::memmem::Finder;
 
-use super::Code;
+use super::ResponseCode;
 
 /// Searchers for the field names. They are built once, because building costs more than a search.
 #[derive(Debug)]
-pub(super) struct Members {
+pub(super) struct FieldFinder {
     code: Finder<'static>,
     replayed: Finder<'static>,
     pub(super) status: Finder<'static>,
 }
 
-impl Default for Members {
+impl Default for FieldFinder {
     fn default() -> Self {
         Self {
             code: Finder::new(b"\"code\":\""),
@@ -24,29 +24,29 @@ impl Default for Members {
     }
 }
 
-impl Members {
+impl FieldFinder {
     /// The `code` field of an error response.
-    pub(super) fn code(&self, problem: &[u8]) -> Code {
+    pub(super) fn code(&self, problem: &[u8]) -> ResponseCode {
         let Some(at) = self.code.find(problem) else {
-            return Code::OTHER;
+            return ResponseCode::OTHER;
         };
         let rest = &problem[at + self.code.needle().len()..];
         let end = memchr::memchr(b'"', rest).unwrap_or(rest.len());
-        Code::of(&rest[..end])
+        ResponseCode::of(&rest[..end])
     }
 
     /// Tells a new grant from a replayed one.
-    pub(super) fn grant(&self, granted: &[u8]) -> Code {
+    pub(super) fn grant(&self, granted: &[u8]) -> ResponseCode {
         if self.replayed.find(granted).is_some() {
-            Code::REPLAYED
+            ResponseCode::REPLAYED
         } else {
-            Code::GRANTED
+            ResponseCode::GRANTED
         }
     }
 }
 
 /// Whether `text` starts with `before`, followed by the order id and a quote.
-pub(super) fn names(text: &[u8], before: &[u8], order: &[u8]) -> bool {
+pub(super) fn starts_with_order(text: &[u8], before: &[u8], order: &[u8]) -> bool {
     let rest = text.strip_prefix(before);
     let rest = rest.and_then(|rest| rest.strip_prefix(order));
     rest.is_some_and(|rest| rest.first() == Some(&b'"'))

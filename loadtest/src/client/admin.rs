@@ -14,14 +14,14 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 
-use super::Address;
-use crate::failure::Failure;
+use super::TargetAddress;
+use crate::error::LoadError;
 
 /// Connect timeout. A node on the same network accepts within milliseconds, or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Response timeout. It is longer than the node's own request timeout.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Idle timeout of pooled connections. It is shorter than the node's, so that no request is sent on
 /// a connection that the node is closing.
@@ -29,15 +29,15 @@ const IDLE_MAX: Duration = Duration::from_secs(3);
 
 /// An HTTP client for one node.
 #[derive(Debug, Clone)]
-pub struct Plain {
+pub struct AdminClient {
     http: legacy::Client<HttpConnector, Full<Bytes>>,
-    address: Address,
+    address: TargetAddress,
     authorization: Option<HeaderValue>,
 }
 
-impl Plain {
+impl AdminClient {
     /// Creates a client for the node at `address`. It connects on the first request.
-    pub fn new(address: Address) -> Self {
+    pub fn new(address: TargetAddress) -> Self {
         let mut connector = HttpConnector::new();
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         connector.set_nodelay(true);
@@ -59,7 +59,7 @@ impl Plain {
     }
 
     /// The node's address.
-    pub fn address(&self) -> &Address {
+    pub fn address(&self) -> &TargetAddress {
         &self.address
     }
 
@@ -67,7 +67,7 @@ impl Plain {
     ///
     /// # Errors
     /// The connection failed, the request timed out, or the status is not 2xx.
-    pub async fn get(&self, path: &str) -> Result<Bytes, Failure> {
+    pub async fn get(&self, path: &str) -> Result<Bytes, LoadError> {
         self.send(Method::GET, path, None).await
     }
 
@@ -75,11 +75,11 @@ impl Plain {
     ///
     /// # Errors
     /// As [`Self::get`], or the body is not JSON.
-    pub async fn get_json(&self, path: &str) -> Result<Value, Failure> {
+    pub async fn get_json(&self, path: &str) -> Result<Value, LoadError> {
         let body = self.get(path).await?;
         serde_json::from_slice(&body).map_err(|error| {
             let address = &self.address;
-            Failure::Server(format!(
+            LoadError::Server(format!(
                 "{address} returned invalid JSON for {path}: {error}"
             ))
         })
@@ -89,7 +89,7 @@ impl Plain {
     ///
     /// # Errors
     /// As [`Self::get`].
-    pub async fn post(&self, path: &str, body: &Value) -> Result<Bytes, Failure> {
+    pub async fn post(&self, path: &str, body: &Value) -> Result<Bytes, LoadError> {
         self.send(Method::POST, path, Some(body)).await
     }
 
@@ -97,7 +97,7 @@ impl Plain {
     ///
     /// # Errors
     /// As [`Self::get`].
-    pub async fn put(&self, path: &str, body: &Value) -> Result<Bytes, Failure> {
+    pub async fn put(&self, path: &str, body: &Value) -> Result<Bytes, LoadError> {
         self.send(Method::PUT, path, Some(body)).await
     }
 
@@ -105,7 +105,7 @@ impl Plain {
     ///
     /// # Errors
     /// As [`Self::get`].
-    pub async fn delete(&self, path: &str) -> Result<Bytes, Failure> {
+    pub async fn delete(&self, path: &str) -> Result<Bytes, LoadError> {
         self.send(Method::DELETE, path, None).await
     }
 
@@ -114,7 +114,7 @@ impl Plain {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<Bytes, LoadError> {
         let body = body.map(Value::to_string).unwrap_or_default();
         let mut request = Request::builder()
             .method(method)
@@ -124,50 +124,54 @@ impl Plain {
         }
         let request = request
             .body(Full::new(Bytes::from(body)))
-            .map_err(|error| Failure::Usage(format!("cannot build the request for {path}: {error}")))?;
+            .map_err(|error| {
+                LoadError::Usage(format!("cannot build the request for {path}: {error}"))
+            })?;
         let address = &self.address;
         let exchange = async {
-            let asked = self.http.request(request).await;
-            let response = asked.map_err(|error| self.unsent(path, &error))?;
+            let sent = self.http.request(request).await;
+            let response = sent.map_err(|error| self.request_error(path, &error))?;
             let status = response.status();
             let body = response.into_body().collect().await.map_err(|error| {
-                Failure::Server(format!("cannot read the response of {address} to {path}: {error}"))
+                LoadError::Server(format!(
+                    "cannot read the response of {address} to {path}: {error}"
+                ))
             })?;
-            Ok::<_, Failure>((status, body.to_bytes()))
+            Ok::<_, LoadError>((status, body.to_bytes()))
         };
-        let answered = tokio::time::timeout(ANSWER_TIMEOUT, exchange).await;
-        let (status, body) = answered.map_err(|_| {
-            let seconds = ANSWER_TIMEOUT.as_secs();
-            Failure::Server(format!(
+        let completed = tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await;
+        let (status, body) = completed.map_err(|_| {
+            let seconds = RESPONSE_TIMEOUT.as_secs();
+            LoadError::Server(format!(
                 "{address} did not respond to {path} within {seconds} s"
             ))
         })??;
         if status.is_success() {
             Ok(body)
         } else {
-            let told = String::from_utf8_lossy(&body);
-            Err(Failure::Server(format!(
-                "{address} responded to {path} with status {}: {told}",
+            let text = String::from_utf8_lossy(&body);
+            Err(LoadError::Server(format!(
+                "{address} responded to {path} with status {}: {text}",
                 status.as_u16()
             )))
         }
     }
 
-    fn unsent(&self, path: &str, error: &legacy::Error) -> Failure {
+    fn request_error(&self, path: &str, error: &legacy::Error) -> LoadError {
         let address = &self.address;
-        let cause = innermost(error);
+        let cause = root_cause(error);
         if error.is_connect() {
-            Failure::Connect(format!(
+            LoadError::Connect(format!(
                 "cannot connect to {address}: {cause}; is a node running there? Use --target to choose another address"
             ))
         } else {
-            Failure::Server(format!("{address} did not respond to {path}: {cause}"))
+            LoadError::Server(format!("{address} did not respond to {path}: {cause}"))
         }
     }
 }
 
 /// The root cause of an error. hyper's own messages only name the phase that failed.
-fn innermost(error: &dyn std::error::Error) -> String {
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(deeper) = cause.source() {
         cause = deeper;
