@@ -74,7 +74,7 @@ impl Handler for PeerHandler {
             tracing::warn!(
                 from = node_number(from.from),
                 kind,
-                "a message of an unknown kind"
+                "received a message of an unknown kind; closing the connection"
             );
             return to.close();
         };
@@ -87,7 +87,7 @@ impl Handler for PeerHandler {
             tracing::warn!(
                 from = node_number(from.from),
                 ?kind,
-                "a message that its sender may not send"
+                "received a message that its sender may not send; closing the connection"
             );
             return to.close();
         }
@@ -136,7 +136,7 @@ fn reply<T: Serialize>(answer: &Result<T, String>) -> Bytes {
 }
 
 fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, String> {
-    codec::decode(payload).map_err(|error| format!("the question cannot be read: {error}"))
+    codec::decode(payload).map_err(|error| format!("cannot decode the request: {error}"))
 }
 
 fn error_text(error: impl std::fmt::Display) -> String {
@@ -173,13 +173,18 @@ async fn vote(
         .ok_or("the group does not run here")?;
     // A leader that hands over waits for no promise.
     if !what.leadership_transfer && node.groups().lease_may_be_active(GroupId(group)) {
-        return Err("the group has just begun here, and a leader may count on this node".into());
+        return Err(
+            "the group has just started here, and a leader may still hold a lease from this node"
+                .into(),
+        );
     }
     let had_longer_log = node
         .groups()
         .had_longer_log(GroupId(group), what.last_log_id);
     if had_longer_log.map_err(error_text)? {
-        return Err("the group has gone on since this node was a part of it".to_owned());
+        return Err(
+            "the candidate's log is older than this node's was when it left the group".to_owned(),
+        );
     }
     node.groups().check_vote(GroupId(group), &what)?;
     let voted = if pre {
@@ -290,7 +295,7 @@ async fn install(
     };
     let received = received
         .filter(complete)
-        .ok_or("the snapshot was not received whole")?;
+        .ok_or("the snapshot was not received completely")?;
     let last = what.meta.last_log_id;
     let raft = node
         .groups()

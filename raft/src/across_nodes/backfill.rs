@@ -87,7 +87,11 @@ pub async fn run_backfill(node: Node) {
             }
             if let Err(error) = node.fill_gaps(group, &log).await {
                 let group = name(group);
-                tracing::debug!(group, error, "older flows are asked for again later");
+                tracing::debug!(
+                    group,
+                    error,
+                    "backfill of older flows failed; it will be retried"
+                );
             }
             let gaps = gaps_of(node.store(), &log);
             missing.insert(group, (gaps, Instant::now()));

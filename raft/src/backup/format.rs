@@ -108,14 +108,16 @@ pub enum BackupError {
     #[error("it is not a backup")]
     NotABackup,
     /// A newer binary wrote it.
-    #[error("it has version {found}, this program reads versions up to {VERSION}: use a newer one")]
+    #[error(
+        "it has format version {found}, but this binary reads only versions up to {VERSION}: use a newer one"
+    )]
     Newer {
         /// The file's version.
         found: u32,
     },
     /// Its cluster had been upgraded further than this program.
     #[error(
-        "its cluster spoke protocol {active}, this program speaks {} at most: use a newer one",
+        "its cluster used protocol {active}, but this binary supports only protocols up to {}: use a newer one",
         protocol::NEWEST
     )]
     LaterProtocol {
@@ -123,7 +125,7 @@ pub enum BackupError {
         active: u16,
     },
     /// It ends before its end.
-    #[error("it is cut short after {bytes} bytes")]
+    #[error("it is truncated after {bytes} bytes")]
     CutShort {
         /// Bytes that could be read.
         bytes: u64,
@@ -208,7 +210,9 @@ impl<W: Write> Writer<W> {
     fn frame(&mut self, kind: FrameKind, payload: &[u8]) -> io::Result<()> {
         let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
         if payload.len() > PAYLOAD_BYTES_MAX {
-            return Err(io::Error::other(format!("a frame of {length} bytes")));
+            return Err(io::Error::other(format!(
+                "a frame of {length} bytes is too large"
+            )));
         }
         self.put(&[kind as u8])?;
         self.put(&length.to_le_bytes())?;
@@ -298,7 +302,7 @@ impl<R: Read> Reader<R> {
         let named = || reader.header.cuts.iter().map(|cut| cut.group_id());
         let names_all = |sharing| named().eq(groups_of(sharing));
         if !reader.header.sharing().is_some_and(names_all) {
-            return Err(damaged("its header does not name every group"));
+            return Err(damaged("its header does not list every group"));
         }
         Ok(reader)
     }
@@ -324,10 +328,10 @@ impl<R: Read> Reader<R> {
         }
         let (kind, payload) = self.frame()?;
         if kind != FrameKind::End || payload != self.all_bytes.to_le_bytes() {
-            return Err(damaged("its end is not where it should be"));
+            return Err(damaged("its end frame is missing or wrong"));
         }
         if self.input.read(&mut [0])? != 0 {
-            return Err(damaged("it goes on after its end"));
+            return Err(damaged("it has extra data after its end"));
         }
         Ok(None)
     }
@@ -359,7 +363,7 @@ impl<R: Read> Reader<R> {
                 Ok(())
             }
             kind => Err(damaged(format!(
-                "a frame of the kind {kind:?} before byte {} is out of place",
+                "unexpected {kind:?} frame before byte {}",
                 self.position
             ))),
         }
@@ -376,7 +380,7 @@ impl<R: Read> Reader<R> {
             4 => FrameKind::End,
             other => {
                 return Err(damaged(format!(
-                    "there is no frame of the kind {other}, as before byte {}",
+                    "unknown frame kind {other} before byte {}",
                     self.position
                 )));
             }
@@ -396,7 +400,7 @@ impl<R: Read> Reader<R> {
         self.fill(&mut found)?;
         if u32::from_le_bytes(found) != expected {
             return Err(damaged(format!(
-                "what is before byte {} does not match its checksum",
+                "the data before byte {} does not match its checksum",
                 self.position
             )));
         }

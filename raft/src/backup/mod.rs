@@ -54,7 +54,7 @@ impl Contents {
     /// How many logs the shards share: several in an old backup.
     fn logs(&self) -> u16 {
         let sharing = self.header.sharing();
-        sharing.expect("a whole backup names all groups").logs()
+        sharing.expect("a verified backup lists all groups").logs()
     }
 
     /// Where the first log goes on behind all that the shards have shared.
@@ -169,16 +169,17 @@ pub fn inspect(path: &Path) -> Result<Contents, BackupError> {
             let replica = Replica::load(&mut reader, random_u64())
                 .map_err(|error| undecodable(&group, &error))?;
             let sharing = reader.header().sharing();
-            let sharing = sharing.ok_or_else(|| undecodable(&group, &"it shares no log"))?;
+            let sharing =
+                sharing.ok_or_else(|| undecodable(&group, &"the number of logs is invalid"))?;
             if replica.shards.len() != sharing.shards_per_log() {
-                return Err(undecodable(&group, &"it is not that of its shards"));
+                return Err(undecodable(&group, &"it has the wrong number of shards"));
             }
             for (number, shard) in sharing.shards_of(cut.group).zip(&replica.shards) {
                 groups.push((number.0, contents(number.to_string(), Some(shard))));
             }
         }
         if reader.skip_group()? != bytes {
-            return Err(undecodable(&group, &"something follows its state"));
+            return Err(undecodable(&group, &"extra data follows the state"));
         }
     }
     groups.sort_by_key(|(number, _)| *number);

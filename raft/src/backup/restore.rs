@@ -63,12 +63,12 @@ pub enum RestoreError {
     Dc(#[from] DcError),
     /// A witness cannot lead.
     #[error(
-        "a node of data centre {WITNESS_DC:?} only votes: restore in another, and add witnesses afterwards"
+        "cannot restore into data centre {WITNESS_DC:?}, whose nodes only vote: restore into another data centre, and add witnesses afterwards"
     )]
     Witness,
     /// There is something already.
     #[error(
-        "{} is not empty, it holds {found}: a backup is restored into an absent or empty directory (`restoring` is what a restore that was killed has left: delete it)", .dir.display()
+        "{} is not empty, it contains {found}: restore into an absent or empty directory (a `restoring` subdirectory is left over from a killed restore: delete it)", .dir.display()
     )]
     NotEmpty {
         /// The data directory.

@@ -60,7 +60,7 @@ fn newest_up_to(snapshots: &SnapshotDir, index: u64) -> io::Result<Option<Snapsh
         let opened = snapshots.open(known.index);
         match opened.and_then(|reader| reader.verify().map(|()| reader)) {
             Ok(reader) => return Ok(Some(reader)),
-            Err(error) => tracing::warn!(%error, "a snapshot is passed over"),
+            Err(error) => tracing::warn!(%error, "cannot read a snapshot; the backup skips it"),
         }
     }
     Ok(None)
@@ -83,6 +83,6 @@ fn log_id_at(log: &GroupLog, index: u64, snapshot: Option<&SnapshotReader>) -> i
 }
 
 fn missing(index: u64) -> io::Error {
-    let message = format!("log entry {index} is not on this node: try again, or ask another node");
+    let message = format!("log entry {index} is not on this node: try again, or use another node");
     io::Error::new(io::ErrorKind::UnexpectedEof, message)
 }

@@ -69,7 +69,7 @@ impl StagingDir {
     /// Moves everything up, the identity last.
     pub(super) fn finish(mut self) -> Result<(), RestoreError> {
         let dir = self.dir.clone();
-        give_to_owner(&dir).map_err(system("give all files to the owner of", &dir))?;
+        give_to_owner(&dir).map_err(system("set the owner of all files to that of", &dir))?;
         self.move_up().map_err(system("finish", &dir))?;
         self.finished = true;
         Ok(())
@@ -134,7 +134,7 @@ impl Drop for StagingDir {
             return;
         }
         if let Err(error) = self.remove() {
-            tracing::warn!(dir = %self.dir.display(), %error, "what a failed restore made could not be removed");
+            tracing::warn!(dir = %self.dir.display(), %error, "cannot remove the files of a failed restore");
         }
     }
 }
@@ -144,10 +144,10 @@ pub(super) fn check_empty(dir: &Path) -> Result<(), RestoreError> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(system("look into", dir)(error)),
+        Err(error) => return Err(system("list", dir)(error)),
     };
     for entry in entries {
-        let found = entry.map_err(system("look into", dir))?.file_name();
+        let found = entry.map_err(system("list", dir))?.file_name();
         if found != LOST_AND_FOUND {
             return Err(RestoreError::NotEmpty {
                 dir: dir.to_owned(),

@@ -33,14 +33,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 #[derive(Debug, thiserror::Error)]
 pub enum TakeError {
     /// Another one is being taken here.
-    #[error("a backup is being taken from this node already: wait for its end")]
+    #[error("a backup is already being taken from this node: wait until it has finished")]
     Busy,
     /// There is no cluster yet.
     #[error("the cluster's first revision is not written yet: try again in a moment")]
     NotFounded,
     /// Groups have no replica here.
     #[error(
-        "this node holds no replica of {}, and a backup is taken from one node: ask one that holds every group{}",
+        "this node holds no replica of {}: take the backup from a node that holds every group{}",
         .missing.join(", "), suggest_nodes(.others)
     )]
     NotHeld {
@@ -50,10 +50,12 @@ pub enum TakeError {
         others: Vec<u64>,
     },
     /// Nobody knows what was committed last.
-    #[error("{0} has no leader with a quorum just now: try again")]
+    #[error("there is currently no leader with a quorum for {0}: try again")]
     NoLeader(String),
     /// This node is behind.
-    #[error("this node is behind in {0} and does not catch up: ask another node, or try again")]
+    #[error(
+        "this node's replica of {0} is behind and did not catch up in time: use another node, or try again"
+    )]
     Behind(String),
     /// A log or snapshot could not be read.
     #[error("{group}: {source}")]

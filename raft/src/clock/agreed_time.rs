@@ -200,7 +200,7 @@ impl Clocks {
             return;
         }
         if !agree(wall, self.own) {
-            tracing::warn!(by_ms = wall - self.own, "this node's clock was set");
+            tracing::warn!(by_ms = wall - self.own, "this node's wall clock has jumped");
         }
         self.own = wall;
     }
@@ -229,10 +229,10 @@ impl Clocks {
                 tracing::warn!(
                     node,
                     ahead_ms,
-                    "a clock differs from the time that this node decides by: see to the time service of its machine"
+                    "clock skew: a node's clock differs from the agreed time; check the time service on its machine"
                 );
             } else if agree(ahead_ms.saturating_mul(2), 0) && self.to_error.remove(&id) {
-                tracing::info!(node, "a clock differs no more");
+                tracing::info!(node, "clock skew is back within the tolerance");
             }
         }
     }

@@ -106,8 +106,8 @@ impl SteadyTimeUpdater {
             tracing::warn!(
                 hours = ahead_ms / ms(Duration::from_hours(1)),
                 file = %dir.join(FILE).display(),
-                "the clock is ahead of the time that this node knows to have passed: flows and orders are kept for as much longer; \
-                 if the clock is right, as after a long stop, stop the node, delete the file and start it again"
+                "the clock is ahead of this node's retention clock, so flows and orders are kept that much longer; \
+                 if the clock is correct, for example after a long downtime, stop the node, delete the file and start the node again"
             );
         }
         updater
@@ -129,7 +129,7 @@ impl SteadyTimeUpdater {
         let save = move || replace_file(&dir, FILE, &format!("{}\n", now.0));
         let saved = blocking(save).await.flatten();
         if let Err(error) = saved {
-            tracing::debug!(%error, "steady time was not written down");
+            tracing::debug!(%error, "cannot save steady time");
         }
     }
 

@@ -107,7 +107,7 @@ pub enum ClusterRefusal {
     Duplicate(u64),
     /// The node was removed.
     #[error(
-        "node {} was removed, and its data with it: delete its data directory, then start it with --join",
+        "node {} was removed, and its data cannot be reused: delete its data directory, then start it with --join",
         node_number(*.0)
     )]
     Removed(u64),
@@ -122,7 +122,7 @@ pub enum ClusterRefusal {
     NoLeaders(String),
     /// The node is in another data centre.
     #[error(
-        "node {} is in data centre {dc:?}, and a node does not move: add another there, then remove it",
+        "node {} is in data centre {dc:?}, and cannot change its data centre: add a new node in the other one, then remove this node",
         node_number(*.node_id)
     )]
     OtherDc {
@@ -149,21 +149,21 @@ pub enum ClusterRefusal {
     },
     /// No living majority would be left.
     #[error(
-        "removing node {} would leave the cluster without a quorum of living nodes; start the nodes that are down first, or use --force",
+        "removing node {} would leave the cluster without a quorum of reachable nodes; start the nodes that are down first, or use --force",
         node_number(*.0)
     )]
     LosesQuorum(u64),
     /// Nobody can vote in the node's place.
-    #[error("nobody can take the place of node {}", node_number(*.0))]
+    #[error("no other node can take over the vote of node {}", node_number(*.0))]
     Irreplaceable(u64),
     /// It is the only node.
     #[error("node {} is the only one that holds replicas: add another first", node_number(*.0))]
     LastNode(u64),
     /// More than are supported.
-    #[error("the cluster has {NODES_MAX} nodes, which is the most")]
+    #[error("the cluster already has the maximum of {NODES_MAX} nodes")]
     TooManyNodes,
     /// The first node has not written the first revision yet.
-    #[error("the cluster is just being founded: try again in a moment")]
+    #[error("the cluster is still being bootstrapped: try again in a moment")]
     NotFounded,
     /// It was done already, or is not needed.
     #[error("{0}")]
@@ -214,7 +214,7 @@ impl Cluster {
                 let member = next.member(*node_id)?;
                 if member.info == *info {
                     return Err(ClusterRefusal::Nothing(format!(
-                        "node {} is known by these addresses",
+                        "node {} already has these addresses",
                         node_number(*node_id)
                     )));
                 }
@@ -386,7 +386,7 @@ impl Cluster {
                 Duty::Serves => "is not draining",
                 Duty::NoLeading => "is draining already",
                 Duty::Leaving => "is leaving",
-                Duty::Spare => "is a learner, which leads nothing",
+                Duty::Spare => "is a learner, which never leads",
             };
             let number = node_number(node_id);
             return Err(ClusterRefusal::Nothing(format!("node {number} {state}")));

@@ -138,18 +138,22 @@ impl Node {
             Ok(answer) => answer,
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                 return refused(format!(
-                    "the node at {address} turns this one away: {error}. If it was started before a recovery, or for another cluster: stop it, empty its data directory, and start it with --join"
+                    "the node at {address} rejects this node's connection: {error}. If it was started before a recovery, or for another cluster: stop it, empty its data directory, and start it with --join"
                 ));
             }
             Err(error) => {
                 return refused(format!(
-                    "no node answers at {address}: {error}. Start it first, with --join and the peer address of a node of this cluster; if it runs already, on an empty data directory"
+                    "no node answers at {address}: {error}. Start it first, with --join and the peer address of a node of this cluster; if it is already running, restart it on an empty data directory"
                 ));
             }
         };
         let introduction: Introduction = match rpc::decode_response(Ok(introduction)) {
             Ok(introduction) => introduction,
-            Err(error) => return refused(format!("what answers at {address} is no node: {error}")),
+            Err(error) => {
+                return refused(format!(
+                    "the service at {address} is not a qiang node: {error}"
+                ));
+            }
         };
         let node_id = introduction.node_id;
         if node_number(node_id) != number {
@@ -167,14 +171,14 @@ impl Node {
         }
         if introduction.info.dc != dc {
             return refused(format!(
-                "node {number} says that it is in data centre {:?}, not {dc:?}",
+                "node {number} reports that it is in data centre {:?}, not {dc:?}",
                 introduction.info.dc
             ));
         }
         let own = &introduction.info.peer_address;
         if own != address && !self.is_reachable_at(node_id, own).await {
             return refused(format!(
-                "node {number} has others look for it at {own}, where it does not answer: correct its peer.advertise or peer.listen"
+                "node {number} advertises the address {own}, where it does not answer: correct its peer.advertise or peer.listen"
             ));
         }
         let is_known = self.cluster().nodes.contains_key(&node_id);
@@ -457,7 +461,7 @@ impl Node {
                 Err(error) => Err(error),
             };
             if let Err(error) = begun {
-                tracing::error!(%error, "a group of the new cluster does not begin");
+                tracing::error!(%error, "cannot start a group of the new cluster");
                 return;
             }
         }

@@ -42,17 +42,12 @@ impl Node {
                 let handed = if node.can_take_over(to).await {
                     node.transfer_leadership(group, to).await
                 } else {
-                    Err("it is about to stop, or stands still".to_owned())
+                    Err("the target is shutting down or cannot commit".to_owned())
                 };
                 let Err(error) = handed else {
                     break;
                 };
-                tracing::debug!(
-                    group = name(group),
-                    to,
-                    error,
-                    "a leadership was not handed over"
-                );
+                tracing::debug!(group = name(group), to, error, "leadership transfer failed");
             }
             node.end_change(group);
         });
@@ -73,7 +68,7 @@ impl Node {
             .raft(group)
             .ok_or("the group does not run here")?;
         if !raft.is_leader() {
-            return Err("this node does not lead it".to_owned());
+            return Err("this node is not the leader".to_owned());
         }
         if to == self.node_id() {
             return Ok(());
@@ -85,13 +80,13 @@ impl Node {
                 .any(|voter| voter == to)
         });
         if !votes {
-            return Err(format!("node {} does not vote in it", node_number(to)));
+            return Err(format!("node {} is not a voter", node_number(to)));
         }
         let last = raft.with_metrics(|metrics| metrics.last_log_index);
         let until = Instant::now() + CATCH_UP_TIMEOUT;
         while matched(&raft, to) < last {
             if Instant::now() >= until {
-                return Err(format!("node {} does not keep up", node_number(to)));
+                return Err(format!("node {} did not catch up in time", node_number(to)));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -117,7 +112,10 @@ impl Node {
         let until = Instant::now() + DRAIN_TIMEOUT;
         while !self.is_settled(group, raft, to) {
             if Instant::now() >= until {
-                return Err(format!("node {} does not have everything", node_number(to)));
+                return Err(format!(
+                    "node {} did not receive all pending entries in time",
+                    node_number(to)
+                ));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -130,12 +128,15 @@ impl Node {
         let until = Instant::now() + TAKE_OVER_TIMEOUT;
         while raft.is_leader() {
             if Instant::now() >= until {
-                return Err(format!("node {} has not taken over", node_number(to)));
+                return Err(format!(
+                    "node {} did not become leader in time",
+                    node_number(to)
+                ));
             }
             sleep(POLL_INTERVAL).await;
         }
         let to = node_number(to);
-        tracing::info!(group = name(group), to, "handed the leadership over");
+        tracing::info!(group = name(group), to, "transferred leadership");
         Ok(())
     }
 
@@ -169,12 +170,9 @@ impl Node {
             for to in candidates {
                 match self.transfer_leadership(group, to).await {
                     Ok(()) => return,
-                    Err(error) => tracing::warn!(
-                        group = name(group),
-                        to,
-                        error,
-                        "a leadership was not handed over"
-                    ),
+                    Err(error) => {
+                        tracing::warn!(group = name(group), to, error, "leadership transfer failed")
+                    }
                 }
             }
         });

@@ -133,7 +133,11 @@ fn next_step(cluster: &Cluster, group: GroupId, raft: &GroupRaft, own: u64) -> O
 }
 
 pub(super) async fn take_step(group: GroupId, raft: &GroupRaft, step: Step) -> Result<(), String> {
-    tracing::info!(group = name(group), ?step, "changing the members");
+    tracing::info!(
+        group = name(group),
+        ?step,
+        "changing the group's membership"
+    );
     let change = match step {
         Step::AddLearners(nodes) => {
             for (node_id, info) in nodes {

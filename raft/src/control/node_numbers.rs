@@ -29,7 +29,8 @@ impl Node {
         let is_member = timeout(MEMBERSHIP_TIMEOUT, is_member).await.is_ok();
         if !is_member || self.groups().peers.credentials().exclusion().is_some() {
             return Err(
-                "it is no member of its cluster: join by one, or give --node-id".to_owned(),
+                "it is not a member of its cluster: join through a member, or give --node-id"
+                    .to_owned(),
             );
         }
         if self.protocol() >= SINCE_PROTOCOL {

@@ -35,7 +35,7 @@ impl Node {
         let own = self.groups().liveness.report(former);
         let left = remaining_wait(answers.into_iter().flatten().chain([own]))?;
         Some(format!(
-            "node {number} may come back: another takes its place only after {} s without a word from it. If its data is lost, try again in {} s",
+            "node {number} may come back: it can be replaced only after it has been unreachable for {} s. If its data is lost, try again in {} s",
             GONE_AFTER.as_secs(),
             left.as_secs() + 1
         ))

@@ -109,7 +109,10 @@ pub async fn run_reconciler(node: Node) {
         if let Some(fault) = node.groups().store.fault() {
             // It can commit nothing and would lead on by its heartbeats
             // alone: the others are to elect.
-            tracing::error!(fault, "every group stops on this node");
+            tracing::error!(
+                fault,
+                "the store has failed; stopping every group on this node"
+            );
             node.groups().stop_all().await;
             return;
         }
@@ -163,7 +166,7 @@ impl Node {
                         tracing::debug!(
                             group = name(group),
                             error,
-                            "a change of membership is tried again"
+                            "membership change failed; it will be retried"
                         );
                     }
                     node.end_change(group);
@@ -244,7 +247,7 @@ impl Node {
                         tracing::debug!(
                             ?answer,
                             node = node_number(*leaving),
-                            "a node's leaving is noted later"
+                            "cannot record that a node has left; it will be retried"
                         );
                     }
                 }
@@ -268,7 +271,7 @@ impl Node {
             {
                 tracing::warn!(
                     node = node_number(*lost),
-                    "another node votes in the place of one that is silent"
+                    "replaced an unreachable voter with another node"
                 );
             }
         }
@@ -296,7 +299,7 @@ impl Node {
         let response = self
             .propose_meta(&MetaCommand::SetProtocol { protocol })
             .await;
-        tracing::info!(protocol, ?response, "all nodes know a newer protocol");
+        tracing::info!(protocol, ?response, "all nodes support a newer protocol");
     }
 
     /// Who should lead a group instead of this node, of those who are well: the best first.
@@ -342,7 +345,7 @@ impl Node {
         if known.is_some_and(|known| known != info)
             && let MetaResponse::Refused(why) = self.announce_address(info.clone()).await
         {
-            tracing::warn!(why, "the cluster does not take this node's new addresses");
+            tracing::warn!(why, "the cluster rejected this node's new addresses");
         }
     }
 }

@@ -135,7 +135,7 @@ pub enum FlowError {
     /// What follows the cursor is on no node any more: retention has deleted
     /// it, or it went with lost nodes.
     #[error(
-        "the flows after this cursor are on no node any more; all that is left follows the cursor {oldest}"
+        "the flows after this cursor no longer exist on any node; the remaining flows follow the cursor {oldest}"
     )]
     Forgotten {
         /// The cursor that all that is left follows.
@@ -148,7 +148,7 @@ pub enum FlowError {
     #[error("{0}")]
     Storage(String),
     /// What follows the cursor may be left on a node that cannot be asked.
-    #[error("what follows this cursor may be left on node {}, which cannot be asked now", node_number(*.node))]
+    #[error("the flows after this cursor may exist on node {}, which is currently unreachable", node_number(*.node))]
     NodeUnreachable {
         /// The node.
         node: u64,
@@ -157,7 +157,7 @@ pub enum FlowError {
     },
     /// The cursor is of another history, in which it names another flow.
     #[error(
-        "this cursor is of another history of the cluster: since a restore or a forced recovery cursors name other flows, those of history {history}"
+        "this cursor belongs to another history of the cluster: after a restore or a forced recovery, cursors refer to the flows of history {history}"
     )]
     OtherHistory {
         /// The present one.
@@ -400,7 +400,7 @@ impl ExpiryScan {
                 let values = match many.or_else(|_| log.read(self.next, self.next + 1, 1)) {
                     Ok(values) => values,
                     Err(error) => {
-                        tracing::warn!(index = self.next, %error, "a flow cannot be read");
+                        tracing::warn!(index = self.next, %error, "cannot read a log entry; the retention scan skips it");
                         self.next += 1;
                         return end;
                     }

@@ -116,7 +116,7 @@ fn record_deleted(groups: &Groups, log: &GroupLog, end: u64) {
     deleted.scan(log, end, |index| shards.is_void(index));
     // They go all the same: the disk may be full of them.
     if let Err(error) = deleted.save(store) {
-        tracing::warn!(%error, "where each shard's deleted flows end was not written down");
+        tracing::warn!(%error, "cannot write the file `deleted-flows`; after a restart, readers of idle shards may get flows_forgotten");
     }
     *shards.deleted() = deleted;
 }

@@ -64,7 +64,7 @@ impl Groups {
             return Err(if leads && request.last_log_id > last {
                 self.stop_permanently(&name(group), request.vote.leader_id.node_id)
             } else {
-                "nobody but this node votes by the log that is here".to_owned()
+                "this node is the only voter according to its log".to_owned()
             });
         }
         let Some(committed) = log.committed().map_err(error_text)? else {
@@ -107,7 +107,7 @@ impl Groups {
         }
         self.log_divergence(&name, node);
         Err(format!(
-            "what node {} says of group {name} contradicts what is committed here",
+            "node {}'s log of group {name} contradicts the entries committed on this node",
             node_number(node)
         ))
     }
@@ -120,7 +120,7 @@ impl Groups {
             tracing::error!(
                 group,
                 leader = node_number(node),
-                "a leader is not heard whose log contradicts what is committed here: {advice}"
+                "rejecting a leader whose log contradicts the entries committed on this node: {advice}"
             );
         }
     }
@@ -138,8 +138,8 @@ impl Groups {
     /// answer nobody from it.
     fn stop_permanently(&self, group: &str, other: u64) -> String {
         let why = format!(
-            "node {} has more of group {group}, in which nobody but this node votes by the log that is here: \
-             that is an old copy, or has lost its end. Replace this node",
+            "node {} has more entries of group {group}, although this node is the only voter according to its log: \
+             the local log is an old copy, or has lost its newest entries. Replace this node",
             node_number(other)
         );
         self.store.stop_writing(&why);
@@ -198,7 +198,7 @@ fn advice(leader: u64, own: u64, is_recovered: bool) -> String {
         format!("node {leader} has lost its log, or runs on an old copy; replace node {leader}");
     if is_recovered {
         format!(
-            "if the cluster was recovered with --force, that gave up what is committed here; replace this node, {own}. If not, {leaders}"
+            "if the cluster was recovered with --force, the recovery discarded entries that are committed here; replace this node, {own}. If not, {leaders}"
         )
     } else {
         leaders

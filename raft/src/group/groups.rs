@@ -225,7 +225,7 @@ impl Groups {
         Err(StartError::Open(OpenError::Corrupt {
             file: self.store.dir().to_path_buf(),
             detail: format!(
-                "node {} had a part in cluster {:?}, and nothing of that is here",
+                "node {} was a member of cluster {:?}, but its Raft groups are missing",
                 node_number(identity.node_id),
                 identity.cluster_id
             ),
@@ -246,7 +246,7 @@ impl Groups {
             LogStore::new(log).wait_until_durable().await?;
             blocking(move || store.set_has_history().map_err(io::Error::other)).await?
         };
-        let doing = "write down that the node has groups";
+        let doing = "record that the node has groups";
         remember
             .await
             .map_err(|source| StartError::System { doing, source })

@@ -25,12 +25,12 @@ use crate::log::types::{LogId, StoredMembership};
 use crate::options::StartError;
 use crate::snapshot::{self, ReplayState, replay_start};
 
-const NOT_ALONE: &str = "the shards of this cluster share several logs, and other nodes belong to it: \
-    with the program that has served it so far, remove all nodes but one; then start that one with \
-    this program, and add others anew (docs/cluster.md)";
+const NOT_ALONE: &str = "the shards of this cluster are spread over several logs, and it has other nodes: \
+    use the previous binary to remove all nodes but one; then start that node with \
+    this binary, and add the others again (docs/operations/upgrade.md)";
 
-const NOT_BEGUN: &str = "the shards of this cluster shared several logs, and not all of these have \
-    begun here: if nothing was sold on this node yet, start it with an empty data directory; \
+const NOT_BEGUN: &str = "the shards of this cluster were spread over several logs, and some of them are \
+    empty on this node: if nothing was sold on this node yet, start it with an empty data directory; \
     otherwise restore a backup";
 
 /// Makes sure that the logs in a directory can be joined, if there are several. Nothing in it is
@@ -63,7 +63,7 @@ pub fn join(store: &Store) -> io::Result<()> {
         None => {
             tracing::info!(
                 logs = identity.logs,
-                "joining the logs of the shards to one"
+                "merging the logs of the shards into one"
             );
             let replayed = replay_if_alone(store, &identity)?;
             let old = ends_of(&replayed);
@@ -233,7 +233,7 @@ fn replay(store: &Store, logs: u16, group: GroupId) -> io::Result<ReplayedLog> {
 pub fn sharing_of(logs: usize) -> io::Result<Sharing> {
     let logs = u16::try_from(logs).ok();
     let sharing = logs.and_then(Sharing::over);
-    sharing.ok_or_else(|| io::Error::other("the shards cannot have shared so many logs"))
+    sharing.ok_or_else(|| io::Error::other("the number of shard logs is invalid"))
 }
 
 /// What a shard has in the log that it wrote to before.
@@ -293,7 +293,7 @@ pub fn expect_old_flows(store: &Store) -> Result<(), ReadError> {
         if log.is_empty()
             && let Err(error) = log.purge(end.last_index, Bytes::new())
         {
-            tracing::warn!(%error, "older flows are not asked for");
+            tracing::warn!(%error, "cannot prepare the backfill of older flows; they will not be fetched");
         }
     }
     Ok(())

@@ -126,7 +126,7 @@ pub fn decode_log_id(index: u64, bytes: &[u8]) -> io::Result<LogId> {
     }
     if bytes[0] != ENTRY_VERSION {
         return Err(malformed(format_args!(
-            "has version {}, this binary knows {ENTRY_VERSION}: use a newer one",
+            "has version {}, but this binary supports only {ENTRY_VERSION}: use a newer one",
             bytes[0]
         )));
     }
@@ -145,7 +145,7 @@ pub fn decode_entry(index: u64, bytes: &Bytes) -> io::Result<Entry> {
         0 => EntryPayload::Blank,
         1 => EntryPayload::Normal(Payload(bytes.slice(HEADER_BYTES..))),
         2 => EntryPayload::Membership(codec::decode(&bytes[HEADER_BYTES..]).map_err(malformed)?),
-        kind => return Err(malformed(format_args!("is of the unknown kind {kind}"))),
+        kind => return Err(malformed(format_args!("has the unknown kind {kind}"))),
     };
     Ok(Entry { log_id, payload })
 }

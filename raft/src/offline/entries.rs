@@ -67,7 +67,7 @@ impl fmt::Display for Missing {
         match &self.why {
             MissingReason::Damaged(detail) => write!(f, "damaged: {detail}"),
             MissingReason::ReplacedBySnapshot => {
-                f.write_str("a snapshot took their place when this node had been away: take them from another node")
+                f.write_str("a snapshot replaced them after this node had been offline: read them from another node")
             }
             MissingReason::EndLost => f.write_str("the end of the log is lost"),
         }

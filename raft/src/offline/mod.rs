@@ -34,7 +34,7 @@ pub enum OfflineError {
     #[error(transparent)]
     Open(#[from] OpenError),
     /// Its logs are being joined to one.
-    #[error("the logs of {} are being joined: start the node, which goes on with it", .dir.display())]
+    #[error("the logs of {} are only partly merged: start the node to finish the merge", .dir.display())]
     Joining {
         /// The data directory.
         dir: PathBuf,
@@ -55,8 +55,8 @@ pub enum OfflineError {
     Cluster(io::Error),
     /// The first flows are gone.
     #[error(
-        "shards {}: the flows before log index {first_index} are not here any more, so the counters cannot be rebuilt from flows alone: \
-         `qiang flows verify --data-dir` compares those that can be",
+        "shards {}: the flows before log index {first_index} have been deleted, so the counters cannot be rebuilt from flows alone: \
+         `qiang flows verify --data-dir` compares the counters that can be verified",
         list(.shards)
     )]
     Forgotten {
@@ -124,7 +124,7 @@ pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> 
     let sharing = sharing_in(&store)?;
     let cluster = cluster_in(&store);
     let unknown = cluster.as_ref().err().map(|error| {
-        format!("the cluster's own state is damaged ({error}): flows that the node did not know to be committed are left out")
+        format!("the meta group's state is damaged ({error}): flows that the node did not know to be committed are left out")
     });
     let is_end_lost = damage.as_ref().is_some_and(|damage| damage.is_end_lost);
     let damage = damage.map(|damage| damage.finding);

@@ -76,7 +76,7 @@ impl Dialler {
     async fn back_off(&mut self, error: &io::Error) {
         let why = error.to_string();
         if self.last_logged.as_ref() != Some(&why) {
-            tracing::warn!(node = node_number(self.node), lane = ?self.lane, why, "a peer cannot be reached");
+            tracing::warn!(node = node_number(self.node), lane = ?self.lane, why, "cannot connect to a peer");
             self.last_logged = Some(why.clone());
         }
         self.link.mark_down(why.into());
@@ -96,9 +96,9 @@ impl Dialler {
         };
         self.link.disconnect();
         if is_silent {
-            tracing::debug!(node = node_number(self.node), lane = ?self.lane, "a silent connection was closed");
+            tracing::debug!(node = node_number(self.node), lane = ?self.lane, "closed a connection on which the peer stopped responding");
             // What still waits was meant for then.
-            self.link.drop_waiting("the other side was silent".into());
+            self.link.drop_waiting("the peer stopped responding".into());
         }
     }
 

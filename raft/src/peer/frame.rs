@@ -154,7 +154,7 @@ pub async fn read_frame(
     let crc = u32::from_le_bytes(head[4..8].try_into().expect("four bytes"));
     if length > bytes_max {
         return Err(to_error(format!(
-            "a frame of {length} bytes is longer than the {bytes_max} allowed here: this is no peer, or one of another version"
+            "a frame of {length} bytes is longer than the {bytes_max} allowed here: the sender is not a qiang node, or has an incompatible version"
         )));
     }
     let mut body = BytesMut::zeroed(length);

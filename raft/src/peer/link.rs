@@ -221,11 +221,11 @@ impl LinkState {
             return Some(why.clone());
         }
         if !fits(payload) {
-            return Some("it is longer than a frame may be".into());
+            return Some("the request exceeds the maximum frame size".into());
         }
         let is_full =
             self.enqueued - self.sent >= QUEUE_MAX || self.outbox.bytes() >= QUEUE_BYTES_MAX;
-        is_full.then(|| "too much waits for this node".into())
+        is_full.then(|| "the send queue for this peer is full".into())
     }
 }
 

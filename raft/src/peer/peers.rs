@@ -30,10 +30,10 @@ pub enum CallError {
     #[error("not sent: {0}")]
     NotSent(Arc<str>),
     /// It was sent, and the connection broke before the answer.
-    #[error("the connection broke before the answer")]
+    #[error("the connection broke before the response arrived")]
     Broken,
     /// It was sent, and no answer came in time.
-    #[error("no answer in time")]
+    #[error("timed out waiting for the response")]
     TimedOut,
 }
 
@@ -129,7 +129,7 @@ impl Peers {
         let links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);
         for ((_, lane), link) in links.iter() {
             if *lane != Lane::Recovery {
-                link.drop_waiting("the cluster recovers".into());
+                link.drop_waiting("the cluster is being recovered".into());
             }
         }
     }
@@ -207,9 +207,12 @@ impl Peers {
             let answer = answer.ok_or(io::ErrorKind::UnexpectedEof)?;
             Ok((identity, answer))
         };
-        timeout(time_limit, response)
-            .await
-            .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time")))
+        timeout(time_limit, response).await.unwrap_or_else(|_| {
+            Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "timed out waiting for the response",
+            ))
+        })
     }
 
     /// Ends every link: questions under way are `Broken`.

@@ -88,7 +88,7 @@ pub enum Error {
     #[error("{0}")]
     Refused(String),
     /// What came back is not an answer to this.
-    #[error("the answer cannot be read: {0}")]
+    #[error("cannot decode the response: {0}")]
     Malformed(String),
 }
 
@@ -98,7 +98,7 @@ pub fn encode_response<T: Serialize>(answer: &Result<T, String>) -> Bytes {
     if fits(&encoded) {
         return encoded.into();
     }
-    let refused: Result<T, String> = Err("the answer is longer than a frame may be".to_owned());
+    let refused: Result<T, String> = Err("the response exceeds the maximum frame size".to_owned());
     codec::encode(&refused).into()
 }
 

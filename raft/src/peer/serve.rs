@@ -72,7 +72,7 @@ pub struct Responder {
 impl Responder {
     /// Answers. Answers that are given one after the other leave together.
     pub fn respond(self, payload: &[u8]) {
-        assert!(fits(payload), "answers are bounded by those who make them");
+        assert!(fits(payload), "handlers bound the size of their responses");
         let mut outbox = self.connection.lock();
         let is_first = outbox.is_empty();
         outbox.push(self.id, 0, payload);
@@ -186,7 +186,12 @@ async fn serve_connection(
         receive_handshake(stream.as_mut(), &credentials),
     )
     .await;
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "a stranger did not say who it is");
+    let late = |_| {
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            "the client sent no handshake in time",
+        )
+    };
     let Some(request) = introduced.map_err(late)?? else {
         return Ok(());
     };
@@ -253,7 +258,7 @@ async fn read_requests(
             return Ok(());
         }
         if !incoming.is_member && (has_asked || requests.len() > 1) {
-            let what = "who belongs to no cluster asked more than one question";
+            let what = "a non-member sent more than one request";
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
         has_asked = true;

@@ -99,7 +99,12 @@ impl Tls {
     /// Has whoever has connected show its certificate.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
         let accepting = timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(stream));
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "a stranger began no TLS");
+        let late = |_| {
+            io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the client did not complete the TLS handshake in time",
+            )
+        };
         Ok(Box::new(accepting.await.map_err(late)??))
     }
 }

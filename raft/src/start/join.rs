@@ -41,8 +41,9 @@ impl Node {
                     Err(StartError::Join { address, source })
                         if source.kind() == io::ErrorKind::UnexpectedEof =>
                     {
-                        let source =
-                            io::Error::other("it may be too old to give numbers: give --node-id");
+                        let source = io::Error::other(
+                            "its version may be too old to assign node numbers: give --node-id",
+                        );
                         Err(StartError::Join { address, source })
                     }
                     answered => Ok(answered?.1),

@@ -47,7 +47,7 @@ impl Node {
                         });
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "a peer's connection was not accepted");
+                        tracing::warn!(%error, "cannot accept a peer's connection");
                         tokio::time::sleep(ACCEPT_PAUSE).await;
                     }
                 }

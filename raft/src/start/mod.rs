@@ -189,7 +189,7 @@ async fn start_groups(groups: &Arc<Groups>, may_found: bool) -> Result<(), Start
         let active = credentials
             .upgrade_protocol(credentials.newest_protocol())
             .await;
-        let doing = "write down the format of the data directory";
+        let doing = "record the format of the data directory";
         active.map_err(|source| StartError::System { doing, source })?;
     }
     if founds {
@@ -264,6 +264,6 @@ async fn stop_actor(stop: &AtomicBool, group: &ShardGroup, task: JoinHandle<()>)
     stop.store(true, Ordering::Release);
     group.mailbox.wake();
     if let Err(error) = task.await {
-        tracing::error!(%error, "the actor did not end as it should");
+        tracing::error!(%error, "the sequencer's task did not stop cleanly");
     }
 }

@@ -29,28 +29,30 @@ impl Node {
         let own = self.node_id();
         if discovery.removed.contains(&own) {
             let removal = removal_message(own, discovery.nodes.keys());
-            return refused(format!("{removal}: ask one that is in it"));
+            return refused(format!(
+                "{removal}: run the command on a member of the cluster"
+            ));
         }
         for id in discovery.nodes.keys() {
             if let Err(rpc::Error::Refused(why)) = &discovery.answers[id] {
                 let number = node_number(*id);
-                return refused(format!("node {number} cannot say what it has: {why}"));
+                return refused(format!("node {number} cannot report its state: {why}"));
             }
         }
         if discovery.answers[&own].is_ok() && discovery.cluster.nodes.is_empty() {
             return refused(format!(
-                "node {} waits to be added to the cluster: ask one that is in it",
+                "node {} has not been added to the cluster yet: run the command on a member of the cluster",
                 node_number(own)
             ));
         }
         if dc == WITNESS_DC || !discovery.nodes.keys().any(in_dc) {
             return refused(format!(
-                "the cluster has no data centre {dc:?} that could go on"
+                "the cluster has no data centre {dc:?} that could be recovered"
             ));
         }
         if !in_dc(&own) {
             return refused(format!(
-                "this node is not in data centre {dc:?}: ask one that is"
+                "this node is not in data centre {dc:?}: run the command on a node that is"
             ));
         }
         let is_lost = |id: &u64| !in_dc(id) || lost.contains(&node_number(*id));
@@ -58,7 +60,7 @@ impl Node {
         if let Some((id, why)) = incompatible.find(|(id, _)| is_lost(id) && !force) {
             let (number, address) = (node_number(*id), &discovery.nodes[id].peer_address);
             return refused(format!(
-                "node {number} is not lost: it answers at {address}, though not to this node ({why}). Stop it, or use --force if something else answers there"
+                "node {number} is not lost: it is running at {address}, but cannot communicate with this node ({why}). Stop it, or use --force if something else answers there"
             ));
         }
         let mut survivors = BTreeMap::new();
@@ -74,7 +76,7 @@ impl Node {
                 (true, Err(_)) if lost.contains(&number) => {}
                 (true, Err(_)) => {
                     return refused(format!(
-                        "node {number} of data centre {dc:?} does not answer: recovery needs every node that is left, because each may have the longest log of a group. Start it, or name it with --lost-node if it is lost for good, too, as it is if its data directory was replaced"
+                        "node {number} of data centre {dc:?} does not answer: recovery needs every surviving node, because any of them may have the longest log of a group. Start it, or name it with --lost-node if it is permanently lost too, for example because its data directory was replaced"
                     ));
                 }
                 (false, answer) if is_present(answer) => {
@@ -92,7 +94,7 @@ impl Node {
         for (id, state) in &survivors {
             if let Some(lost) = state.alive_peers.iter().find(is_silent) {
                 return refused(format!(
-                    "node {} hears node {} of data centre {:?}: it is not lost. Stop it, or use move-leaders",
+                    "node {} receives heartbeats from node {} of data centre {:?}: it is not lost. Stop it, or use move-leaders",
                     node_number(*id),
                     node_number(*lost),
                     discovery.nodes[lost].dc
@@ -122,7 +124,7 @@ impl Node {
                 // An attempt that did not end may have begun the next one on a survivor alone.
                 Some(Exclusion::SupersededBy(by)) if by > newest && !force => {
                     return refused(format!(
-                        "node {number} has heard of incarnation {by} of the cluster, which goes on without it: ask a node of that, or use --force if it is gone, too"
+                        "node {number} knows of the newer incarnation {by} of the cluster, which excludes it: run the command on a node of that incarnation, or use --force if that is lost too"
                     ));
                 }
                 _ => {}
@@ -175,7 +177,7 @@ impl Node {
         let ends = survivors.values().flat_map(|state| &state.ends);
         let held: BTreeSet<u16> = ends.map(|end| end.group).collect();
         match GROUPS.into_iter().find(|group| !held.contains(&group.0)) {
-            Some(missing) => refused(format!("no node that is left has group {}", name(missing))),
+            Some(missing) => refused(format!("no surviving node has group {}", name(missing))),
             None => Ok(()),
         }
     }
@@ -201,7 +203,7 @@ pub(super) fn check_majorities<'a>(
         let lost: Vec<String> = lost.map(|id| node_number(*id).to_string()).collect();
         if 2 * lost.len() > voters.len() {
             return Err(format!(
-                "lost are nodes {}, a majority of those that vote in group {}: what was acknowledged may be on them alone. Start one of them that can be started, or use --force to go on without what only they have",
+                "the lost nodes are nodes {}, a majority of the voters of group {}: acknowledged writes may exist only on them. Start one of them if you can, or use --force to continue without those writes",
                 lost.join(", "),
                 name(GroupId(group))
             ));

@@ -121,7 +121,7 @@ impl Node {
         let response =
             peers.call_address(address, MessageKind::Introduce as u8, &[], ALIVE_TIMEOUT);
         match response.await {
-            Ok((who, _)) => (who.node_id == node).then(|| "it was late".to_owned()),
+            Ok((who, _)) => (who.node_id == node).then(|| "it responded too late".to_owned()),
             Err(error) => {
                 let is_said = matches!(
                     error.kind(),

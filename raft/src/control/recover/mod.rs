@@ -75,7 +75,7 @@ pub enum RecoverError {
     #[error("{0}")]
     Refused(String),
     /// It was begun and not ended; the same command goes on from there.
-    #[error("{0}; run the same command again to go on")]
+    #[error("{0}; run the same command again to continue")]
     Interrupted(String),
 }
 
@@ -200,7 +200,7 @@ impl Node {
             };
             if Instant::now() >= until {
                 return Err(RecoverError::Interrupted(format!(
-                    "the meta group does not decide yet: {why}"
+                    "the meta group does not accept writes yet: {why}"
                 )));
             }
             sleep(Duration::from_millis(20)).await;

@@ -49,7 +49,7 @@ impl Node {
                 node = node_number(*node_id),
                 address,
                 incarnation,
-                "this cluster lives twice: it was recovered on both sides, which sell the same units. Stop one of them"
+                "split brain: this cluster was recovered on both sides, and both sell the same stock. Stop one of them"
             );
         }
         *current = detected;
@@ -74,7 +74,7 @@ fn others(own: u64, cluster: &Cluster) -> Vec<(u64, String)> {
 /// machine.
 fn append_abandoned(dir: &Path, others: Vec<(u64, String)>) -> io::Result<()> {
     let mut abandoned = read(dir).unwrap_or_else(|error| {
-        tracing::warn!(%error, "whom earlier recoveries gave up cannot be read, and is forgotten");
+        tracing::warn!(%error, "cannot read the file `given-up`; split-brain detection no longer covers nodes abandoned by earlier recoveries");
         BTreeMap::new()
     });
     abandoned.extend(others);
@@ -103,7 +103,7 @@ pub async fn run_split_brain_detector(node: Node) {
         let abandoned = match blocking(move || read(&dir)).await {
             Ok(Ok(abandoned)) => abandoned,
             Ok(Err(error)) | Err(error) => {
-                tracing::warn!(%error, "whom recovery gave up cannot be read");
+                tracing::warn!(%error, "cannot read the file `given-up`; skipping this split-brain check");
                 continue;
             }
         };

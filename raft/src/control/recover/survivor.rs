@@ -68,7 +68,7 @@ impl Node {
         // knows nothing of what came then.
         let own = groups.store.identity().incarnation;
         if incarnation <= own {
-            return Err(format!("incarnation {own} has begun meanwhile"));
+            return Err(format!("incarnation {own} has started in the meantime"));
         }
         groups
             .store
@@ -77,7 +77,7 @@ impl Node {
         groups.peers.begin_incarnation(incarnation);
         tracing::warn!(
             incarnation,
-            "recovery: every group stops, the cluster's next incarnation begins"
+            "recovery: stopping every group and starting the cluster's next incarnation"
         );
         let running = self.running();
         groups.stop_all().await;
@@ -89,7 +89,7 @@ impl Node {
         let ends = self.ends(voters)?;
         let cluster = self.desired_state_on_disk().await?;
         let noted = self.record_abandoned(&cluster).await;
-        noted.map_err(|error| format!("whom recovery gives up was not noted: {error}"))?;
+        noted.map_err(|error| format!("cannot record the abandoned nodes: {error}"))?;
         Ok(Fenced { cluster, ends })
     }
 
@@ -143,7 +143,7 @@ impl Node {
             .is_none()
         {
             return Err(
-                "it was started, or told otherwise, since it said where its logs end".to_owned(),
+                "it was restarted, or fenced by another recovery, after it reported where its logs end".to_owned(),
             );
         }
         for group in resumed.iter().filter(|group| group.writes_membership) {
@@ -164,7 +164,10 @@ impl Node {
                     .map_err(|error| error.to_string())?;
             }
         }
-        tracing::warn!(groups = resumed.len(), "recovery: the groups run again");
+        tracing::warn!(
+            groups = resumed.len(),
+            "recovery: the groups have restarted"
+        );
         Ok(())
     }
 

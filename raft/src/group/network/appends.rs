@@ -73,7 +73,7 @@ impl SentAppend {
             && vote.leader_id.node_id == self.to
         {
             return Err(unreachable(&std::io::Error::other(
-                "the follower takes itself for the leader",
+                "the follower claims to be the leader",
             )));
         }
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
@@ -97,7 +97,7 @@ impl StreamedAppend {
             // What is in conflict with nothing before it says only that nothing matched.
             AppendEntriesResponse::Conflict if self.prev.is_none() => {
                 return Err(unreachable(&std::io::Error::other(
-                    "a follower refused entries that follow nothing",
+                    "a follower reported a conflict for entries without a predecessor",
                 )));
             }
             response => response.into_stream_result(self.prev, self.last),

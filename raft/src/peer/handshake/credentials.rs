@@ -54,7 +54,7 @@ impl Credentials {
         let (identity, written) = (store.identity(), store.clone());
         let persist = move |by| {
             if let Err(error) = written.set_outlived_by(by) {
-                tracing::error!(%error, "that this node is outlived was not written down");
+                tracing::error!(%error, "cannot record that a newer incarnation has superseded this node");
             }
         };
         let (incarnation, node_id) = (identity.incarnation, identity.node_id);
@@ -150,7 +150,7 @@ impl Credentials {
         if self.write(raise) {
             tracing::info!(
                 protocol,
-                "this node speaks a newer protocol, and no older program opens its data"
+                "this node has switched to a newer protocol; older binaries can no longer open its data"
             );
         }
         Ok(())
@@ -230,7 +230,7 @@ impl Credentials {
         if is_news {
             tracing::error!(
                 reason,
-                "this node is fenced: the cluster goes on without it"
+                "this node is fenced: the cluster continues without it"
             );
             if let Exclusion::SupersededBy(by) = exclusion {
                 (self.0.persist)(by);
@@ -257,7 +257,7 @@ impl Credentials {
             if let Some(to) = request.to.filter(|to| *to != own.node_id) {
                 return no(
                     if node_number(to) == number {
-                        format!("this is another node {number}, with a data directory of its own")
+                        format!("this is another node {number}, with a different data directory")
                     } else {
                         format!("this is node {number}")
                     },
@@ -282,7 +282,7 @@ impl Credentials {
                 }
                 let (active, other) = (state.active, node_number(request.identity.node_id));
                 let reason = format!(
-                    "the cluster speaks protocol {active}, and node {other} knows {knows} at most: run a newer program there"
+                    "the cluster speaks protocol {active}, but node {other} supports only protocols up to {knows}: run a newer binary there"
                 );
                 no(reason, None)
             };
@@ -292,7 +292,7 @@ impl Credentials {
             if request.identity.incarnation != own.incarnation {
                 return no(
                     format!(
-                        "node {number} lives in incarnation {} of the cluster, not {}",
+                        "node {number} is in incarnation {} of the cluster, not {}",
                         own.incarnation, request.identity.incarnation
                     ),
                     (request.identity.incarnation < own.incarnation)

@@ -138,7 +138,7 @@ pub async fn receive_handshake(
     if request.magic != MAGIC {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "what was said is no handshake",
+            "the received data is not a valid handshake",
         ));
     }
     let knows = knows.max(request.protocol);
@@ -154,7 +154,7 @@ pub async fn receive_handshake(
         && request.lane != Lane::Recovery
     {
         let heard = format!(
-            "node {} lives in incarnation {} of the cluster, this one in {}",
+            "node {} is in incarnation {} of the cluster, but this node is in {}",
             node_number(request.identity.node_id),
             request.identity.incarnation,
             own.incarnation
@@ -170,7 +170,7 @@ pub async fn receive_handshake(
         HandshakeResponse::Rejected { reason, .. } => Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
             format!(
-                "node {} was turned away: {reason}",
+                "node {} was rejected: {reason}",
                 node_number(request.identity.node_id)
             ),
         )),
@@ -205,7 +205,7 @@ async fn receive<T: serde::de::DeserializeOwned>(
     let what = codec::decode_within::<HANDSHAKE_BYTES_MAX, T>(&said.payload).map_err(|error| {
         io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("what was said is no handshake: {error}"),
+            format!("the received data is not a valid handshake: {error}"),
         )
     })?;
     Ok(Some((what, u16::try_from(said.id).unwrap_or(0))))

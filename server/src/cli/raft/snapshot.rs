@@ -410,7 +410,7 @@ mod tests {
         assert_eq!(cut.exit_code(), 6);
         assert_eq!(
             cut.to_string(),
-            "backup.qiang: it is cut short after 7 bytes"
+            "backup.qiang: it is truncated after 7 bytes"
         );
         let absent = BackupError::Io(io::Error::from(io::ErrorKind::NotFound));
         assert_eq!(unusable(file, &absent).exit_code(), 5);

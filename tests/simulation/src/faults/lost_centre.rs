@@ -325,7 +325,7 @@ async fn refuse(stage: Arc<Stage>, dc: &'static str) -> Result<(), String> {
         let (_, attempt) = recover_once(&stage, dc, &[], Power::Flickers).await;
         match attempt {
             Ok(()) => return Err(format!("{dc} goes on alone without a lost majority")),
-            Err(why) if why.contains("a majority of those that vote") => return Ok(()),
+            Err(why) if why.contains("a majority of the voters") => return Ok(()),
             Err(why) if Instant::now() >= until => {
                 return Err(format!("{dc} is not refused for a lost majority: {why}"));
             }

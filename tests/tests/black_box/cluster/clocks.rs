@@ -34,10 +34,10 @@ fn a_clock_that_is_days_ahead_for_a_moment_ends_and_expires_nothing() {
     let sale = node.promotion("A").ends_in_ms(DAY_S * 1000).create();
     node.grab("o-1", "alice").of("A", 1).granted();
     clock.set_ahead(4 * DAY_S);
-    wait_for_log(&node, "a clock differs from");
+    wait_for_log(&node, "clock differs from the agreed time");
     node.grab("o-2", "bob").of("A", 1).granted();
     clock.set_ahead(0);
-    wait_for_log(&node, "a clock differs no more");
+    wait_for_log(&node, "clock skew is back within");
     assert_eq!(
         (sale.state().as_str(), sale.number("version")),
         ("active", 1)
@@ -97,7 +97,7 @@ fn a_leader_whose_clock_is_ahead_starts_no_sale_early_and_all_nodes_report_the_s
                 .then_some(())
                 .ok_or(shown.to_string())
         });
-        wait_for_log(node, "a clock differs from");
+        wait_for_log(node, "clock differs from the agreed time");
     }
     let node = cluster.node(2);
     node.promotion("later").starts_in_ms(300_000).create();

@@ -86,7 +86,7 @@ fn a_founder_on_an_old_copy_of_its_data_does_not_roll_the_cluster_back() {
     let within = Duration::from_secs(30);
     wait_until(within, "the founder logs that its data is stale", || {
         let log = cluster.node(1).log();
-        let is_logged = log.contains("nobody but this node votes by the log that is here");
+        let is_logged = log.contains("this node is the only voter");
         is_logged.then_some(()).ok_or(log)
     });
     cluster.node_mut(1).kill();

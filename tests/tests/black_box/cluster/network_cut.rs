@@ -153,7 +153,9 @@ fn recovery_is_refused_while_one_survivor_still_reaches_the_other_data_centre() 
         let recover = json!({"dc": "b"});
         let refused = cluster.node(3).post("/v1/cluster/recover", &recover);
         assert_eq!(refused.status, 409, "{refused}");
-        let has_reason = refused.text.contains("node 4 hears node");
+        let has_reason = refused
+            .text
+            .contains("node 4 receives heartbeats from node");
         has_reason.then_some(()).ok_or_else(|| refused.to_string())
     });
     cluster.network().heal();

@@ -90,5 +90,5 @@ fn a_node_that_is_not_a_member_assigns_no_ids() {
         .without_node_id()
         .join(&stranger.peer_address());
     let refused = newcomer.prepare().serve_and_fail(false);
-    assert!(refused.stderr.contains("it is no member"), "{refused}");
+    assert!(refused.stderr.contains("it is not a member"), "{refused}");
 }

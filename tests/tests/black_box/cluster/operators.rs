@@ -157,7 +157,7 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_a_removed_node_rejoins_on
     new.cli(&["raft", "status"])
         .fails_naming(6, &["node 3 waits to be added"]);
     new.cli(&recover)
-        .fails_naming(1, &["node 3 waits to be added"]);
+        .fails_naming(1, &["node 3 has not been added"]);
     let own = new.peer_address();
     let add = ["raft", "add-node", "3", "--address", &own, "--dc", "b"];
     let added = qiang(&cluster, 1, &add);

@@ -116,36 +116,40 @@ fn an_invalid_handshake_is_dropped_with_one_log_line_and_sales_continue() {
             frame(&[0xff; 13]),
             "within a message",
         ),
-        ("no value", frame(&message(0, 0, b"")), "no handshake"),
+        (
+            "no value",
+            frame(&message(0, 0, b"")),
+            "not a valid handshake",
+        ),
         (
             "a newer encoding",
             frame(&message(0, 0, &[&[2], &whole[1..]].concat())),
-            "no handshake",
+            "not a valid handshake",
         ),
         (
             "half a handshake",
             frame(&message(0, 0, &whole[..whole.len() / 2])),
-            "no handshake",
+            "not a valid handshake",
         ),
         (
             "a handshake with trailing bytes",
             frame(&message(0, 0, &[&whole[..], b"!"].concat())),
-            "no handshake",
+            "not a valid handshake",
         ),
         (
             "a name that needs more memory than there is",
             frame(&message(0, 0, &with_name_length(&whole, 1 << 47))),
-            "no handshake",
+            "not a valid handshake",
         ),
         (
             "a name longer than anything",
             frame(&message(0, 0, &with_name_length(&whole, u64::MAX))),
-            "no handshake",
+            "not a valid handshake",
         ),
         (
             "other first bytes",
             frame(&message(0, 0, &[&[1], &b"NASDA"[..], &whole[6..]].concat())),
-            "no handshake",
+            "not a valid handshake",
         ),
     ];
     for (name, bytes, why) in &cases {
@@ -158,9 +162,9 @@ fn an_invalid_handshake_is_dropped_with_one_log_line_and_sales_continue() {
     }
     // A silent connection is dropped too, after a timeout.
     let (_, logged) = dropped(node, b"");
-    assert_one_line(&logged, "did not say who it is");
+    assert_one_line(&logged, "sent no handshake in time");
     let (_, logged) = dropped(node, &frame(&message(0, 0, &whole))[..20]);
-    assert_one_line(&logged, "did not say who it is");
+    assert_one_line(&logged, "sent no handshake in time");
     buyers.wait_for_sales(100);
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
@@ -236,7 +240,7 @@ fn a_handshake_for_another_cluster_or_version_is_rejected_with_the_reason() {
             "the peer did not receive {why:?}: {received:?}"
         );
         assert_one_line(&logged, why);
-        assert!(logged[0].contains("was turned away"), "{logged:?}");
+        assert!(logged[0].contains("was rejected"), "{logged:?}");
     }
     buyers.wait_for_sales(100);
     let (sold, failed) = buyers.stop();
@@ -293,7 +297,7 @@ fn a_peer_that_sends_a_forbidden_message_after_its_handshake_is_dropped() {
             "a second request from a non-member",
             &nobody,
             frame(&[message(1, 10, b""), message(2, 10, b"")].concat()),
-            "more than one question",
+            "more than one request",
         ),
         (
             "a stranger's recovery",

@@ -356,7 +356,7 @@ fn a_truncated_or_damaged_backup_is_refused_and_creates_nothing() {
         assert!(!data_dir.exists(), "{what} left something behind");
     };
     for end in [0, 5, 11, 200, whole.len() / 2, whole.len() - 1] {
-        refused("cut.qiang", &whole[..end], "cut short");
+        refused("cut.qiang", &whole[..end], "truncated");
     }
     for at in [20, 300, whole.len() / 2, whole.len() - 30, whole.len() - 1] {
         let mut damaged = whole.clone();
