@@ -1,7 +1,8 @@
-//! The bytes of the cluster's own state, of votes and of memberships, beside `raft/tests/golden`.
+//! Compares the encodings of the meta state, votes and memberships with `raft/tests/golden`.
 //!
-//! Invariant: a golden file is never edited. A field that is added (`codec::Since`) leaves these as
-//! they are, and gets a file in which it is set. `QIANG_GOLDEN=write` writes missing ones.
+//! Invariant: a golden file is never edited. A new field (`codec::Since`) must leave the existing
+//! encodings unchanged, and gets a new file in which it is set. `QIANG_GOLDEN=write` writes missing
+//! files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write};
@@ -22,7 +23,7 @@ use crate::cluster::state::{ConfigVersion, MetaCommand, MetaState};
 use crate::log::types::{Entry, StoredMembership, TypeConfig, decode_entry, encode_entry};
 use crate::testing::log_id;
 
-/// Makes sure that these are the bytes of the golden file.
+/// Asserts that `bytes` equal the golden file.
 fn golden(name: &str, bytes: &[u8]) {
     let mut hex = String::new();
     for line in bytes.chunks(32) {
@@ -38,7 +39,7 @@ fn golden(name: &str, bytes: &[u8]) {
     assert_eq!(std::fs::read_to_string(&path).ok(), Some(hex), "{name}");
 }
 
-/// The same of a value, which is read from them, too.
+/// Asserts that `value` encodes to the golden file and decodes from it.
 fn golden_value<T: Serialize + DeserializeOwned + Debug>(name: &str, value: &T) {
     let bytes = codec::encode(value);
     golden(name, &bytes);
@@ -55,7 +56,7 @@ fn info(number: u64) -> NodeInfo {
     }
 }
 
-/// The id of node 2: one that was made.
+/// A generated id for node 2.
 fn made() -> u64 {
     new_node_id(2, 77).unwrap()
 }
@@ -118,7 +119,7 @@ fn votes_and_memberships_keep_their_bytes() {
     golden_value("vote", &vote);
     golden_value("log_id", &log_id(70_000));
 
-    // Voters are being changed, and node 4 only listens.
+    // A joint consensus, with node 4 as a learner.
     let voters = vec![BTreeSet::from([1, 3]), BTreeSet::from([1, made()])];
     let nodes = document().nodes.into_iter();
     let nodes: BTreeMap<_, _> = nodes.map(|(id, member)| (id, member.info)).collect();

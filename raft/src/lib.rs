@@ -1,10 +1,11 @@
-//! Replication: a Raft group for the log of all sales and one for the cluster's own state, on
-//! openraft.
+//! Replication, based on openraft. One Raft group (the sales group) replicates all shards, and
+//! another (the meta group) replicates the cluster's desired state and configuration.
 //!
-//! openraft stays behind this crate: nothing of it is seen outside. A grab passes through here four
-//! times: `router` brings it to the leader, `actor_task` lets the actor decide it and proposes the
-//! turn's batch, `log_store` hands the entry to storage, and `state_machine` brings it back to the
-//! actor when it is committed.
+//! No openraft type is visible outside this crate. A grab passes through the crate in four steps:
+//! 1. The router sends it to the leader.
+//! 2. The sequencer decides it and proposes its batch as a log entry.
+//! 3. `log_store` writes the entry to storage.
+//! 4. `state_machine` delivers the committed entry back to the sequencer.
 
 mod across_nodes;
 pub mod backup;

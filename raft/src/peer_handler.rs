@@ -1,7 +1,8 @@
-//! What peers ask, and who on this node answers. One arm for each kind of message.
+//! Dispatches peer requests to their handlers, with one match arm per message kind.
 //!
-//! Invariant: a message is decoded, and an append handed to its group, in the first poll of its
-//! answer: appends of one connection reach their groups in the order they were sent.
+//! Invariant: a message is decoded, and an append is passed to its group, in the first poll of its
+//! response future. So the appends of one connection reach their groups in the order in which they
+//! were sent.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -32,14 +33,14 @@ use crate::peer::{Handler, Incoming, Lane, Responder};
 use crate::runtime::{blocking, random_u64};
 use crate::snapshot::SnapshotFile;
 
-/// Where snapshots lie until they are whole, in the data directory.
+/// The subdirectory of the data directory for snapshots that are being received.
 pub const INCOMING: &str = "incoming";
 
 /// Snapshots that are being received, by sender and group.
 type Transfers = Arc<Mutex<BTreeMap<(u64, u16), Arc<IncomingSnapshot>>>>;
 
-/// A snapshot file that is being received. It has a name of its own: should the sender begin again
-/// while it is still being taken in, that goes on undisturbed.
+/// A snapshot file that is being received. Its name is unique, so a restarted transfer does not
+/// disturb an installation that is still running.
 struct IncomingSnapshot {
     path: PathBuf,
     index: u64,
@@ -48,12 +49,12 @@ struct IncomingSnapshot {
 
 impl Drop for IncomingSnapshot {
     fn drop(&mut self) {
-        // What was taken in has been moved away.
+        // An installed snapshot has already been moved away.
         let _ = std::fs::remove_file(&self.path);
     }
 }
 
-/// Answers peers for a node.
+/// Handles the peer requests of a node.
 pub struct PeerHandler {
     node: Node,
     transfers: Transfers,
@@ -148,7 +149,7 @@ async fn append(node: &Node, payload: &[u8]) -> Result<AppendEntriesResponse<Typ
     let request = what.into_request().map_err(error_text)?;
     let (groups, id) = (node.groups(), GroupId(group));
     let is_first_contact = groups.raft(id).is_none();
-    // Only a group that runs knows who votes in it, by which a leader is judged.
+    // Start the group first: checking the leader requires its membership.
     let raft = groups.get_or_start(id).await.map_err(error_text)?;
     groups.check_append(id, &request)?;
     let appended = raft.append_entries(request).await.map_err(error_text)?;
@@ -171,7 +172,7 @@ async fn vote(
         .groups()
         .raft(GroupId(group))
         .ok_or("the group does not run here")?;
-    // A leader that hands over waits for no promise.
+    // A leadership transfer need not wait for the lease, because the leader has revoked it.
     if !what.leadership_transfer && node.groups().lease_may_be_active(GroupId(group)) {
         return Err(
             "the group has just started here, and a leader may still hold a lease from this node"
@@ -217,7 +218,7 @@ async fn receive_chunk(
     let GroupMessage { group, what } = decode::<GroupMessage<SnapshotChunk>>(payload)?;
     let store = node.groups().store.clone();
     let take = move || {
-        // It must not take from the log what that needs to go on.
+        // A snapshot must not use the disk space that is reserved for the log.
         if store.disk_free_bytes()? < LOG_RESERVE_BYTES {
             let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
             transfers.remove(&(from, group));
@@ -267,7 +268,7 @@ fn write_chunk(
         )));
     }
     if let Err(error) = written.0.write_all(&chunk.bytes) {
-        // There may be no room: what has come goes, or there is none for anybody.
+        // The disk may be full. Delete the partial file to free its space.
         lock().remove(&key);
         return Err(error);
     }
@@ -304,7 +305,7 @@ async fn install(
         .map_err(error_text)?;
     node.groups()
         .check_snapshot(GroupId(group), &what.vote, last)?;
-    // Raft would stop the group for a damaged one.
+    // Verify the file first: Raft would stop the group if it were damaged.
     let (snapshots, path) = (
         node.store().snapshots(GroupId(group)),
         received.path.clone(),
@@ -326,7 +327,7 @@ async fn install(
         .map_err(error_text)?;
     if installed.vote == leader {
         node.groups().record_leader_contact(GroupId(group));
-        // What leaders before this one had begun to send nobody will end.
+        // Unfinished transfers from earlier leaders will never complete.
         let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
         transfers.retain(|(_, other), _| *other != group);
     }
@@ -343,8 +344,8 @@ fn heartbeat(node: &Node, from: u64, payload: &[u8]) -> Result<NodeHeartbeat, St
     }
 }
 
-/// Commands are decided for members only: a node on an old copy of its data, from when it was
-/// alone, would take them for itself, and nobody else would have them.
+/// Accepts commands from known members only. A node restored from a copy of its single-node days
+/// would otherwise commit them alone, and no other node would have them.
 fn forwarded(node: &Node, from: u64, payload: &[u8], to: Responder) {
     match decode(payload) {
         Ok(_) if !node.has_member(from) => {

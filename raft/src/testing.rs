@@ -1,4 +1,4 @@
-//! What several tests begin with.
+//! Shared test fixtures.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub fn empty_store() -> (TempDir, Store) {
     (dir, store)
 }
 
-/// The log id of this index, of the first term's only leader.
+/// The log id of this index, in term 1 with node 1 as leader.
 pub fn log_id(index: u64) -> LogId {
     let leader_id = LeaderId {
         term: 1,
@@ -37,7 +37,7 @@ pub fn log_id(index: u64) -> LogId {
     LogId::new(leader_id, index)
 }
 
-/// The groups of a node that has begun nothing yet, and where its store is.
+/// The groups of a node with an empty store, and the store's directory.
 pub fn groups() -> (TempDir, Arc<Groups>) {
     let (dir, store) = empty_store();
     let shards = Arc::new(ShardGroup::new(Mailbox::new()));

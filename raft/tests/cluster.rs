@@ -1,5 +1,5 @@
-//! Four nodes in one process, over TCP on loopback: a cluster forms, leaders
-//! move, nodes die and come back.
+//! Cluster tests with several nodes in one process, over TCP on loopback: bootstrap, leader
+//! changes, crashes and restarts.
 
 mod clock;
 mod quiet;
@@ -29,17 +29,17 @@ use tokio::net::TcpListener;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 struct Cluster {
-    /// An address on loopback of its own: no other test takes the port of a node that is away.
+    /// A separate loopback address, so that no other test takes the port of a stopped node.
     host: String,
     election_ms_min: u64,
     dir: TempDir,
     nodes: BTreeMap<u64, Node>,
     addresses: BTreeMap<u64, String>,
-    /// What nodes speak that start from now on.
+    /// The protocols of nodes that are started from now on.
     protocols: RangeInclusive<u16>,
 }
 
-/// A node of this number is a witness.
+/// The number of the witness node.
 const WITNESS: u64 = 9;
 
 fn dc(id: u64) -> &'static str {
@@ -66,17 +66,17 @@ async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Result<T, String>) 
 }
 
 impl Cluster {
-    /// Nodes 1 to `count`, all added and every group where it belongs.
+    /// Starts and adds nodes 1 to `count`, and waits until the groups match the desired state.
     async fn of(count: u64) -> Self {
         Self::electing_after(400, count).await
     }
 
-    /// The same, with elections after so many milliseconds of silence at least.
+    /// Like `of`, with this minimum election timeout.
     async fn electing_after(election_ms_min: u64, count: u64) -> Self {
         Self::knowing(PROTOCOLS, election_ms_min, count).await
     }
 
-    /// The same of nodes that know these protocols.
+    /// Like `electing_after`, with nodes that support these protocols.
     async fn knowing(protocols: RangeInclusive<u16>, election_ms_min: u64, count: u64) -> Self {
         static HOSTS: AtomicU8 = AtomicU8::new(1);
         let mut cluster = Cluster {
@@ -168,7 +168,7 @@ impl Cluster {
         node.stop().await;
     }
 
-    /// Waits until every group has the voters and the leader it should have.
+    /// Waits until every group has its desired voters and leader.
     async fn settle(&self) {
         until("every group is where it should be", async || {
             for node in self.nodes.values() {
@@ -215,14 +215,14 @@ impl Cluster {
         }
     }
 
-    /// The flows of these nodes belong to this history.
+    /// Asserts that these nodes have this history id.
     fn has_history(&self, nodes: &[u64], history: &str) {
         for id in nodes {
             assert_eq!(self.nodes[id].history(), history, "node {id}");
         }
     }
 
-    /// Every node comes to show that so many units of a promotion remain.
+    /// Waits until every replica shows `remaining` units of a promotion.
     async fn agree(&self, id: &str, remaining: u64) {
         for node in self.nodes.values() {
             until("every replica shows the same", async || {
@@ -268,7 +268,7 @@ async fn grabs_that_wait_for_a_new_leader_are_decided_in_their_order() {
     }
     let leader = cluster.nodes[&3].cluster().placement.leader;
     cluster.stop(node_number(leader.expect("a leader"))).await;
-    // One order id for all of them: only who is decided first gets it.
+    // All grabs have the same order id, so only the first to be decided succeeds.
     let grabs = ids.iter().map(|id| grab("o-1", id)).collect();
     let outcomes = cluster.nodes[&3].execute_grabs(grabs, deadline()).await;
     let granted: Vec<usize> = (0..ids.len()).filter(|at| outcomes[*at].is_ok()).collect();
@@ -277,7 +277,7 @@ async fn grabs_that_wait_for_a_new_leader_are_decided_in_their_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_tells_the_states_of_all_promotions() {
-    // One node more than vote.
+    // One node more than there are voters.
     let cluster = Cluster::of(5).await;
     let mut expected = BTreeMap::new();
     for number in 0..20 {
@@ -305,13 +305,13 @@ async fn any_node_tells_the_states_of_all_promotions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_comes_back_unseats_no_leader() {
-    // The machine may stand still for as long as an election usually takes.
+    // A loaded machine may stall for as long as a normal election timeout.
     let mut cluster = Cluster::electing_after(2_000, 4).await;
     let terms = |cluster: &Cluster| {
         let statuses = cluster.nodes[&3].group_statuses().into_iter();
         statuses.map(|group| group.term).collect::<Vec<u64>>()
     };
-    // Where it stands still for longer, others may be elected all the same.
+    // A longer stall can still cause an election, so one is tolerated.
     let (mut kept, mut unseated) = (0, Vec::new());
     while kept < 2 && unseated.len() < 2 {
         let before = terms(&cluster);
@@ -346,7 +346,7 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
     let history = cluster.nodes[&3].history();
     cluster.stop(1).await;
     cluster.stop(2).await;
-    // Those that are left still hear them, or believe in their quorum, for a moment yet.
+    // For a moment the survivors still consider the lost nodes alive and the quorum intact.
     let recovered = cluster.nodes[&3].recover("b", &[], false).await;
     let recovered = recovered.expect("recovery waits for that");
     assert_eq!(
@@ -365,7 +365,7 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
     }
     cluster.grab(3, "o-30", "A").await.expect("a new grab");
     cluster.has_history(&[3, 4], &history);
-    // Node 1 comes back from the past: nobody listens to it.
+    // Node 1 returns in the old incarnation, and all nodes reject it.
     cluster.start(1, StartMode::Existing).await;
     let abandoned = cluster.nodes[&1].clone();
     until("the abandoned node learns that it is fenced", async || {
@@ -380,7 +380,8 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
     let refused = asked.await.expect("it does not wait for a leader");
     assert_eq!(refused, Err(Refusal::Unavailable));
     cluster.grab(4, "o-31", "A").await.expect("a new grab");
-    // Nor is it brought back where nobody else answers: it remembers that it is outlived.
+    // It cannot be recovered either when no other node responds, because it remembers the newer
+    // incarnation.
     drop(abandoned);
     cluster.stop(1).await;
     for id in [3, 4] {
@@ -414,7 +415,7 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
     for id in [3, 4] {
         cluster.start(id, StartMode::Existing).await;
     }
-    // With an empty disk it is welcome.
+    // A node with an empty disk can join.
     let by = cluster.addresses[&3].clone();
     cluster.start(5, StartMode::Join(by)).await;
     cluster.add(3, 5).await;
@@ -432,7 +433,8 @@ async fn who_has_lost_its_disk_elects_nobody_whoever_lets_it_in() {
         let order = format!("o-{number}");
         cluster.grab(1, &order, "A").await.expect("a grab");
     }
-    // Node 1 alone has them now: node 2 comes back without its data, by a node that knows nobody.
+    // Only node 1 has the grabs now. Node 2 returns without its data, and joins through a node that
+    // knows no members.
     let by = cluster.addresses[&1].clone();
     cluster.start(5, StartMode::Join(by)).await;
     cluster.stop(2).await;
@@ -445,7 +447,7 @@ async fn who_has_lost_its_disk_elects_nobody_whoever_lets_it_in() {
     let asked = tokio::time::timeout(WAIT_TIMEOUT / 18, cluster.grab(3, "o-1", "A"));
     let answered = asked.await;
     assert!(!matches!(answered, Ok(Ok(_))), "elected: {answered:?}");
-    // With node 1 there is a majority, and node 2 takes its place again.
+    // With node 1 there is a majority again, and the new node 2 replaces the old one.
     cluster.start(1, StartMode::Existing).await;
     for number in 0..30 {
         let again = cluster.grab(3, &format!("o-{number}"), "A").await;
@@ -474,7 +476,7 @@ async fn nodes_are_upgraded_one_after_another_and_speak_a_newer_protocol_once_al
         let nodes = cluster.nodes.values();
         nodes.map(|node| node.store().format()).collect()
     };
-    // Node 1 is upgraded, taken back, and upgraded again.
+    // Node 1 is upgraded, rolled back, and upgraded again.
     let steps = [
         (1, &newer),
         (2, &newer),
@@ -497,7 +499,7 @@ async fn nodes_are_upgraded_one_after_another_and_speak_a_newer_protocol_once_al
         is_newest.then_some(()).ok_or_else(|| format!("{active:?}"))
     })
     .await;
-    // From then on there is no way back, and no older program comes in.
+    // From now on a rollback is refused, and no older binary can join.
     assert_eq!(formats(&cluster), [u64::from(newest); 3]);
     cluster.stop(3).await;
     cluster.protocols = older;
@@ -529,7 +531,7 @@ async fn a_node_does_not_start_in_another_data_centre() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_that_ended_while_all_stood_still_is_gone_on_with() {
-    // All stand still for about as long as an election takes.
+    // The groups stay fenced for about one election timeout.
     let mut cluster = Cluster::electing_after(2_000, 4).await;
     cluster.create(1, "A", 100).await;
     cluster.grab(1, "o-1", "A").await.expect("a grab");
@@ -568,7 +570,7 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
         let order = format!("o-{number}");
         cluster.grab(1, &order, "A").await.expect("a grab");
     }
-    // Node 7 has a part of every group's majority now, and node 3 has never heard of it.
+    // Node 7 is now a voter of every group, and node 3 does not know it.
     for id in [1, 2, 7] {
         cluster.stop(id).await;
     }
@@ -617,7 +619,7 @@ async fn who_waits_to_be_added_while_the_cluster_recovers_is_not_added_to_its_ne
         lost.map_or(Ok(()), |lost| Err(format!("it still has {lost}")))
     })
     .await;
-    // Its addition may have got into a log in time.
+    // Its addition may have reached a log before the recovery.
     let has_recovered = recovered.survivors.contains(&7);
     assert_eq!(node.cluster().find(7).is_ok(), has_recovered, "{added:?}");
     if !has_recovered {
@@ -653,7 +655,7 @@ async fn the_last_node_of_all_goes_on_alone_by_force() {
     })
     .await;
     assert_eq!(recovered.survivors, [3]);
-    // An attempt before it may have been cut short behind the first two.
+    // An earlier, interrupted attempt may already have removed the first two.
     let abandoned = &recovered.abandoned;
     assert!(
         !abandoned.is_empty() && [1, 2, 4].ends_with(abandoned),
@@ -690,7 +692,7 @@ async fn who_waits_to_be_added_founds_no_cluster_of_its_own() {
 async fn a_data_centre_that_comes_back_at_other_addresses_is_found_again() {
     let mut cluster = Cluster::of(4).await;
     cluster.create(1, "A", 100).await;
-    // Those who led: the others go on looking for them where they were.
+    // Move the leading nodes. The others keep trying their old addresses.
     for id in [1, 2] {
         cluster.stop(id).await;
         cluster.addresses.remove(&id);
@@ -757,8 +759,7 @@ async fn who_was_removed_while_it_was_away_recovers_nothing() {
     assert!(again.expect("a replay").replayed);
 }
 
-/// Four nodes and a witness, with ten grabs that data centre b has no
-/// word of, and is all that runs.
+/// Four nodes and a witness. Ten grabs were committed without data centre b, and only b is running.
 async fn grabs_that_b_lacks() -> Cluster {
     let mut cluster = Cluster::of(4).await;
     let by = cluster.addresses[&1].clone();
@@ -793,7 +794,7 @@ async fn what_only_a_witness_has_is_not_lost_with_a_data_centre() {
     })
     .await;
     assert!(refused.contains("--force"), "{refused}");
-    // The witness stands in until the others have what it has.
+    // The witness leads until the others have its entries.
     cluster.start(WITNESS, StartMode::Existing).await;
     for number in 0..10 {
         let again = cluster.grab(3, &format!("o-{number}"), "A").await;
@@ -825,7 +826,7 @@ async fn without_what_a_lost_majority_has_it_goes_on_by_force_alone() {
     let anew = cluster.grab(3, "o-1", "A").await.expect("a grab");
     assert!(!anew.replayed, "what was lost is lost");
     cluster.agree("A", 99).await;
-    // Cursors come again for other flows.
+    // Cursors will be reused for different flows, so the history changes.
     let begun = cluster.nodes[&3].history();
     assert_ne!(begun, history);
     let by = cluster.addresses[&3].clone();
@@ -871,7 +872,7 @@ async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on
         let by = away % 4 + 1;
         let had = log(&cluster.nodes[&away]).last_index().expect("entries");
         cluster.stop(away).await;
-        // More than the others keep for a node that comes back.
+        // More entries than Raft keeps for a lagging follower.
         for _ in 0..1_300 {
             let order = format!("o-{}", orders.len());
             cluster.grab(by, &order, "A").await.expect("a grab");
@@ -887,7 +888,7 @@ async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on
         }
         cluster.start(away, StartMode::Existing).await;
         cluster.settle().await;
-        // A snapshot took the place of what was missed, and that comes in after it.
+        // A snapshot replaces the missed entries, and backfill then fetches them.
         until("the log has no gap", async || {
             has_all(&log(&cluster.nodes[&away]), 0)
         })
@@ -908,7 +909,7 @@ async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on
     };
     let mut all = Vec::new();
     for (id, node) in &cluster.nodes {
-        // Followers hear of the last commit a little later.
+        // Followers learn of the last commit a little later.
         all = until("the node has applied everything", async || {
             let all = node.flows(query(0, usize::MAX, None), || true).await;
             let all = all.expect("flows");
@@ -926,7 +927,7 @@ async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on
         let mut paged: Vec<Flow> = Vec::new();
         while paged.len() < all.len() {
             let after = paged.last().map_or(0, |flow| flow.cursor);
-            // Others have helped out with what it has not applied yet.
+            // Other nodes may have served flows that this node has not applied yet.
             let page = until("there is a next page", async || {
                 let page = node.flows(query(after, 500, None), || true).await;
                 let page = page.expect("a page");
@@ -944,7 +945,7 @@ async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on
         }
     }
 
-    // The first entries, where retention has left them on node 1 alone.
+    // Simulate retention, so that only node 1 has the first entries.
     for id in 2..=4 {
         let forgotten = log(&cluster.nodes[&id]).forget_below(5);
         forgotten.expect("they are below the floor");
@@ -978,7 +979,7 @@ async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on
     assert_eq!(promotion.counters.held, orders.len() as u64);
 }
 
-/// Whether a log lacks nothing from this entry on.
+/// Succeeds if the log has every entry from `from` on.
 fn has_all(log: &GroupLog, from: u64) -> Result<(), String> {
     let (runs, gaps) = (log.runs(), log.gaps());
     let begins = log.first_index().is_some_and(|first| first <= from);
@@ -993,7 +994,7 @@ async fn flows_outlive_every_node_that_was_there_when_they_were_made() {
     cluster.create(1, "A", 100_000).await;
     let shard = shard_of(&promotion("A"));
     let group = GroupId(0);
-    // More than is kept for a node that joins.
+    // More entries than Raft keeps for a joining node.
     for number in 0..1_300 {
         let order = format!("o-{number}");
         cluster.grab(1, &order, "A").await.expect("a grab");

@@ -1,9 +1,8 @@
-//! Flows of before a replica came here: a snapshot brought it what came of them, and this
-//! brings them themselves, from nodes that have them. So flows are deleted by retention
-//! alone, wherever replicas move.
+//! Backfill of older flows. A replica that starts from a snapshot has the state, but not the log
+//! entries that led to it. This module fetches those entries from other nodes. So only retention
+//! deletes flows, however replicas move between nodes.
 //!
-//! Invariant: nobody whom a group no longer needs leaves it before the replicas
-//! that stay have its flows on disk.
+//! Invariant: a node leaves a group only after the remaining replicas have its flows on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -26,51 +25,51 @@ use crate::peer::Lane;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::{blocking, capacity};
 
-/// How often a node looks for what its logs lack.
+/// How often a node checks its logs for gaps.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long it waits before it asks again for what nobody had: flows that retention has deleted
-/// everywhere else stay lacking here until it comes to them here, too.
+/// Delay before retrying a gap that no node could fill. Flows that retention has deleted on all
+/// other nodes remain a gap here until local retention reaches them.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Bytes of entries that come at once: little enough that nobody's sync is late for them.
+/// Bytes of entries per request. The page is small so that it does not delay other syncs.
 const PAGE_BYTES: usize = 256 << 10;
 
-/// How long another node is waited for that reads entries from its disk.
+/// Timeout of a request for entries, which the other node reads from its disk.
 const ENTRIES_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long another node is waited for that says what it has.
+/// Timeout of a request for another node's [`LogRanges`].
 const LOG_RANGES_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a node that is to leave the cluster may be silent before its flows are taken for lost.
+/// How long a leaving node may be unreachable before its flows are considered lost.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
-/// Consecutive committed entries as they are stored.
+/// Consecutive committed entries, in their stored encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryPage {
-    /// The index of the first.
+    /// Index of the first entry.
     pub first_index: u64,
-    /// At least one.
+    /// The entries. Never empty.
     pub values: Vec<Bytes>,
 }
 
-/// What the log of a group has, and what it lacks because a snapshot took its
-/// place; ascending, ends exclusive.
+/// The index ranges that a group's log has, and those that a snapshot replaced. Ranges are
+/// ascending, with exclusive ends.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRanges {
-    /// Entries that are here.
+    /// Entries that this node has.
     pub runs: Vec<Range<u64>>,
-    /// Entries that are not, and are not known to be too old to be kept.
+    /// Entries that are missing and are not known to be past retention.
     pub gaps: Vec<Range<u64>>,
 }
 
-/// Brings in what the logs of a node lack until it stops.
+/// Fills the gaps in the node's logs until the task is dropped.
 pub async fn run_backfill(node: Node) {
-    // What nobody had, and when they were asked, by group.
+    // For each group: the gaps that no node could fill, and the time of that attempt.
     let mut missing: BTreeMap<GroupId, (Vec<Range<u64>>, Instant)> = BTreeMap::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        // Who waits to be added has no use for them yet.
+        // A node that has not been added to the cluster does not need flows yet.
         if !node.groups().shards.is_alive() {
             continue;
         }
@@ -100,7 +99,7 @@ pub async fn run_backfill(node: Node) {
 }
 
 impl Node {
-    /// Fills the gaps in a group's log with what any other node has.
+    /// Fills the gaps in a group's log with entries from any other node.
     async fn fill_gaps(&self, group: GroupId, log: &GroupLog) -> Result<(), String> {
         for gap in gaps_of(self.store(), log) {
             let mut missing = gap;
@@ -116,14 +115,14 @@ impl Node {
                     .await
                     .map_err(error_text)?
                     .map_err(error_text)?;
-                // The sale has as much of the disk and the network as this.
+                // Throttle: leave at least half of the disk and network time to the sale.
                 tokio::time::sleep(begun.elapsed()).await;
             }
         }
         Ok(())
     }
 
-    /// The first entries in `lacking` that another node has.
+    /// Fetches the earliest entries in `missing` that any other node has.
     async fn find_entries(&self, group: GroupId, missing: Range<u64>) -> Option<EntryPage> {
         let request = ShardRequest::Entries {
             group: group.0,
@@ -154,8 +153,7 @@ impl Node {
         first
     }
 
-    /// The first committed entries of a group in `range` that this node
-    /// has, for another that lacks them.
+    /// Reads the first committed entries in `range` from the local log, for a peer's backfill.
     pub(crate) async fn local_entries(
         &self,
         group: GroupId,
@@ -164,7 +162,7 @@ impl Node {
         let log = self.store().log(group).map_err(error_text)?;
         let shards = self.groups().shard_group(group);
         let committed = match shards {
-            // What was applied may be that of a life of the group whose log was cleared since.
+            // The applied index may date from before the group's log was cleared.
             Some(shards) => {
                 let committed = log.committed().map_or(0, |(index, _)| index);
                 committed.min(*shards.applied.borrow())
@@ -175,12 +173,12 @@ impl Node {
         blocking(read).await.map_err(error_text)?
     }
 
-    /// What this node has of a group's log.
+    /// The ranges that the local log of a group has and lacks.
     pub(crate) async fn log_ranges(&self, group: GroupId) -> Result<LogRanges, String> {
         let log = self.store().log(group).map_err(error_text)?;
         let store = self.store().clone();
         let inspect = move || {
-            // What has come in meanwhile need not be durable.
+            // Read the gaps before the sync: entries that arrive later may not be durable.
             let gaps = gaps_of(&store, &log);
             log.durable_gaps().map_err(error_text)?;
             let runs = log.runs();
@@ -189,8 +187,8 @@ impl Node {
         blocking(inspect).await.map_err(error_text)?
     }
 
-    /// Which of these nodes, who are to leave a group, can go: those who have no flows that one who
-    /// stays still lacks, as far as most of them say.
+    /// Returns those of the `leaving` nodes that can leave the group now. A node can leave if it
+    /// has no flows that a remaining voter still lacks. A majority of those voters must respond.
     pub(crate) async fn removable_nodes(
         &self,
         cluster: &Cluster,
@@ -207,7 +205,7 @@ impl Node {
         free
     }
 
-    /// The same of one log.
+    /// Like [`Node::removable_nodes`], for a single log.
     async fn removable_for_log(
         &self,
         cluster: &Cluster,
@@ -217,7 +215,7 @@ impl Node {
         let staying = cluster.voters();
         let (mut answered, mut missing) = (0, Vec::new());
         for node in staying {
-            // Who does not answer can ask the others later.
+            // A voter that does not respond can backfill from the others later.
             if let Some(log_ranges) = self.fetch_log_ranges(*node, group).await {
                 answered += 1;
                 missing.extend(log_ranges.gaps);
@@ -239,8 +237,7 @@ impl Node {
         free
     }
 
-    /// Whether a node that is to leave the cluster has been silent for so long
-    /// that nobody waits for its flows.
+    /// Whether a leaving node has been unreachable for so long that its flows are abandoned.
     fn is_lost(&self, cluster: &Cluster, node: u64) -> bool {
         let member = cluster.nodes.get(&node);
         let leaves = member.is_none_or(|member| member.duty == Duty::Leaving);
@@ -270,7 +267,7 @@ impl Node {
     }
 }
 
-/// The first entries of a log in `range`, of which those up to `committed` are.
+/// Reads the first entries that `log` has in `range`, up to the index `committed`.
 fn first_committed(
     log: &GroupLog,
     committed: u64,
@@ -291,7 +288,7 @@ fn first_committed(
     }))
 }
 
-/// Whether any of these ranges overlaps any of those.
+/// Whether any range in `these` overlaps any range in `those`.
 fn overlap(these: &[Range<u64>], those: &[Range<u64>]) -> bool {
     let overlap = |a: &Range<u64>, b: &Range<u64>| a.start < b.end && b.start < a.end;
     these

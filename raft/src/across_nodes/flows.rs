@@ -1,7 +1,7 @@
-//! Flows over all nodes: a log is read as far as it goes, and then another's.
+//! Reads flows across nodes: from the local log as far as it goes, then from another node's log.
 //!
-//! Invariant: what is given out has no gap, and ends early only with an error. Whoever is asked for
-//! what another lacks has the next entry, so every step goes further.
+//! Invariant: the returned flows have no gap, and end early only with an error. A node serves a
+//! peer's request only if it has the next entry, so every step makes progress.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use crate::node::Node;
 use crate::node::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
 
-/// How long another node may take beyond what a reader is willing to wait.
+/// Time that another node gets in addition to the reader's own wait time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// The history that flows belong to: for as long as it stays, a cursor names the same flow.
+    /// The id of the change feed. While it stays the same, a cursor always names the same flow.
     pub fn history(&self) -> String {
         self.store().identity().history().to_owned()
     }
 
-    /// Flows, as [`Node::flows`] reads them, and their history, if that is the one that is `known`.
+    /// Like [`Node::flows`], but also returns the history id. Fails if `known` is another history.
     pub async fn flows_of_history(
         &self,
         known: Option<&str>,
@@ -32,8 +32,7 @@ impl Node {
             return Err(FlowError::OtherHistory { history });
         }
         let flows = self.flows(query, stop).await?;
-        // A recovery that has begun another one meanwhile may have come before these flows or
-        // after.
+        // If a recovery started a new history meanwhile, these flows could belong to either.
         if self.history() == history {
             Ok((history, flows))
         } else {
@@ -41,14 +40,13 @@ impl Node {
         }
     }
 
-    /// Flows of a shard, those after the cursor 0 from the oldest that are left
-    /// on any node that can be asked.
+    /// Reads a shard's flows. Cursor 0 starts at the oldest flow that any reachable node has.
     pub async fn flows(
         &self,
         query: FlowQuery,
         stop: impl Fn() -> bool,
     ) -> Result<Vec<Flow>, FlowError> {
-        // What it has may have ended long ago, and would look as if nothing had followed.
+        // An excluded node's log may be long out of date, but would look complete to the reader.
         if self.groups().peers.credentials().exclusion().is_some() {
             return Err(FlowError::Unavailable);
         }
@@ -71,7 +69,7 @@ impl Node {
         }
     }
 
-    /// Flows from this node's log as far as it goes, and from another's where it has a gap.
+    /// Reads from the local log as far as it goes, and from another node after a gap.
     async fn flows_after(
         &self,
         query: FlowQuery,
@@ -99,24 +97,24 @@ impl Node {
             },
             ..query
         };
-        // Fewer would look as if there were no more.
+        // A short page would look like the end of the feed.
         let later = self.remote_flows(rest).await;
-        // Retention may have passed the place where one log went on for several.
+        // Retention may have passed the index at which the legacy logs were merged.
         let own = || reader.start(before(gap)).err();
         let failed = |other| own().unwrap_or(FlowError::Unavailable).or(other);
         flows.extend(later.map_err(failed)?);
         Ok(flows)
     }
 
-    /// Flows for a node that lacks the next of them, if this node's log has it.
+    /// Serves a peer that lacks the next entry, if the local log has that entry.
     pub(crate) async fn local_flows(&self, query: FlowQuery) -> Result<Vec<Flow>, FlowError> {
         let reader = self.flow_reader(query.shard)?;
         let hosted = self.groups().shards.is_alive();
         if hosted && reader.has_entry_after(query.after)? {
             return self.flows_after(query, || self.is_draining()).await;
         }
-        // What a node that has just started has in its log and has not applied
-        // yet, nobody may take for deleted.
+        // A node that has just started may have entries that it has not applied yet. The peer must
+        // not conclude that they were deleted.
         Err(if reader.may_have_after(query.after) {
             let (node, oldest) = (self.node_id(), None);
             FlowError::NodeUnreachable { node, oldest }
@@ -125,9 +123,9 @@ impl Node {
         })
     }
 
-    /// The other nodes that may have flows: those that should have it by the cluster's
-    /// document, and those that are in its group, for the document may be ahead of the group, or
-    /// not have come to this node yet.
+    /// The other nodes that may have flows: the voters in the desired state and the members of the
+    /// Raft group. Both count, because the desired state may be ahead of the group, or may not have
+    /// reached this node yet.
     pub(crate) fn candidate_nodes(&self) -> BTreeSet<u64> {
         let cluster = self.cluster();
         let mut nodes: BTreeSet<u64> = cluster.voters().iter().copied().collect();
@@ -139,7 +137,7 @@ impl Node {
         nodes
     }
 
-    /// Flows of a shard of which this node lacks the next.
+    /// Reads a shard's flows from other nodes, because the local log lacks the next entry.
     async fn remote_flows(&self, query: FlowQuery) -> Result<Vec<Flow>, FlowError> {
         let timeout = query.wait + REQUEST_TIMEOUT;
         let mut failure = FlowError::Unavailable;

@@ -1,4 +1,4 @@
-//! What is put together from several nodes: flows, and the states of promotions.
+//! Reads that may involve several nodes: flows, promotion states and timelines.
 
 pub mod backfill;
 pub mod flows;

@@ -1,8 +1,7 @@
-//! The states of the promotions that are open or were closed last, for whoever tells others when
-//! they change.
+//! The states of open and recently closed promotions, for the event feed.
 //!
-//! Invariant: they are what replicas show. No actor is asked for them, so
-//! nobody who grabs waits for it.
+//! Invariant: the states come from a replica's read view. The sequencer is not involved, so these
+//! reads never delay a grab.
 
 use std::time::Duration;
 
@@ -14,15 +13,15 @@ use crate::node::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
 use crate::runtime::blocking;
 
-/// How long another node may take to tell them.
+/// Timeout of a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Promotions, each with its state.
 pub type States = Vec<(PromotionId, PromotionState)>;
 
 impl Node {
-    /// Their states, as a replica shows them: this node's, or, where it has none,
-    /// another's. `None` where nobody tells.
+    /// The promotion states from the local replica, or from another node if there is no local
+    /// replica. `None` if no node responds.
     pub async fn promotion_states(&self) -> Option<States> {
         if let Some(states) = self.local_states().await {
             return Some(states);
@@ -41,7 +40,7 @@ impl Node {
         None
     }
 
-    /// Their states, as this node's replica shows them; `None` where it has none.
+    /// The promotion states from the local replica. `None` if there is no local replica.
     pub(crate) async fn local_states(&self) -> Option<States> {
         if !self.groups().shards.is_alive() {
             return None;
@@ -56,7 +55,7 @@ impl Node {
             read_view.for_each_closed_last(note);
             states
         };
-        // There may be many, and this thread may have grabs to decide.
+        // There may be many promotions, and the sequencer may run on this thread.
         blocking(inspect).await.ok()
     }
 }

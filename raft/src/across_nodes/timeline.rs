@@ -1,7 +1,7 @@
-//! What the server's timeline needs of a node: its log batch by batch, and a way to ask the others
-//! for their counts. Questions and answers are the server's own, and only bytes here.
+//! Support for the server's timeline: reading the log batch by batch, and querying other nodes for
+//! their counts. The server defines the requests and responses. They are opaque bytes here.
 //!
-//! Invariant: only batches are given out that are committed and took effect.
+//! Invariant: only committed batches that are not void are returned.
 
 use std::io;
 use std::time::Duration;
@@ -16,44 +16,44 @@ use crate::node::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
 use crate::runtime::blocking;
 
-/// The peer protocol from which on nodes answer.
+/// The first peer protocol that supports timeline requests.
 const PROTOCOL: u16 = 13;
 
-/// How long another node may take to answer.
+/// Timeout of a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Bytes of entries read at once: they stay in the processor's cache.
+/// Bytes of entries per read, small enough to stay in the CPU cache.
 const READ_BYTES: usize = 256 << 10;
 
-/// What the log of the sales has from some index on.
+/// The result of reading the sales log from some index.
 #[derive(Debug)]
 pub enum LogChunk {
-    /// Some entries.
+    /// Consecutive entries.
     Entries {
         /// Their encoded batches.
         batches: Vec<Bytes>,
-        /// The index behind them.
+        /// The index after these entries.
         next: u64,
     },
-    /// Entries are lacking.
+    /// A range of missing entries.
     Gap {
-        /// Whether other nodes are being asked for them.
+        /// Whether backfill may still fetch them from other nodes.
         may_fill: bool,
-        /// The index behind them.
+        /// The index after the gap.
         next: u64,
     },
-    /// Nothing yet.
+    /// No further entries are applied yet.
     End,
 }
 
 impl Node {
-    /// Tells the time as [`Node::now`] does, without keeping the node alive.
+    /// A clock that reads like [`Node::now`] but does not keep the node alive.
     pub fn clock(&self) -> Box<dyn Fn() -> UnixMs + Send + Sync> {
         let time = self.inner.clock.clone();
         Box::new(move || time.now())
     }
 
-    /// Reads on in this node's log of the sales at entry `index`. Blocks on the disk.
+    /// Reads the local sales log from entry `index`. Blocks on the disk.
     pub fn read_log(&self, index: u64) -> io::Result<LogChunk> {
         let reader = &self.inner.flows[0];
         let (group, log) = (&reader.group, &reader.log);
@@ -65,7 +65,7 @@ impl Node {
             let (may_fill, next) = (false, old.next_index);
             return Ok(LogChunk::Gap { may_fill, next });
         }
-        // Looked at first: what is filled in meanwhile is in both.
+        // Read the gaps before the runs, so that an entry backfilled in between shows in both.
         let is_asked_for = log.gaps().iter().any(|gap| gap.contains(&index));
         let run = log.runs().into_iter().find(|run| run.end > index);
         let next = run.map_or(end, |run| run.start.min(end));
@@ -78,7 +78,7 @@ impl Node {
         for (index, value) in (index..).zip(&values) {
             batches.extend(batch_in(index, value)?.filter(|_| !group.is_void(index)));
         }
-        // A group that has begun anew meanwhile no longer knew which entries are void.
+        // If the group was reset meanwhile, it no longer knew which entries are void.
         if values.is_empty() || *group.applied.borrow() + 1 < end {
             return Ok(LogChunk::End);
         }
@@ -86,12 +86,14 @@ impl Node {
         Ok(LogChunk::Entries { batches, next })
     }
 
-    /// Has `answer` answer what other nodes ask by [`Node::query_timelines`]. The first one stays.
+    /// Registers the handler for other nodes' [`Node::query_timelines`]. Later calls have no
+    /// effect.
     pub fn serve_timeline(&self, answer: impl Fn(&[u8]) -> Option<Bytes> + Send + Sync + 'static) {
         self.inner.timeline.get_or_init(|| Box::new(answer));
     }
 
-    /// Asks all other nodes at once: the id of each, and its answer if it gave one in time.
+    /// Sends `request` to all other nodes concurrently. Returns each node's id, with its response
+    /// if that arrived in time.
     pub async fn query_timelines(&self, request: Bytes) -> Vec<(u64, Option<Bytes>)> {
         let request = &ShardRequest::Timeline { request };
         let ask = |node| async move {
@@ -106,7 +108,7 @@ impl Node {
         join_all(self.other_nodes().into_iter().map(ask)).await
     }
 
-    /// This node's answer to another's question.
+    /// Handles another node's timeline request.
     pub(crate) async fn local_timeline(&self, request: Bytes) -> Option<Bytes> {
         let node = self.clone();
         let answer = move || node.inner.timeline.get()?(&request);

@@ -1,19 +1,22 @@
-//! A backup file: written once, read in order, by nothing but `Read` and `Write`.
+//! The backup file format. A file is written once and read sequentially, using only `Write` and
+//! `Read`.
 //!
 //! ```text
 //! head    "QIANGBAK", version u32
 //! frame*  kind u8, length u32, payload, checksum u32
-//!   header     the encoded header, which names every group and where it is cut
-//!   data       bytes of the present group's state, at most a block
-//!   group end  bytes of the group's state in all u64
-//!   end        bytes of all groups' states u64
+//!   header     the encoded header, which lists every group and its cut
+//!   data       at most one block of the current group's state
+//!   group end  total bytes of the group's state, u64
+//!   end        total bytes of all groups' states, u64
 //! ```
-//! The header comes first, then for each group that it names, in that order, its data and its end,
-//! then the end. Integers are little-endian. A checksum is the CRC-32C of the whole file before it,
-//! checksums apart: so the last one is over everything.
+//! The header frame comes first. Each group that it lists follows in order, as data frames and a
+//! group end frame. The end frame comes last. Integers are little-endian. Each checksum is the
+//! CRC-32C of the whole file before it, excluding earlier checksums, so the last one covers
+//! everything.
 //!
-//! Invariant: a byte changed, a frame lost, moved or repeated, a file cut or prolonged anywhere is
-//! noticed before the frame's content is handed out, or at the latest when the end is reached.
+//! Invariant: the reader detects a changed byte, a lost, moved or repeated frame, and a truncated
+//! or extended file. It does so before it returns the frame's content, or at the latest at the end
+//! of the file.
 
 use std::io::{self, Read, Write};
 
@@ -26,13 +29,13 @@ use crate::log::group_id::META_GROUP;
 
 const MAGIC: &[u8; 8] = b"QIANGBAK";
 
-/// The version of the file that is written, and the newest that is read.
+/// The format version that is written, and the newest that can be read.
 pub const VERSION: u32 = 1;
 
 /// Bytes of state in one frame.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// Longest payload of a frame, so that a damaged length asks for no absurd memory.
+/// Maximum payload of a frame, so that a damaged length cannot cause a huge allocation.
 const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 
 const _: () = assert!(BLOCK_BYTES <= PAYLOAD_BYTES_MAX);
@@ -48,46 +51,46 @@ enum FrameKind {
     End = 4,
 }
 
-/// Whose backup it is, from when, and where every group is cut.
+/// The origin and time of a backup, and the cut of every group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster_id: String,
-    /// Which life of the cluster.
+    /// The cluster's incarnation.
     pub incarnation: u64,
-    /// The node that wrote it.
+    /// The node that wrote the backup.
     pub node_id: u64,
     /// The version of that node's binary.
     pub version: String,
-    /// When, by that node's clock.
+    /// When the backup was taken, by that node's clock.
     pub at: UnixMs,
-    /// Every group: the shards' in order, then meta.
+    /// One cut per group: the shard logs in order, then the meta group.
     pub cuts: Vec<Cut>,
 }
 
-/// Where a group is cut: the last log entry whose effect is in the backup.
+/// The cut of a group: the last log entry whose effect is in the backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {
-    /// The group's number: the shards' are those of their logs, meta's is above all.
+    /// The group's number. Shard logs use their log number, and the meta group has the highest.
     pub group: u16,
     /// The entry's index.
     pub index: u64,
     /// The entry's term.
     pub term: u64,
-    /// The node that led in this term.
+    /// The leader of that term.
     pub leader: u64,
 }
 
 impl Header {
-    /// How the cluster's shards share logs, several in an old backup; `None` where the groups are
-    /// none that can be.
+    /// How the shards are distributed over logs. An old backup has several logs. `None` if the
+    /// number of groups is invalid.
     pub(crate) fn sharing(&self) -> Option<Sharing> {
         let logs = self.cuts.len().checked_sub(1)?;
         Sharing::over(u16::try_from(logs).ok()?)
     }
 }
 
-/// The groups of a cluster whose shards share logs so: the shards' in order, then meta.
+/// The groups of a cluster with this distribution: the shard logs in order, then the meta group.
 pub(super) fn groups_of(sharing: Sharing) -> impl Iterator<Item = GroupId> {
     (0..sharing.logs()).map(GroupId).chain([META_GROUP])
 }
@@ -98,13 +101,13 @@ impl Cut {
     }
 }
 
-/// Why a file is not a backup that can be used.
+/// Why a file is not a usable backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("it cannot be read: {0}")]
     Io(#[from] io::Error),
-    /// It begins with something else.
+    /// The file does not start with the magic bytes.
     #[error("it is not a backup")]
     NotABackup,
     /// A newer binary wrote it.
@@ -115,22 +118,22 @@ pub enum BackupError {
         /// The file's version.
         found: u32,
     },
-    /// Its cluster had been upgraded further than this program.
+    /// The cluster used a newer protocol than this binary supports.
     #[error(
         "its cluster used protocol {active}, but this binary supports only protocols up to {}: use a newer one",
         protocol::NEWEST
     )]
     LaterProtocol {
-        /// The protocol.
+        /// The cluster's protocol.
         active: u16,
     },
-    /// It ends before its end.
+    /// The file is truncated.
     #[error("it is truncated after {bytes} bytes")]
     CutShort {
         /// Bytes that could be read.
         bytes: u64,
     },
-    /// It is not what was written.
+    /// The content is damaged.
     #[error("it is damaged: {detail}")]
     Damaged {
         /// What is wrong with it.
@@ -144,11 +147,12 @@ fn damaged(detail: impl Into<String>) -> BackupError {
     }
 }
 
-/// Writes a backup: its header, then, as a `Write`, the state of each group in the header's order.
+/// Writes a backup: first the header, then each group's state through `Write`, in the order of the
+/// header.
 pub struct Writer<W> {
     out: W,
     checksum: u32,
-    /// State that does not fill a block yet.
+    /// Buffered state that does not fill a block yet.
     block: Vec<u8>,
     group_bytes: u64,
     all_bytes: u64,
@@ -158,7 +162,7 @@ impl<W: Write> Writer<W> {
     /// Writes the head and the header.
     ///
     /// # Errors
-    /// If `out` does not take it.
+    /// If writing to `out` fails.
     pub fn begin(out: W, header: &Header) -> io::Result<Self> {
         let mut writer = Writer {
             out,
@@ -173,10 +177,10 @@ impl<W: Write> Writer<W> {
         Ok(writer)
     }
 
-    /// Ends the present group: the next byte written is the next group's first.
+    /// Ends the current group. The next byte written belongs to the next group.
     ///
     /// # Errors
-    /// If the output does not take it.
+    /// If writing to the output fails.
     pub fn end_group(&mut self) -> io::Result<()> {
         self.write_block()?;
         self.frame(FrameKind::GroupEnd, &self.group_bytes.to_le_bytes())?;
@@ -185,10 +189,10 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Ends the file and gives the output back, flushed.
+    /// Writes the end frame, flushes the output and returns it.
     ///
     /// # Errors
-    /// If the output does not take it.
+    /// If writing to the output fails.
     pub fn finish(mut self) -> io::Result<W> {
         self.frame(FrameKind::End, &self.all_bytes.to_le_bytes())?;
         self.out.flush()?;
@@ -236,20 +240,20 @@ impl<W: Write> Write for Writer<W> {
         Ok(taken)
     }
 
-    /// Nothing to do: a block is written when it is full or the group ends.
+    /// Does nothing: a block is written when it is full or when the group ends.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// Reads a backup: its header, then, as a `Read`, the state of one group after the other.
+/// Reads a backup: first the header, then each group's state through `Read`.
 pub struct Reader<R> {
     input: R,
     checksum: u32,
-    /// Bytes of the file taken so far.
+    /// Bytes of the file consumed so far.
     position: u64,
     header: Header,
-    /// Groups begun so far.
+    /// Number of groups started so far.
     begun: usize,
     in_group: bool,
     block: Vec<u8>,
@@ -307,14 +311,14 @@ impl<R: Read> Reader<R> {
         Ok(reader)
     }
 
-    /// Whose backup it is.
+    /// The backup's header.
     pub fn header(&self) -> &Header {
         &self.header
     }
 
-    /// Goes on to the next group, whose state is what is read from now on; `None` after the
-    /// last, when the end of the file has been checked. What was not read of the group before
-    /// is passed over, checked as well.
+    /// Advances to the next group, whose state subsequent reads return. After the last group it
+    /// verifies the end of the file and returns `None`. Unread data of the previous group is
+    /// skipped, but still verified.
     ///
     /// # Errors
     /// See [`BackupError`].
@@ -336,7 +340,7 @@ impl<R: Read> Reader<R> {
         Ok(None)
     }
 
-    /// Passes over what is left of the present group; the bytes of its whole state.
+    /// Skips the rest of the current group. Returns the total bytes of its state.
     ///
     /// # Errors
     /// See [`BackupError`].
@@ -413,7 +417,7 @@ impl<R: Read> Reader<R> {
         Ok(u32::from_le_bytes(bytes))
     }
 
-    /// Reads what the checksum is over.
+    /// Reads bytes and adds them to the checksum.
     fn take_bytes(&mut self, bytes: &mut [u8]) -> Result<(), BackupError> {
         self.fill(bytes)?;
         self.checksum = crc32c::crc32c_append(self.checksum, bytes);

@@ -1,4 +1,4 @@
-//! The file of a backup: what was written is read, and nothing else is taken for it.
+//! Tests that a backup file round-trips, and that any damage is detected.
 
 use qiang_engine::Replica;
 
@@ -7,7 +7,7 @@ use crate::backup::{inspect, verify};
 use crate::cluster::state::MetaState;
 use crate::log::group_id::GROUPS;
 
-/// As the shards of an old backup may share logs.
+/// The distribution of shards in an old backup with one log per shard.
 fn sixteen_logs() -> Sharing {
     Sharing::over(16).expect("an even share")
 }
@@ -29,7 +29,8 @@ fn header() -> Header {
     }
 }
 
-/// The state of a group: none for the first, more than a block for the second, some for the rest.
+/// A group's state: empty for the first group, more than a block for the second, and various sizes
+/// for the rest.
 fn state(group: u16) -> Vec<u8> {
     let length = match group {
         0 => 0,
@@ -110,7 +111,7 @@ fn a_byte_changed_anywhere_is_noticed() {
         for change in [0x01, 0x80, 0xff] {
             let mut bytes = whole.clone();
             bytes[at] ^= change;
-            // Which refusal it is depends on the place; that there is one does not.
+            // The kind of error depends on the position, but there must always be one.
             refused(&bytes);
         }
     }
@@ -120,7 +121,7 @@ fn a_byte_changed_anywhere_is_noticed() {
 fn frames_in_another_order_are_noticed() {
     let bytes = whole();
     let sized = |payload: usize| FRAME_BYTES + payload + 4;
-    // The two blocks of the second group stand behind the end of the first.
+    // The two blocks of the second group follow the end frame of the first.
     let first = bytes
         .windows(64)
         .position(|window| window == &state(1)[..64])

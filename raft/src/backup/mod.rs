@@ -1,13 +1,13 @@
-//! Backups: the state of every group at one moment of a running cluster in one
-//! file, and a new cluster from it.
+//! Backup and restore. A backup is one file with the state of every group at one point in time,
+//! taken from a running cluster.
 //!
-//! `format` is the file. `take` writes it on a node that holds every group, `restore` makes the
-//! data directory of a new one-node cluster from it in its `place`. Flows before the backup are not
-//! in it.
+//! `format` defines the file. `take` writes it on a node that has every group. `restore` builds the
+//! data directory of a new one-node cluster from it, in a `staging` directory. A backup contains no
+//! flows.
 //!
-//! Invariants: a file that was damaged or cut short anywhere is refused before anything is
-//! made of it; a cluster that was restored has an id of its own, so that it never mixes with
-//! the one the backup was taken of.
+//! Invariants:
+//! - A damaged or truncated file is rejected before anything is created.
+//! - A restored cluster has a new id, so it never mixes with the original cluster.
 
 mod format;
 mod restore;
@@ -35,29 +35,29 @@ pub use take::{Backup, TakeError};
 /// Bytes read from a file at once.
 const READ_BYTES: usize = 256 << 10;
 
-/// Most bytes of the meta group's state: a hundred versions of a
-/// document of one MiB, and the cluster.
+/// Maximum bytes of the meta group's state: 100 configuration versions of 1 MiB, plus the desired
+/// state.
 const META_BYTES_MAX: u64 = 128 << 20;
 
-/// What a whole and undamaged backup holds.
+/// The contents of a verified backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contents {
-    /// Whose backup it is, from when.
+    /// The origin and time of the backup.
     pub header: Header,
     /// Every shard, in order, then `meta`.
     pub groups: Vec<GroupContents>,
-    /// The cluster's own state.
+    /// The meta group's state.
     pub meta: MetaState,
 }
 
 impl Contents {
-    /// How many logs the shards share: several in an old backup.
+    /// The number of shard logs. An old backup has several.
     fn logs(&self) -> u16 {
         let sharing = self.header.sharing();
         sharing.expect("a verified backup lists all groups").logs()
     }
 
-    /// Where the first log goes on behind all that the shards have shared.
+    /// The cut from which the single sales log continues: past the cuts of all shard logs.
     fn last_cut(&self, of_shards: Cut) -> Cut {
         let cuts = || {
             self.header
@@ -74,14 +74,14 @@ impl Contents {
     }
 }
 
-/// What a backup holds of one shard, or of the meta group.
+/// A summary of one shard, or of the meta group, in a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupContents {
     /// The shard's number, or `meta`.
     pub group: String,
-    /// Where its log is cut.
+    /// The cut of its log.
     pub cut: Cut,
-    /// Bytes of the state of all that share its log.
+    /// Bytes of the state of all shards that share its log.
     pub bytes: u64,
     /// Orders in it, in any state; 0 for `meta`.
     pub orders: usize,
@@ -89,11 +89,11 @@ pub struct GroupContents {
     pub promotions: usize,
 }
 
-/// Writes a backup that holds this state of all shards and nothing else: for a cluster that is to
-/// begin with what is known of one that is gone, and whose log goes on behind `index`.
+/// Writes a backup that contains only the given shard state. It is used to start a new cluster from
+/// what was salvaged of a lost one. The new log continues after `index`.
 ///
 /// # Errors
-/// If `out` does not take it.
+/// If writing to `out` fails.
 pub fn write_state(
     state: &Replica,
     index: u64,
@@ -123,8 +123,8 @@ pub fn write_state(
     writer.finish().map(drop)
 }
 
-/// Reads a backup from its beginning to its end and checks every checksum; `on_group` is told the
-/// bytes of each group, and how many there are.
+/// Reads a whole backup and verifies every checksum. Calls `on_group` with each group's size in
+/// bytes and the number of groups.
 ///
 /// # Errors
 /// See [`BackupError`].

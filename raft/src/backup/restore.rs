@@ -1,8 +1,8 @@
-//! A new one-node cluster from a backup: a data directory in which every group begins with its
-//! state in the backup, under a membership of the new node alone.
+//! Creates a new one-node cluster from a backup. In the new data directory every group starts from
+//! its state in the backup, with the new node as its only member.
 //!
-//! Invariant: nothing is made before the whole backup was verified and decoded; how the
-//! directory comes to be, `place` says.
+//! Invariant: nothing is created until the whole backup has been verified and decoded. See
+//! `staging` for how the directory is put in place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -30,35 +30,35 @@ use crate::log::log_store::encode_log_id;
 use crate::log::types::{Entry, LogId, StoredMembership, encode_entry};
 use crate::runtime::random_u64;
 
-/// Who the restored cluster's only node is.
+/// Settings of the restored cluster's only node.
 #[derive(Debug, Clone)]
 pub struct RestoreOptions {
     /// Its data directory: absent or empty.
     pub data_dir: PathBuf,
     /// Its number.
     pub node_id: u64,
-    /// Its addresses, data centre and name, until it starts with others.
+    /// Its addresses, data centre and name, until it is started with different ones.
     pub info: NodeInfo,
     /// How its store is opened.
     pub storage: Options,
 }
 
-/// What a restore came to.
+/// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
-    /// The new cluster.
+    /// The new cluster's id.
     pub cluster_id: String,
-    /// What it was made from.
+    /// The contents of the backup.
     pub contents: Contents,
 }
 
-/// Why nothing was restored; nothing was changed.
+/// Why a restore failed. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The file cannot be used.
     #[error(transparent)]
     Backup(#[from] BackupError),
-    /// The data centre cannot be.
+    /// The data centre is invalid.
     #[error(transparent)]
     Dc(#[from] DcError),
     /// A witness cannot lead.
@@ -66,17 +66,17 @@ pub enum RestoreError {
         "cannot restore into data centre {WITNESS_DC:?}, whose nodes only vote: restore into another data centre, and add witnesses afterwards"
     )]
     Witness,
-    /// There is something already.
+    /// The data directory is not empty.
     #[error(
         "{} is not empty, it contains {found}: restore into an absent or empty directory (a `restoring` subdirectory is left over from a killed restore: delete it)", .dir.display()
     )]
     NotEmpty {
         /// The data directory.
         dir: PathBuf,
-        /// Something in it.
+        /// One of its entries.
         found: String,
     },
-    /// A store could not be made.
+    /// The store could not be created.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// A group's state could not be written.
@@ -84,22 +84,22 @@ pub enum RestoreError {
     Write {
         /// The group.
         group: String,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// The system refused something.
+    /// A file system operation failed.
     #[error("cannot {doing} {}: {source}", .path.display())]
     System {
-        /// What was being done.
+        /// The operation.
         doing: &'static str,
-        /// To what.
+        /// The path that it was applied to.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
 }
 
-/// Makes the data directory of a new one-node cluster from the backup at `path`.
+/// Creates the data directory of a new one-node cluster from the backup at `path`.
 ///
 /// # Errors
 /// See [`RestoreError`].
@@ -120,9 +120,8 @@ pub fn restore(path: &Path, options: &RestoreOptions) -> Result<Restored, Restor
     })
 }
 
-/// Begins an empty store with the backup at `path`, as [`restore`] does in the directory
-/// that it makes. It waits until what it writes is synced, so a simulated store needs
-/// somebody else to do that meanwhile.
+/// Loads the backup at `path` into an empty store, as [`restore`] does with the store that it
+/// creates. Blocks until the writes are synced, so a simulated store must be driven concurrently.
 ///
 /// # Errors
 /// See [`RestoreError`].
@@ -136,7 +135,7 @@ pub fn fill(
     Ok(contents)
 }
 
-/// Makes a store in `dir` that begins with the backup.
+/// Creates a store in `dir` and loads the backup into it.
 fn make_store(
     dir: &Path,
     backup: &Path,
@@ -197,7 +196,7 @@ fn fill_store(
             let replica = Replica::load(&mut reader, random_u64());
             of_old_logs.push(replica.map_err(|error| to_error(io::Error::other(error)))?);
             if of_old_logs.len() == usize::from(contents.logs()) {
-                // The shards share one log from now on, which goes on behind all of theirs.
+                // The shards now share one log, which continues after all legacy logs.
                 let joined = joined(std::mem::take(&mut of_old_logs)).map_err(to_error)?;
                 let cut = contents.last_cut(cut);
                 let mut state = Vec::new();
@@ -210,14 +209,14 @@ fn fill_store(
     Ok(())
 }
 
-/// The file was verified before: somebody writes to it.
+/// The error for a file that was modified after its verification.
 fn changed() -> BackupError {
     BackupError::Damaged {
         detail: "it has changed since it was verified".to_owned(),
     }
 }
 
-/// The cluster's own state when `node_id` is all that is left of it.
+/// The meta state of a cluster whose only remaining node is `node_id`.
 fn single_node_state(contents: &Contents, node_id: u64, info: &NodeInfo) -> MetaState {
     let state = &contents.meta;
     let before = &state.cluster;
@@ -243,11 +242,11 @@ fn single_node_state(contents: &Contents, node_id: u64, info: &NodeInfo) -> Meta
     }
 }
 
-/// How a group begins.
+/// The initial Raft state of a restored group.
 struct GroupStart<'a> {
     cut: &'a Cut,
     last: LogId,
-    /// Above every term of the past.
+    /// The new node, in a term above all earlier terms.
     leader: LeaderId<u64, u64>,
     options: &'a RestoreOptions,
 }
@@ -266,8 +265,8 @@ impl<'a> GroupStart<'a> {
         }
     }
 
-    /// The snapshot; the log right behind it, begun with a membership of the new node;
-    /// and the vote that goes with that.
+    /// Writes the snapshot, a log that follows it with one membership entry for the new node, and
+    /// the matching vote.
     fn write(&self, store: &Store, state: &mut impl Read) -> io::Result<()> {
         let group = self.cut.group_id();
         let node_id = self.options.node_id;
@@ -319,9 +318,8 @@ impl<'a> GroupStart<'a> {
     }
 }
 
-/// What a backup says of itself, for whoever restores it.
 impl Restored {
-    /// Whose backup it was.
+    /// The header of the restored backup.
     pub fn header(&self) -> &Header {
         &self.contents.header
     }

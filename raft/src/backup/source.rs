@@ -1,7 +1,7 @@
-//! What the shards' part of a backup is made of: the newest snapshot that is not past the cut, and
-//! the log up to there.
+//! The inputs for the shard state in a backup: the newest snapshot at or before the cut, and the
+//! log from there to the cut.
 //!
-//! Invariant: once it is open it stays readable, whatever snapshots are made and deleted meanwhile.
+//! Invariant: an open source stays readable, even if snapshots are created and deleted meanwhile.
 
 use std::io::{self, Write};
 
@@ -13,18 +13,18 @@ use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, decode_log_id};
 use crate::snapshot::{self, ReplayState};
 
-/// What the state of the shards is made of.
+/// The snapshot and log from which the shard state is computed.
 pub(super) struct ShardSource {
     log: GroupLog,
-    /// The newest snapshot that is not past the cut.
+    /// The newest snapshot at or before the cut.
     snapshot: Option<SnapshotReader>,
-    /// The first entry to fold after it.
+    /// The first entry to replay after the snapshot.
     from: u64,
     pub(super) cut: LogId,
 }
 
 impl ShardSource {
-    /// Opens what the shards' state at the log index `cut` is made of.
+    /// Opens the inputs for the shard state at the log index `cut`.
     pub(super) fn open(store: &Store, cut: u64) -> io::Result<Self> {
         let log = store.log(SALES).map_err(io::Error::other)?;
         let snapshot = newest_up_to(&store.snapshots(SALES), cut)?;
@@ -51,7 +51,7 @@ impl ShardSource {
     }
 }
 
-/// The newest snapshot that verifies and reaches no further than `index`.
+/// The newest intact snapshot at or before `index`.
 fn newest_up_to(snapshots: &SnapshotDir, index: u64) -> io::Result<Option<SnapshotReader>> {
     for known in snapshots.list().map_err(io::Error::other)?.iter().rev() {
         if known.index > index {
@@ -66,7 +66,7 @@ fn newest_up_to(snapshots: &SnapshotDir, index: u64) -> io::Result<Option<Snapsh
     Ok(None)
 }
 
-/// The log id of the entry at `index`, from wherever it is still known.
+/// The log id of the entry at `index`, from the log, the snapshot or the purge marker.
 fn log_id_at(log: &GroupLog, index: u64, snapshot: Option<&SnapshotReader>) -> io::Result<LogId> {
     let values = log.read(index, index + 1, 1).map_err(io::Error::other)?;
     if let Some(value) = values.first() {

@@ -1,10 +1,12 @@
-//! The data directory of a restore while it is made.
+//! The staging directory of a restore.
 //!
-//! It is made below the one asked for, under a name that no node takes for data, and moved up when
-//! it is whole, the identity last: `qiang serve` refuses whatever a restore that died has left.
+//! The data is built in a subdirectory of the target, which no node accepts as a data directory.
+//! When it is complete, its files are moved up, the identity file last. So `qiang serve` rejects
+//! whatever a killed restore leaves behind.
 //!
-//! Invariants: a directory that holds anything is left as it is; what a restore that
-//! fails has made is removed again.
+//! Invariants:
+//! - A target directory that is not empty is left unchanged.
+//! - A failed restore removes everything that it created.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,27 +16,27 @@ use qiang_storage::give_to_owner;
 
 use super::restore::RestoreError;
 
-/// Where the data is made before it is moved up.
+/// The subdirectory in which the data is built.
 const UNFINISHED: &str = "restoring";
 
-/// What is moved up last: it makes a directory one that a node takes.
+/// The file that is moved last. A node accepts a directory only if this file is in it.
 const IDENTITY: &str = "identity.json";
 
-/// What a file system of its own holds when it is empty.
+/// The only entry of an empty, dedicated file system.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// The directory while it is made; dropped before its end, what was made of it is removed again.
+/// A data directory under construction. Dropping it unfinished removes everything that it created.
 pub(super) struct StagingDir {
     dir: PathBuf,
     /// Directories that did not exist before, the innermost first.
     made: Vec<PathBuf>,
-    /// What was moved up already.
+    /// Paths that were already moved up.
     moved: Vec<PathBuf>,
     finished: bool,
 }
 
 impl StagingDir {
-    /// Begins the directory `dir`, absent or empty.
+    /// Starts building the directory `dir`, which must be absent or empty.
     pub(super) fn make(dir: &Path) -> Result<Self, RestoreError> {
         let absent = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
         let mut staging = StagingDir {
@@ -49,8 +51,8 @@ impl StagingDir {
         };
         fs::create_dir_all(dir).map_err(system("create", dir))?;
         let unfinished = staging.unfinished();
-        // Not of the directory's parents alone: whoever else restores here has
-        // made it already, and it is theirs.
+        // `create_dir` fails if a concurrent restore has created the subdirectory. It then belongs
+        // to that restore and must not be removed.
         let made = check_empty(dir)
             .and_then(|()| fs::create_dir(&unfinished).map_err(system("create", &unfinished)));
         if let Err(error) = made {
@@ -61,12 +63,12 @@ impl StagingDir {
         Ok(staging)
     }
 
-    /// Where the data is to be made.
+    /// The subdirectory in which to build the data.
     pub(super) fn unfinished(&self) -> PathBuf {
         self.dir.join(UNFINISHED)
     }
 
-    /// Moves everything up, the identity last.
+    /// Moves all files up, the identity file last.
     pub(super) fn finish(mut self) -> Result<(), RestoreError> {
         let dir = self.dir.clone();
         give_to_owner(&dir).map_err(system("set the owner of all files to that of", &dir))?;
@@ -102,7 +104,7 @@ impl StagingDir {
 
     fn remove(&self) -> io::Result<()> {
         let unfinished = self.unfinished();
-        // The identity goes first: without it no node takes the rest.
+        // Remove the identity file first: without it no node accepts the rest.
         for path in self.moved.iter().rev().chain([&unfinished]) {
             let removed = if path.is_dir() {
                 fs::remove_dir_all(path)
@@ -119,7 +121,7 @@ impl StagingDir {
     }
 }
 
-/// Removes directories as far as nobody else has put anything into them.
+/// Removes the directories in order, and stops at the first one that is not empty.
 fn remove_empty(dirs: &[PathBuf]) {
     for dir in dirs {
         if fs::remove_dir(dir).is_err() {
@@ -139,7 +141,7 @@ impl Drop for StagingDir {
     }
 }
 
-/// Refuses a directory that holds anything.
+/// Fails if the directory is not empty.
 pub(super) fn check_empty(dir: &Path) -> Result<(), RestoreError> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,

@@ -1,9 +1,10 @@
-//! Taking a backup on a node that holds every group: the shards are folded up to the last entry
-//! that was committed, from their newest snapshot and their log, and written. The actor is not
-//! involved and nothing pauses.
+//! Takes a backup on a node that has every group. The shard state is computed by replaying the log
+//! from the newest snapshot to the last committed entry. The sequencer is not involved, and nothing
+//! pauses.
 //!
-//! Invariants: what was committed anywhere before the backup was asked for is in it; at most one
-//! backup is taken on a node at a time.
+//! Invariants:
+//! - The backup contains everything that was committed before it was requested.
+//! - A node takes at most one backup at a time.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -23,22 +24,22 @@ use crate::node::Node;
 use crate::runtime::blocking;
 use crate::snapshot;
 
-/// How long this node may take to hear of what leaders have committed.
+/// How long this node may take to catch up with the leaders' commit indexes.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
 
-/// The pause between two looks whether it has.
+/// Poll interval while waiting to catch up.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Why no backup was begun; nothing was changed.
+/// Why a backup could not start. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeError {
-    /// Another one is being taken here.
+    /// Another backup is running on this node.
     #[error("a backup is already being taken from this node: wait until it has finished")]
     Busy,
-    /// There is no cluster yet.
+    /// The cluster is not bootstrapped yet.
     #[error("the cluster's first revision is not written yet: try again in a moment")]
     NotFounded,
-    /// Groups have no replica here.
+    /// This node has no replica of some groups.
     #[error(
         "this node holds no replica of {}: take the backup from a node that holds every group{}",
         .missing.join(", "), suggest_nodes(.others)
@@ -46,10 +47,10 @@ pub enum TakeError {
     NotHeld {
         /// The groups.
         missing: Vec<String>,
-        /// Nodes that hold all of them, as planned.
+        /// Nodes that have all groups according to the desired state.
         others: Vec<u64>,
     },
-    /// Nobody knows what was committed last.
+    /// No leader can confirm the latest commit index.
     #[error("there is currently no leader with a quorum for {0}: try again")]
     NoLeader(String),
     /// This node is behind.
@@ -62,7 +63,7 @@ pub enum TakeError {
     Read {
         /// The group.
         group: String,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
 }
@@ -79,7 +80,7 @@ fn suggest_nodes(others: &[u64]) -> String {
     }
 }
 
-/// What people call a group in a sentence.
+/// A group's name as it appears in an error message.
 fn group_label(group: GroupId) -> String {
     if group == META_GROUP {
         "the meta group".to_owned()
@@ -95,8 +96,8 @@ fn unreadable(group: GroupId, source: impl Into<io::Error>) -> TakeError {
     }
 }
 
-/// A backup whose cut is chosen and whose files are open; it stays the same
-/// however long it waits to be written.
+/// A backup whose cuts are chosen and whose files are open. Its content is fixed, however late it
+/// is written.
 pub struct Backup {
     header: Header,
     shards: ShardSource,
@@ -105,7 +106,7 @@ pub struct Backup {
 }
 
 impl Node {
-    /// Chooses where every group is cut, and opens what the backup is made of.
+    /// Chooses the cut of every group and opens the backup's inputs.
     ///
     /// # Errors
     /// See [`TakeError`].
@@ -171,8 +172,8 @@ impl Node {
         }))
     }
 
-    /// Asks every group's leader up to where it is committed, and waits
-    /// until this node knows that, too.
+    /// Fetches every group's commit index from its leader, and waits until this node has reached
+    /// it.
     async fn catch_up(&self) -> Result<BTreeMap<GroupId, u64>, TakeError> {
         let until = Instant::now() + CATCH_UP_WAIT;
         let reached = self.fetch_commit_indexes(until).await?;
@@ -187,8 +188,8 @@ impl Node {
         Ok(reached)
     }
 
-    /// Up to where every group is committed, as its leader says: one that decides has committed an
-    /// entry of its own term, and so knows of everything that was committed before.
+    /// Every group's commit index, as reported by its leader. A leader that accepts writes has
+    /// committed an entry of its own term, so it knows all earlier commits.
     async fn fetch_commit_indexes(
         &self,
         until: Instant,
@@ -214,7 +215,7 @@ impl Node {
         }
     }
 
-    /// A snapshot of the cluster's own state that reaches up to `index` at least.
+    /// A snapshot of the meta group that includes at least `index`.
     async fn meta_snapshot(&self, index: u64) -> Result<SnapshotReader, TakeError> {
         let behind = || TakeError::Behind(group_label(META_GROUP));
         let raft = self.groups().raft(META_GROUP).ok_or_else(behind)?;
@@ -238,7 +239,7 @@ impl Node {
     }
 }
 
-/// What a node says of each group: of that of all shards it says the same of each.
+/// Picks one status per group from a node's report. All shards report the same Raft status.
 fn by_group(statuses: &[GroupStatus]) -> impl Iterator<Item = (GroupId, &GroupStatus)> {
     let status = |group: GroupId| Some((group, statuses.get(usize::from(group.0))?));
     GROUPS.into_iter().filter_map(status)
@@ -254,11 +255,11 @@ fn cut_of(group: GroupId, log_id: LogId) -> Cut {
 }
 
 impl Backup {
-    /// Writes the whole backup. Blocks, on the disk and on `out`.
+    /// Writes the whole backup. Blocks on the disk and on `out`.
     ///
     /// # Errors
-    /// If a log or snapshot cannot be read or `out` does not take it; what
-    /// was written then is no backup.
+    /// If a log or snapshot cannot be read, or if writing to `out` fails. The partial output is not
+    /// a valid backup.
     pub fn write(mut self, out: impl Write) -> io::Result<()> {
         let mut writer = Writer::begin(out, &self.header)?;
         self.shards.write(&mut writer)?;

@@ -1,11 +1,13 @@
-//! The time that this node decides by: its wall clock, as long as nothing speaks against that.
+//! Agreed time, which this node uses for decisions. It is the local wall clock, unless there is
+//! evidence that the clock is wrong.
 //!
-//! Two things can. The monotonic clock shows that the wall clock has jumped, and the other nodes
-//! say what their clocks show. Every clock is kept as its *origin*: what it showed, by its own
-//! count, when this process began. An origin stays the same until somebody sets the clock.
+//! There are two sources of evidence: the monotonic clock reveals a jump of the wall clock, and the
+//! other nodes report their clocks. Each clock is stored as its *origin*: its reading minus the age
+//! of this process. An origin changes only when the clock is set.
 //!
-//! Invariant: the time is within [`CLOCK_TOLERANCE_MS`] of the middle one of the clocks that were
-//! heard, this node's included. Where two are in the middle, it is as near to its own as they let.
+//! Invariant: the time is within [`CLOCK_TOLERANCE_MS`] of the median of all known clocks,
+//! including the local one. With an even number of clocks, the median is the point between the two
+//! middle clocks that is nearest to the local clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -19,15 +21,16 @@ use tokio::time::Instant;
 
 use crate::runtime::Clock;
 
-/// How long a jump of the wall clock must last to be followed, unless most clocks say the same.
-/// Longer than a slip of the hand or of a time service; and short, for a machine that was
-/// suspended is right to jump.
+/// How long a jump of the wall clock must persist before it is accepted, unless a majority of
+/// clocks confirms it. This outlasts a brief mistake of an operator or a time service. It is still
+/// short, because the jump is correct after a machine was suspended.
 pub const CLOCK_JUMP_ACCEPTED_AFTER: Duration = Duration::from_secs(10);
 
-/// How long what a node said of its clock is fresh: longer than a restart or a pause of that node.
+/// How long another node's clock reading stays fresh. This outlasts a restart or pause of that
+/// node.
 const READING_TTL: Duration = Duration::from_secs(10);
 
-/// The time. Clones share it.
+/// The agreed time. Clones share the state.
 #[derive(Debug, Clone)]
 pub struct AgreedTime(Arc<Shared>);
 
@@ -36,19 +39,19 @@ struct Shared {
     node_id: u64,
     wall: Clock,
     began: Instant,
-    /// The origin that the clocks agree on, in milliseconds of Unix time as all origins are.
+    /// The agreed origin. Like all origins, it is in milliseconds of Unix time.
     agreed: AtomicI64,
     clocks: Mutex<Clocks>,
 }
 
 #[derive(Debug)]
 struct Clocks {
-    /// The origin of the wall clock, but for a jump that is not believed yet.
+    /// The origin of the local wall clock, ignoring a jump that is not accepted yet.
     own: i64,
-    /// Where the wall clock has jumped to, and when.
+    /// A jump that is not accepted yet: the new origin, and when it was first seen.
     jump: Option<Reading>,
     others: BTreeMap<u64, Reading>,
-    /// Nodes whose clocks the log has called wrong.
+    /// Nodes whose clock skew has been logged.
     to_error: BTreeSet<u64>,
 }
 
@@ -59,7 +62,7 @@ struct Reading {
 }
 
 impl AgreedTime {
-    /// That of a node which has heard nobody yet.
+    /// Starts with the local clock only.
     pub fn new(node_id: u64, wall: Clock) -> Self {
         let own = wall.now().0.cast_signed();
         AgreedTime(Arc::new(Shared {
@@ -76,7 +79,7 @@ impl AgreedTime {
         }))
     }
 
-    /// The time.
+    /// The current agreed time.
     pub fn now(&self) -> UnixMs {
         let wall = self.wall();
         let agreed = self.0.agreed.load(Ordering::Relaxed);
@@ -88,13 +91,14 @@ impl AgreedTime {
         }
     }
 
-    /// What the wall clock shows, be it right or wrong.
+    /// The raw wall clock, which may be wrong.
     pub fn wall(&self) -> UnixMs {
         self.0.wall.now()
     }
 
-    /// Notes that the clock of another node showed `shown` at some moment since `asked_at`. Of all
-    /// such moments the one is taken that makes it differ least: a slow answer accuses no clock.
+    /// Records that another node's clock read `reported` at some moment since `requested_at`. It
+    /// assumes the moment that gives the smallest skew, so a slow response never makes a clock look
+    /// wrong.
     pub fn record(&self, node: u64, reported: UnixMs, requested_at: Instant) {
         let at = Instant::now();
         let origin_if = |moment| reported.0.cast_signed().saturating_sub(self.age_ms(moment));
@@ -105,12 +109,12 @@ impl AgreedTime {
         self.0.agreed.store(clocks.median(), Ordering::Relaxed);
     }
 
-    /// Looks at the wall clock, and tells the log which clocks are wrong. Called with every beat.
+    /// Checks the wall clock for jumps and logs clock skew. Called on every heartbeat interval.
     pub fn compare(&self) {
         let mut clocks = self.lock();
-        // It takes two to overrule this node. With fewer, what a silent node said last still
-        // counts: else a clock that is known to be wrong would be believed while another node is
-        // down.
+        // It takes two other clocks to overrule the local one. With fewer than two fresh readings,
+        // keep the stale ones. Otherwise a clock that is known to be wrong would be trusted while
+        // another node is down.
         if clocks
             .others
             .values()
@@ -127,13 +131,13 @@ impl AgreedTime {
         clocks.log_skew(&offsets);
     }
 
-    /// Forgets the clocks of nodes that are no longer members.
+    /// Drops the readings of nodes that are no longer members.
     pub fn retain(&self, is_member: impl Fn(u64) -> bool) {
         self.lock().others.retain(|node, _| is_member(*node));
     }
 
-    /// How much earlier it is by half of the clocks, in milliseconds, where these disagree with the
-    /// other half.
+    /// If the clocks are split into two halves that disagree: how many milliseconds the earlier
+    /// half is behind the agreed time. Otherwise 0.
     pub fn uncertainty_ms(&self) -> u64 {
         let clocks = self.lock();
         let ([earlier, _], median) = (clocks.median_pair(), clocks.median());
@@ -144,13 +148,13 @@ impl AgreedTime {
         }
     }
 
-    /// Whether it is known what the clock of a node shows.
+    /// Whether there is a reading of this node's clock.
     pub fn has_reading(&self, node: u64) -> bool {
         node == self.0.node_id || self.lock().others.contains_key(&node)
     }
 
-    /// How far the clock of each node that was heard lately, and this one's, is ahead of the time,
-    /// in milliseconds.
+    /// How many milliseconds each clock is ahead of the agreed time. Covers the local clock and all
+    /// fresh readings.
     pub fn offsets_ms(&self) -> BTreeMap<u64, i64> {
         self.offsets_of(&self.lock(), self.wall_origin())
     }
@@ -188,7 +192,8 @@ impl Reading {
 }
 
 impl Clocks {
-    /// Takes the wall clock's origin for this node's own, unless it has only just jumped there.
+    /// Accepts the wall clock's origin as the local origin, unless it is a recent, unconfirmed
+    /// jump.
     fn follow(&mut self, wall: i64) {
         let same = self.jump.take().filter(|jump| agree(wall, jump.origin));
         let at = same.map_or_else(Instant::now, |jump| jump.at);
@@ -205,13 +210,13 @@ impl Clocks {
         self.own = wall;
     }
 
-    /// This node's origin, moved as far as more than half of all clocks say that it is wrong.
+    /// The local origin, corrected as far as a majority of all clocks requires.
     fn median(&self) -> i64 {
         let [earlier, later] = self.median_pair();
         self.own.clamp(earlier, later)
     }
 
-    /// The origins in the middle of all: of an odd number the same one twice.
+    /// The two middle origins. They are equal if the number of clocks is odd.
     fn median_pair(&self) -> [i64; 2] {
         let others = self.others.values().map(|reading| reading.origin);
         let mut origins: Vec<i64> = others.chain([self.own]).collect();
@@ -220,7 +225,7 @@ impl Clocks {
         [origins[(count - 1) / 2], origins[count / 2]]
     }
 
-    /// Logs a clock that has become wrong, and one that is well within the tolerance again.
+    /// Logs each clock that leaves the tolerance, and each that is well within it again.
     fn log_skew(&mut self, offsets: &BTreeMap<u64, i64>) {
         self.to_error.retain(|node| offsets.contains_key(node));
         for (&id, &ahead_ms) in offsets {

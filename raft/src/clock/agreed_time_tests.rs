@@ -1,10 +1,10 @@
-//! Which clock is believed, under tokio's paused time.
+//! Tests which clock is trusted. They run under tokio's paused time.
 
 use super::*;
 
 const DAY_MS: i64 = 86_400_000;
 
-/// Node 1, and the true time.
+/// The clocks of node 1, and the true time.
 struct Fixture {
     right: Clock,
     wall: Clock,
@@ -20,7 +20,7 @@ impl Fixture {
         Fixture { right, wall, time }
     }
 
-    /// Nodes 2, 3 and so on say at once that their clocks are so far ahead.
+    /// Records instant responses of nodes 2, 3 and so on, whose clocks are ahead by these amounts.
     fn record_clocks(&self, ahead_ms: &[i64]) {
         for (node, ahead_ms) in (2..).zip(ahead_ms) {
             let reported = self.right.now().0.saturating_add_signed(*ahead_ms);
@@ -49,10 +49,10 @@ async fn a_clock_is_overruled_by_more_than_half_of_all_and_by_no_fewer() {
         (20_000, &[30, -DAY_MS, 0], 30),
         (0, &[DAY_MS, 0, 0], 0),
         (0, &[DAY_MS, -DAY_MS], 0),
-        // Nobody can say which half is right.
+        // A tie: neither half can be preferred.
         (20_000, &[0], 20_000),
         (0, &[0, DAY_MS, DAY_MS], 0),
-        // So little is no difference.
+        // The skew is within the tolerance.
         (500, &[0, 0, 0], 500),
     ];
     for (own, others, decides_by) in cases {

@@ -1,8 +1,9 @@
-//! The time by which this node deletes what is past its retention: flows, and as a leader orders.
+//! Steady time, the clock for retention. It decides when this node deletes flows and, as the
+//! leader, orders.
 //!
-//! Invariant: it never runs ahead of the monotonic clock. So a wall clock that jumps, or is wrong
-//! for weeks, has no more deleted in a day than grew old in that day. While the node is off, steady
-//! time stands still: what was off for long keeps everything for as much longer.
+//! Invariant: steady time never runs faster than the monotonic clock. So even if the wall clock
+//! jumps or is wrong for weeks, at most one day's worth of data expires per day. Steady time pauses
+//! while the node is off, so a long downtime extends retention by the same amount.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -16,34 +17,35 @@ use tokio::time::Instant;
 
 use crate::runtime::blocking;
 
-/// Where it is kept in the data directory, in milliseconds of Unix time.
+/// The file in the data directory that stores steady time, in milliseconds of Unix time.
 const FILE: &str = "steady-time";
 
-/// How often it is written down: often enough that a restart costs nothing, see [`TOLERANCE`].
+/// How often the file is written. The time lost in a restart stays within [`TOLERANCE`].
 const SAVE_EVERY: Duration = Duration::from_mins(10);
 
-/// A wall clock that differs by no more than this is right: nodes restart, machines are suspended
-/// for a moment, and clocks are set. It is little beside the time that anything is kept.
+/// Steady time follows a wall clock that differs by at most this much. That covers restarts, short
+/// suspensions and clock adjustments, and is small compared with any retention period.
 const TOLERANCE: Duration = Duration::from_hours(1);
 
-/// The start of 2026, in milliseconds. A clock that shows an earlier time than there is any data of
-/// is not set yet, as on machines that have none of their own while they are off.
+/// The start of 2026, in milliseconds. No data is older, so an earlier reading means that the clock
+/// is not set yet, as on machines without a hardware clock.
 pub const EARLIEST: UnixMs = UnixMs(1_767_225_600_000);
 
-/// How long the wall clock must have been behind to be right after all, as where it was ahead when
-/// the directory was made. Some machines start with a clock that is years behind for a moment.
+/// How long the wall clock must stay behind before steady time is set back to it. That is needed if
+/// the clock was ahead when the directory was created. The delay is there because some machines
+/// boot with a clock that is briefly years behind.
 const BEHIND_ACCEPTED_AFTER: Duration = Duration::from_hours(24);
 
 /// Steady time. Clones share it.
 #[derive(Debug, Clone)]
 pub struct SteadyTime {
     began: Instant,
-    /// What it was when this began, in milliseconds.
+    /// Steady time at the instant `began`, in milliseconds.
     began_at: Arc<AtomicU64>,
 }
 
 impl SteadyTime {
-    /// One that goes on from `now`.
+    /// Steady time that continues from `now`.
     pub fn from(now: UnixMs) -> Self {
         SteadyTime {
             began: Instant::now(),
@@ -51,8 +53,7 @@ impl SteadyTime {
         }
     }
 
-    /// The time at which something happened that is `age_ms` old now; `wall` is what the wall clock
-    /// shows.
+    /// The timestamp of something that is now `age_ms` old. `wall` is the wall clock's reading.
     pub fn before(&self, wall: UnixMs, age_ms: u64) -> UnixMs {
         UnixMs(self.now().min(wall).0.saturating_sub(age_ms))
     }
@@ -62,7 +63,7 @@ impl SteadyTime {
         wall.ms_since(self.now())
     }
 
-    /// What it is.
+    /// The current steady time.
     pub fn now(&self) -> UnixMs {
         let began_at = UnixMs(self.began_at.load(Ordering::Relaxed));
         began_at.plus_ms(ms(self.began.elapsed()))
@@ -79,7 +80,7 @@ fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Keeps steady time: compares it with the wall clock, and writes it down.
+/// Maintains steady time: compares it with the wall clock and persists it.
 #[derive(Debug)]
 pub struct SteadyTimeUpdater {
     time: SteadyTime,
@@ -89,8 +90,8 @@ pub struct SteadyTimeUpdater {
 }
 
 impl SteadyTimeUpdater {
-    /// Goes on from where steady time stood in this data directory. One that has none yet begins
-    /// with what the wall clock shows.
+    /// Continues from the steady time stored in this data directory, or from the wall clock if none
+    /// is stored.
     pub fn new(dir: &Path, wall: UnixMs) -> Self {
         let known = fs::read_to_string(dir.join(FILE)).ok();
         let known = known.and_then(|text| text.trim().parse().ok()).map(UnixMs);
@@ -113,12 +114,12 @@ impl SteadyTimeUpdater {
         updater
     }
 
-    /// What it keeps.
+    /// A handle to the maintained time.
     pub fn time(&self) -> SteadyTime {
         self.time.clone()
     }
 
-    /// To be called every few seconds.
+    /// Compares with the wall clock and saves when due. Call it every few seconds.
     pub async fn update(&mut self, wall: UnixMs) {
         self.compare(wall);
         if self.saved_at.is_some_and(|at| at.elapsed() < SAVE_EVERY) {
@@ -145,7 +146,7 @@ impl SteadyTimeUpdater {
     }
 }
 
-/// Writes a small file so that a crash leaves this or what was there before.
+/// Replaces a small file atomically: a crash leaves either the old or the new content.
 pub fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let next = dir.join(format!("{name}.next"));
     let mut file = File::create(&next)?;
@@ -162,8 +163,8 @@ mod tests {
     const DAY: u64 = 24 * HOUR;
     const BEGAN: u64 = 21_000 * DAY;
 
-    /// Shows the keeper a wall clock that is so far ahead, every hour for so many hours; how far
-    /// steady time has gone since `BEGAN`.
+    /// Updates once an hour for `hours` hours, with a wall clock that is `ahead` by so many
+    /// milliseconds. Returns how far steady time has advanced since `BEGAN`.
     async fn runs(updater: &mut SteadyTimeUpdater, hours: u64, ahead: i64) -> u64 {
         for _ in 0..hours {
             tokio::time::advance(Duration::from_hours(1)).await;
@@ -185,10 +186,10 @@ mod tests {
         let wall = UnixMs(BEGAN + 111 * DAY);
         assert_eq!(updater.time.before(wall, DAY), UnixMs(BEGAN + 10 * DAY));
         assert_eq!(updater.time.ahead_ms(wall), 100 * DAY);
-        // Neither does a restart help it.
+        // A restart does not make it follow the wall clock either.
         let mut updater = SteadyTimeUpdater::new(dir.path(), wall);
         assert_eq!(updater.time.now(), UnixMs(BEGAN + 11 * DAY));
-        // The clock is set right.
+        // The clock is corrected.
         updater.update(UnixMs(BEGAN + 11 * DAY + HOUR / 2)).await;
         assert_eq!(updater.time.now(), UnixMs(BEGAN + 11 * DAY + HOUR / 2));
     }

@@ -1,8 +1,8 @@
-//! The cluster as it should be: its nodes, what each is to be used for, and which of them vote and
-//! lead. One small document, kept by the meta group; every node brings about its own part of it.
+//! The desired state of the cluster: its nodes, their duties, and which of them vote and lead. It
+//! is one small record, stored by the meta group. Each node's reconciler applies its own part.
 //!
-//! Invariant: the document only changes as a whole, from the revision it was decided on; so two
-//! operators at once are one after the other, and the second is judged by what the first has done.
+//! Invariant: the record is replaced as a whole, by compare-and-set on its revision. So concurrent
+//! changes are serialized, and the second is validated against the result of the first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,17 +12,17 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC, check_dc};
 use crate::cluster::placement::{Move, Placement, plan};
 
-/// Nodes of a cluster at most.
+/// Maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 64;
 
-/// The document.
+/// The desired state of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Grows by one with every change; 0 before the first.
+    /// Incremented by every change. 0 before the cluster is bootstrapped.
     pub revision: u64,
     /// Its nodes by id. No two have the same number.
     pub nodes: BTreeMap<u64, Member>,
-    /// Ids of nodes that were removed. They never come back; others may have their numbers.
+    /// Ids of removed nodes. An id is never reused, but a node number can be.
     pub removed: BTreeSet<u64>,
     /// The data centre whose nodes lead.
     pub preferred_dc: String,
@@ -30,79 +30,79 @@ pub struct Cluster {
     pub placement: Placement,
 }
 
-/// A change that an operator, or a node on its own, asks for. Operators name nodes by number.
+/// A change requested by an operator or by a node. Operators identify nodes by number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterChange {
-    /// The first node begins the cluster.
+    /// The first node bootstraps the cluster.
     Found {
         /// The node.
         node_id: u64,
-        /// What others know of it.
+        /// Its addresses, data centre and name.
         info: NodeInfo,
     },
     /// A node joins.
     Add {
         /// The node.
         node_id: u64,
-        /// What others know of it.
+        /// Its addresses, data centre and name.
         info: NodeInfo,
-        /// Only to listen, until it is added without this.
+        /// Keeps the node a learner until it is added again without this flag.
         learner: bool,
     },
-    /// A node comes back with other addresses.
+    /// A node has restarted with different addresses.
     Readdress {
         /// The node.
         node_id: u64,
-        /// What others know of it now.
+        /// Its new addresses, data centre and name.
         info: NodeInfo,
     },
-    /// A node is to lead nothing, or may lead again.
+    /// Starts or stops draining a node. A draining node hands over its leaderships.
     Drain {
         /// The node.
         node_id: u64,
-        /// Whether it is to lead nothing.
+        /// Whether to start draining.
         drain: bool,
     },
-    /// A node is to give up everything and leave.
+    /// Starts the removal of a node.
     Remove {
         /// The node.
         node_id: u64,
-        /// Also if a group could lose its quorum.
+        /// Removes the node even if a group could lose its quorum.
         force: bool,
     },
-    /// A node that was leaving holds nothing any more.
+    /// Completes the removal of a node that has left its groups.
     Retire {
         /// The node.
         node_id: u64,
     },
-    /// All leaders to the nodes of a data centre.
+    /// Moves all leaders to a data centre.
     PreferDc {
         /// The data centre.
         dc: String,
     },
-    /// The leader of all shards to one node.
+    /// Moves the leader of the sales group to a node.
     Lead {
         /// The node.
         node_id: u64,
     },
-    /// Another node of the data centre votes in the place of one that is not heard any more.
+    /// Replaces an unreachable voter with another node of the same data centre.
     Replace {
-        /// The node that is not heard.
+        /// The unreachable node.
         node_id: u64,
     },
-    /// Voters and leader as they would be planned.
+    /// Resets the voters and the leader to the planned placement.
     Rebalance,
-    /// Only one data centre is left, after recovery.
+    /// Records a recovery, after which only one data centre is left.
     Recovered {
         /// The data centre.
         dc: String,
     },
 }
 
-/// Why a change cannot be; nothing was changed.
+/// Why a change was rejected. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterRefusal {
-    /// The node is there, or another of its number, which answers.
+    /// The node is already a member, or a reachable member has the same number.
     #[error("node {} is already a member of the cluster", node_number(*.0))]
     Duplicate(u64),
     /// The node was removed.
@@ -114,7 +114,7 @@ pub enum ClusterRefusal {
     /// No such node.
     #[error("the cluster has no node {}", node_number(*.0))]
     UnknownNode(u64),
-    /// No such data centre, or one too many.
+    /// The data centre's name is invalid, or it would be one too many.
     #[error(transparent)]
     Dc(#[from] DcError),
     /// No node of this data centre can lead.
@@ -128,7 +128,7 @@ pub enum ClusterRefusal {
     OtherDc {
         /// The node.
         node_id: u64,
-        /// Where it is.
+        /// Its current data centre.
         dc: String,
     },
     /// Another node has the address.
@@ -144,34 +144,35 @@ pub enum ClusterRefusal {
     CannotLead {
         /// The node.
         node_id: u64,
-        /// Why not.
+        /// The reason.
         why: &'static str,
     },
-    /// No living majority would be left.
+    /// The remaining reachable voters would not form a quorum.
     #[error(
         "removing node {} would leave the cluster without a quorum of reachable nodes; start the nodes that are down first, or use --force",
         node_number(*.0)
     )]
     LosesQuorum(u64),
-    /// Nobody can vote in the node's place.
+    /// No other node can take over the node's vote.
     #[error("no other node can take over the vote of node {}", node_number(*.0))]
     Irreplaceable(u64),
-    /// It is the only node.
+    /// The node is the only one that holds data.
     #[error("node {} is the only one that holds replicas: add another first", node_number(*.0))]
     LastNode(u64),
-    /// More than are supported.
+    /// The cluster already has the maximum number of nodes.
     #[error("the cluster already has the maximum of {NODES_MAX} nodes")]
     TooManyNodes,
     /// The first node has not written the first revision yet.
     #[error("the cluster is still being bootstrapped: try again in a moment")]
     NotFounded,
-    /// It was done already, or is not needed.
+    /// The change would have no effect.
     #[error("{0}")]
     Nothing(String),
 }
 
 impl Cluster {
-    /// Decides a change; `alive` are the nodes that answer now. The result is the next revision.
+    /// Validates a change and returns the next revision. `alive` lists the nodes that are currently
+    /// reachable.
     ///
     /// # Errors
     /// See [`ClusterRefusal`].
@@ -218,7 +219,8 @@ impl Cluster {
                         node_number(*node_id)
                     )));
                 }
-                // Replicas are spread by it. Who is alone, as after a restore, has none elsewhere.
+                // Placement depends on data centres. Only a single node, as after a restore, may
+                // change its data centre.
                 if member.info.dc != info.dc && self.nodes.len() > 1 {
                     return Err(ClusterRefusal::OtherDc {
                         node_id: *node_id,
@@ -237,12 +239,13 @@ impl Cluster {
                 }
                 next.replan();
                 for new_node in next.voters().to_vec() {
-                    // Another takes its place, if there is one.
+                    // If a new voter is unreachable, pick another where possible.
                     if !self.voters().contains(&new_node) && !alive.contains(&new_node) {
                         let _ = next.replace(new_node, alive);
                     }
                 }
-                // Those of today have to agree to it, and those of then to go on.
+                // The current voters must commit the change, and the new voters must have a quorum
+                // afterwards.
                 let goes_on = self.placement.has_quorum(alive) && next.placement.has_quorum(alive);
                 if !goes_on && !force {
                     return Err(ClusterRefusal::LosesQuorum(*node_id));
@@ -267,7 +270,7 @@ impl Cluster {
             }
             ClusterChange::Replace { node_id } => {
                 next.replace(*node_id, alive)?;
-                // Who leads stays, wherever an operator has put it.
+                // Keep the current leader, which an operator may have chosen.
                 if self.placement.leader != Some(*node_id) {
                     return Ok(next);
                 }
@@ -299,10 +302,10 @@ impl Cluster {
         Ok(next)
     }
 
-    /// The id of the node that has this number, or this id.
+    /// Resolves a node number or id to the node's id.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is no such node.
     pub fn find(&self, node: u64) -> Result<u64, ClusterRefusal> {
         let is_it = |id: &u64| *id == node || node_number(*id) == node;
         let found = self.nodes.keys().copied().find(is_it);
@@ -335,8 +338,9 @@ impl Cluster {
         self.nodes.insert(node_id, Member { info, duty });
     }
 
-    /// Makes sure that a node can join. It takes the place of the one that has its number, if that
-    /// is silent: whoever comes back without its data is another node.
+    /// Checks that a node can join. If an unreachable member has the same number, the new node
+    /// replaces it, and that member's id is returned. A node that returns without its data has a
+    /// new id.
     fn check_new_node(
         &self,
         node_id: u64,
@@ -347,7 +351,7 @@ impl Cluster {
             return Err(ClusterRefusal::Removed(node_id));
         }
         match self.nodes.get(&node_id) {
-            // A learner that is to serve from now on.
+            // A learner is promoted to a regular node.
             Some(known) if known.duty == Duty::Spare && known.info.dc == info.dc => {
                 return Ok(None);
             }
@@ -410,7 +414,7 @@ impl Cluster {
         Err(ClusterRefusal::CannotLead { node_id, why })
     }
 
-    /// Has a node vote in the place of `lost`: one that lives and only listens, of its data centre.
+    /// Gives the vote of `lost` to a reachable non-voter in the same data centre.
     fn replace(&mut self, lost: u64, alive: &BTreeSet<u64>) -> Result<(), ClusterRefusal> {
         let dc = self.member(lost)?.info.dc.clone();
         let can_take_over = |id: &u64| {

@@ -127,7 +127,7 @@ fn a_removed_node_never_comes_back_but_its_number_does() {
     assert!(again.expect("another node").find(4).is_ok());
 }
 
-/// Adds a node with a new data directory, in data centre b.
+/// The change that adds a node with a new data directory to data centre b.
 fn add_made(number: u64) -> ClusterChange {
     ClusterChange::Add {
         node_id: new_node_id(number, 1).expect("a small number"),

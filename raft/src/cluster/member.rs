@@ -1,19 +1,19 @@
-//! A node that belongs to the cluster, and what it is to be used for.
+//! A member of the cluster and its duty.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The data centre whose nodes vote and are never to lead: the fifth vote
-/// that makes failover automatic.
+/// The data centre name that marks a witness. A witness votes but should not lead. It provides the
+/// fifth vote that makes failover automatic.
 pub const WITNESS_DC: &str = "witness";
 
-/// How many data centres hold voters, witnesses apart: the shape of two
-/// and two has no room for a third.
+/// Maximum number of data centres with voters, not counting witnesses. The layout of two voters in
+/// each of two data centres has no place for a third.
 pub const DCS_MAX: usize = 2;
 
-/// A node as every member of the cluster knows it.
+/// The addresses, data centre and name of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeInfo {
     /// Address for peers, `host:port`.
@@ -22,7 +22,7 @@ pub struct NodeInfo {
     pub http_address: String,
     /// Data centre.
     pub dc: String,
-    /// What operators call it.
+    /// Display name for operators.
     pub name: String,
 }
 
@@ -32,17 +32,17 @@ impl fmt::Display for NodeInfo {
     }
 }
 
-/// What a node is to be used for.
+/// The role that a node should have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Duty {
-    /// Votes, if a vote is free, and leads.
+    /// A regular node: it votes if a voter slot is free, and may lead.
     Serves,
-    /// Is draining: keeps its vote, gets a new one only where nobody else can take it, and
-    /// leads nothing if anyone else can.
+    /// Draining: it keeps its vote, gets a new one only if no other node can take it, and leads
+    /// only if no other node can.
     NoLeading,
-    /// Is going away: gives its vote away, once another node can take it.
+    /// Being removed: it gives up its vote as soon as another node can take it.
     Leaving,
-    /// Is a learner: never votes.
+    /// A permanent learner: it never votes.
     Spare,
 }
 
@@ -51,22 +51,22 @@ pub enum Duty {
 pub struct Member {
     /// Its addresses, data centre and name.
     pub info: NodeInfo,
-    /// What it is to be used for.
+    /// Its role.
     pub duty: Duty,
 }
 
 impl Member {
-    /// Whether it is one that leads.
+    /// Whether the node is eligible to lead.
     pub fn leads(&self) -> bool {
         self.duty == Duty::Serves && !self.is_witness()
     }
 
-    /// Whether it only votes.
+    /// Whether the node is a witness.
     pub fn is_witness(&self) -> bool {
         self.info.dc == WITNESS_DC
     }
 
-    /// Whether it may vote.
+    /// Whether the node is eligible to vote.
     pub fn may_vote(&self) -> bool {
         matches!(self.duty, Duty::Serves | Duty::NoLeading)
     }
@@ -83,7 +83,7 @@ pub enum DcError {
         /// What is wrong with it.
         source: qiang_engine::ids::NameError,
     },
-    /// It would be a third one.
+    /// The cluster already has two other data centres.
     #[error(
         "the data centre {dc:?} would be a third one: this cluster has {known:?}, and {WITNESS_DC:?} for nodes that \
          only vote; use one of these"
@@ -91,7 +91,7 @@ pub enum DcError {
     Third {
         /// The name given.
         dc: String,
-        /// The two that there are.
+        /// The two existing data centres.
         known: Vec<String>,
     },
 }

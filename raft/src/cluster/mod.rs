@@ -1,4 +1,5 @@
-//! The cluster as it should be, and the configuration: values, and what decides how they change.
+//! The cluster's desired state and configuration: plain values, and pure functions that change
+//! them.
 
 pub mod desired_state;
 pub mod member;

@@ -1,7 +1,7 @@
-//! The numbers that were given to nodes which join without one, until these are added.
+//! Node numbers that are reserved for joining nodes until those are added to the cluster.
 //!
-//! Invariant: two addresses are not given the same number. That is known in memory alone, so it is
-//! no promise of the cluster: adding a node refuses a number that another one has.
+//! Invariant: two addresses never hold the same number. Reservations are kept in memory only, so
+//! they are not a guarantee. Adding a node checks again that its number is free.
 
 use std::collections::VecDeque;
 
@@ -9,13 +9,14 @@ use qiang_storage::node_number;
 
 use crate::cluster::desired_state::{Cluster, NODES_MAX};
 
-/// Peer addresses with their numbers, the oldest first; as many at most as a cluster has nodes.
+/// Peer addresses with their reserved numbers, oldest first. Holds at most `NODES_MAX` entries.
 #[derive(Debug, Default)]
 pub struct NumberReservations(VecDeque<(String, u64)>);
 
 impl NumberReservations {
-    /// The number for the node at `address`, which asks the node of id `asked`. Whoever had that
-    /// address has lost its disk, or asks again; anybody else gets the lowest that is free.
+    /// Returns the number for the node at `address`. `asked` is the id of the node that received
+    /// the request. A known address keeps its number, because the node has lost its disk or is
+    /// retrying. Any other address gets the lowest free number.
     pub fn number_for(&mut self, address: &str, cluster: &Cluster, asked: u64) -> u64 {
         let mut members = cluster.nodes.iter();
         if let Some((id, _)) = members.find(|(_, member)| member.info.peer_address == address) {
@@ -45,7 +46,7 @@ mod tests {
     use super::*;
     use crate::cluster::member::{Duty, Member, NodeInfo};
 
-    /// Nodes of these numbers, each at the address `member-` and its number.
+    /// A cluster of nodes with these numbers, each at the address `member-<number>`.
     fn cluster_of(numbers: &[u64]) -> Cluster {
         let member = |number: &u64| {
             let info = NodeInfo {

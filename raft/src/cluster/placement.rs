@@ -1,9 +1,10 @@
-//! Which nodes vote, in both groups, and which should lead the sales: a pure function of the nodes
-//! and of who does now.
+//! Placement: which nodes vote in both groups, and which should lead the sales group. The plan is a
+//! pure function of the nodes and the current placement.
 //!
-//! Invariants of a plan: with two data centres two voters are in each, so that a majority spans
-//! both; who votes goes on voting unless its duty, or the number of voters, demands otherwise. A
-//! plan of a plan is that plan.
+//! Invariants of a plan:
+//! - With two data centres, each has two voters, so every majority spans both.
+//! - A voter keeps its vote unless its duty or the number of voters requires a change.
+//! - Planning is idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,21 +15,21 @@ use crate::cluster::member::{Duty, Member};
 /// Voters in each of two data centres: a majority, three of four, then always spans both.
 const VOTERS_PER_DC: usize = 2;
 
-/// Voters where there is one data centre only: one node may die.
+/// Voters in a cluster with a single data centre. One node may fail.
 const VOTERS_ALONE: usize = 3;
 
-/// Which nodes vote, and which should lead. All others listen.
+/// Which nodes vote, and which should lead. All other nodes are learners.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
 pub struct Placement {
-    /// Those that vote, in both groups, ascending.
+    /// The voters of both groups, ascending.
     pub voters: Vec<u64>,
-    /// The one that should lead the sales; none where no voter may.
+    /// The intended leader of the sales group. `None` if no voter may lead.
     pub leader: Option<u64>,
 }
 
-/// A placement in the stored document, whose format is of when there were several logs: the voters
-/// and the leader of each, then the voters of the meta group. Only the first log is left.
+/// The stored form of a placement. The format dates from when there were several logs: the voters
+/// and leader of each log, then the voters of the meta group. Only the first log is used now.
 #[derive(Clone, Serialize, Deserialize)]
 struct Stored {
     logs: Vec<(Vec<u64>, Option<u64>)>,
@@ -55,16 +56,16 @@ impl From<Placement> for Stored {
 /// What changes between two placements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
-    /// Nodes that are to vote from now on, ascending.
+    /// Nodes that become voters, ascending.
     pub add: Vec<u64>,
-    /// Nodes that are not to vote any more, ascending.
+    /// Nodes that stop being voters, ascending.
     pub remove: Vec<u64>,
-    /// The leadership that moves: from whom, if anyone was to lead, to whom.
+    /// A change of leader: the previous leader, if any, and the next.
     pub lead: Option<(Option<u64>, u64)>,
 }
 
 impl Placement {
-    /// What has to be done to come to `next`, if anything.
+    /// The difference between this placement and `next`. `None` if there is none.
     pub fn move_to(&self, next: &Placement) -> Option<Move> {
         let without = |all: &[u64], those: &[u64]| -> Vec<u64> {
             let kept = all.iter().copied().filter(|node| !those.contains(node));
@@ -87,12 +88,13 @@ impl Placement {
     }
 }
 
-/// Plans who should vote and who should lead, from who does at `present`.
+/// Plans the voters and the leader, starting from the `present` placement.
 ///
-/// With two data centres two nodes vote in each, with one data centre three, fewer where there are
-/// fewer nodes; and every witness. The leader is in `preferred_dc` where a voter there may lead.
+/// With two data centres, two nodes vote in each. With one data centre, three vote. Fewer vote if
+/// there are not enough nodes. Every witness also votes. The leader is in `preferred_dc` if a voter
+/// there may lead.
 ///
-/// Where no node at all may vote, everything stays as it is: a group never loses its last voters.
+/// If no node may vote, the placement stays unchanged: a group never loses its last voters.
 pub fn plan(nodes: &BTreeMap<u64, Member>, present: &Placement, preferred_dc: &str) -> Placement {
     let (witnesses, others): (Vec<_>, Vec<_>) = nodes
         .iter()

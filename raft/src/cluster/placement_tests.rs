@@ -1,4 +1,4 @@
-//! Plans of clusters of well-known sizes, and what holds of every plan.
+//! Tests of plans for common cluster sizes, and of properties that every plan has.
 
 use proptest::prelude::*;
 use qiang_engine::codec;
@@ -14,7 +14,7 @@ fn member(dc: &str, duty: Duty) -> Member {
     Member { info, duty }
 }
 
-/// Nodes 1 and up, of these data centres, that serve.
+/// Regular nodes, numbered from 1, in these data centres.
 fn serving(dcs: &[&str]) -> BTreeMap<u64, Member> {
     let members = dcs.iter().map(|dc| member(dc, Duty::Serves));
     (1..).zip(members).collect()

@@ -1,7 +1,8 @@
-//! The cluster's own state: its document and the configuration, and the commands that change them.
+//! The state of the meta group: the cluster's desired state and its configuration, with the
+//! commands that change them.
 //!
-//! Commands are decided when they are carried out, on every node alike, so nothing runs ahead here.
-//! The configuration document is text that this crate gives no meaning; those before it are kept.
+//! Every node evaluates a command when it applies it, so this state is never ahead of the log. The
+//! configuration is a text document that this crate does not interpret. Earlier versions are kept.
 
 use std::fmt;
 use std::io;
@@ -20,37 +21,37 @@ const HISTORY_MAX: usize = 100;
 /// One version of the configuration document.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigVersion {
-    /// Grows by one with every change; 0 is the default, before the first.
+    /// Incremented by every change. Version 0 is the default configuration.
     pub version: u64,
-    /// When it was put.
+    /// When this version was written.
     pub at: UnixMs,
-    /// The document; empty before the first.
+    /// The document. Empty for version 0.
     pub document: String,
 }
 
-/// Why a configuration was not put.
+/// Why a configuration update failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigRefusal {
-    /// Another version is in force than the caller expects.
+    /// The current version is not the one that the caller expected.
     Conflict {
-        /// The version in force.
+        /// The current version.
         current: u64,
     },
-    /// No leader or quorum just now; nothing was done.
+    /// There is currently no leader or quorum. Nothing was changed.
     Unavailable,
-    /// It was sent for commit and its outcome is not known.
+    /// The update was proposed, and its outcome is unknown.
     OutcomeUnknown,
 }
 
-/// What the meta group's log holds.
+/// An entry of the meta group's log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum MetaCommand {
-    /// Put a document in the place of version `expected`.
+    /// Replaces the configuration if its current version is `expected`.
     PutConfig { expected: u64, next: ConfigVersion },
-    /// Put the cluster's next revision in the place of the one before it.
+    /// Replaces the desired state if `next` directly follows the current revision.
     PutCluster { next: Cluster },
-    /// Every node knows this protocol: it is spoken from now on, and what it can say may be
-    /// written.
+    /// Activates a protocol that every node supports. From now on its messages may be sent and its
+    /// formats written.
     SetProtocol { protocol: u16 },
 }
 
@@ -59,20 +60,20 @@ impl MetaCommand {
         Bytes::from(codec::encode(self))
     }
 
-    /// The command in the entry at `index`.
+    /// Decodes the command in the entry at `index`.
     pub fn decode(index: u64, payload: &[u8]) -> io::Result<Self> {
         let to_error = |error| io::Error::other(format!("meta log entry {index}: {error}"));
         codec::decode(payload).map_err(to_error)
     }
 }
 
-/// What applying an entry came to, for whoever proposed it.
+/// The result of applying an entry, as returned to its proposer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntryOutcome {
-    /// It took effect: in this version of the configuration or revision of the cluster; for a
-    /// shard's entry, and others, at this log index.
+    /// The entry took effect. Holds the new configuration version or cluster revision, or the log
+    /// index for other entries.
     Done(u64),
-    /// Another version or revision than the one it was decided on is in force.
+    /// The entry was based on an outdated version or revision. Holds the current one.
     Conflict(u64),
 }
 
@@ -82,14 +83,14 @@ impl fmt::Display for EntryOutcome {
     }
 }
 
-/// The cluster's own state.
+/// The state of the meta group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetaState {
-    /// All versions of the configuration, oldest first; the last is in force.
+    /// The retained versions of the configuration, oldest first. The last is in effect.
     pub versions: Arc<Vec<ConfigVersion>>,
-    /// The cluster as it should be.
+    /// The desired state of the cluster.
     pub cluster: Arc<Cluster>,
-    /// The newest protocol that all nodes are known to speak; 0 while none was agreed on.
+    /// The newest protocol that all nodes are known to support. 0 until one is agreed on.
     pub protocol: u16,
 }
 
@@ -109,8 +110,8 @@ impl Default for MetaState {
 }
 
 impl MetaState {
-    /// The state as bytes. What programs from before it was there do not know comes last, and only
-    /// once all nodes know it.
+    /// Encodes the state. Older binaries do not know the protocol field, so it comes last and is
+    /// written only once all nodes support it.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = codec::encode(&(&self.versions, &self.cluster));
         if self.protocol > 0 {
@@ -119,7 +120,7 @@ impl MetaState {
         bytes
     }
 
-    /// The state that [`MetaState::encode`] wrote.
+    /// Decodes the output of [`MetaState::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let ((versions, cluster), mut rest) = codec::decode_front::<DECODED_BYTES_MAX, _>(bytes)?;
         let protocol = if rest.is_empty() {
@@ -138,12 +139,12 @@ impl MetaState {
         }
     }
 
-    /// The version of the configuration in force.
+    /// The current version of the configuration.
     pub fn config_version(&self) -> u64 {
         self.versions.last().map_or(0, |version| version.version)
     }
 
-    /// Carries out a command, unless another came first.
+    /// Applies a command, unless it conflicts with an earlier one.
     pub fn execute(&mut self, command: MetaCommand) -> EntryOutcome {
         match command {
             MetaCommand::PutConfig { expected, mut next } => {

@@ -1,8 +1,9 @@
-//! What operators ask of the cluster, from any node: changes of its document and of its
-//! configuration, which the leader of the meta group makes, and the state of every node.
+//! Administrative operations, which any node accepts: changing the desired state or the
+//! configuration, and reading the status of every node. The meta leader makes the changes.
 //!
-//! Invariant: a change is made in the incarnation in which it was asked for, or not at all. A node
-//! that waited to be added while the cluster recovered would stay behind in the past for ever.
+//! Invariant: a change is made in the incarnation in which it was requested, or not at all.
+//! Otherwise a node that was waiting to be added during a recovery would stay in the old
+//! incarnation for ever.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -31,34 +32,34 @@ use crate::peer::Lane;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::random_u64;
 
-/// How long a node is asked for its state before it counts as unreachable.
+/// Timeout of a status request. After it, the node counts as unreachable.
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// How long the leader of the meta group is asked for a change.
+/// Timeout of a change request to the meta leader.
 const META_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a node that is to join may take to answer.
+/// Timeout of a request to a joining node.
 const NEW_NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The pause before the leader of the meta group is looked for again.
+/// Delay before retrying a request to the meta leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What a promotion's replica knows, and how far behind it may be.
+/// A promotion read from a replica, and how far that replica may lag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StaleRead {
-    /// The promotion as of the last entry applied here; `None` if it is not known here.
+    /// The promotion as of the last applied entry. `None` if the replica does not know it.
     pub promotion: Option<Promotion>,
-    /// The last entry applied.
+    /// Index of the last applied entry.
     pub applied_index: u64,
-    /// Entries known here to be committed and not applied yet.
+    /// Entries that the replica knows to be committed but has not applied.
     pub lag_entries: u64,
-    /// How long ago this replica last heard of its leader, in milliseconds;
-    /// `None` if it has not, or leads.
+    /// Milliseconds since the replica's last contact with its leader. `None` if there was no
+    /// contact, or if it is the leader.
     pub leader_heard_ms: Option<u64>,
 }
 
 impl Node {
-    /// Puts `document` in the place of version `expected` of the configuration.
+    /// Replaces the configuration with `document` if its current version is `expected`.
     pub async fn put_config(
         &self,
         expected: u64,
@@ -83,7 +84,7 @@ impl Node {
         }
     }
 
-    /// Changes the cluster; the revision that did.
+    /// Changes the desired state and returns the new revision.
     pub async fn change_cluster(&self, change: ClusterChange) -> Result<u64, MetaResponse> {
         self.change_cluster_in(self.incarnation(), change).await
     }
@@ -100,8 +101,8 @@ impl Node {
         }
     }
 
-    /// Adds the node that listens at `address`, after making sure that it is who it is said to be.
-    /// Where another had its `number` and is silent, it takes that one's place.
+    /// Adds the node at `address`, after verifying its identity. If an unreachable member has the
+    /// same `number`, the new node replaces it.
     pub async fn add_node(
         &self,
         number: u64,
@@ -115,7 +116,7 @@ impl Node {
             dc: dc.to_owned(),
             ..NodeInfo::default()
         };
-        // What is wrong with the request itself is said before the newcomer is asked.
+        // Validate the request before contacting the new node.
         let (known, alive) = (self.cluster(), self.alive().await);
         let there = known.find(number).ok().filter(|id| alive.contains(id));
         let change = ClusterChange::Add {
@@ -199,7 +200,7 @@ impl Node {
         self.change_cluster_in(who.incarnation, change).await
     }
 
-    /// Whether a node that is not known yet answers at an address.
+    /// Whether a node that is not a member yet responds at `address`.
     async fn is_reachable_at(&self, node_id: u64, address: &str) -> bool {
         let peers = &self.groups().peers;
         let response =
@@ -211,7 +212,7 @@ impl Node {
         introduction.is_some_and(|introduction| introduction.node_id == node_id)
     }
 
-    /// Every node of the cluster with its report, or none where it does not answer.
+    /// Every node of the cluster with its status report, or `None` if it does not respond.
     pub async fn survey(&self) -> BTreeMap<u64, (NodeInfo, Option<NodeReport>)> {
         let cluster = self.cluster();
         let mut known: BTreeMap<u64, NodeInfo> = cluster
@@ -219,7 +220,7 @@ impl Node {
             .iter()
             .map(|(id, member)| (*id, member.info.clone()))
             .collect();
-        // A node that is not, or no longer, part of the cluster still knows itself.
+        // Always include this node, even if it is not a member.
         known
             .entry(self.node_id())
             .or_insert_with(|| self.groups().info.clone());
@@ -234,7 +235,7 @@ impl Node {
         join_all(response).await.into_iter().collect()
     }
 
-    /// The nodes that can commit. One that stands still, as with a full disk, answers, too.
+    /// The nodes that can commit. A response is not enough: a node with a full disk responds too.
     async fn alive(&self) -> BTreeSet<u64> {
         let survey = self.survey().await.into_iter();
         let alive =
@@ -242,7 +243,7 @@ impl Node {
         alive.map(|(id, _)| id).collect()
     }
 
-    /// What another node says of itself; `None` if it does not answer.
+    /// Fetches another node's status report. `None` if it does not respond.
     pub(crate) async fn fetch_report(&self, node: u64) -> Option<NodeReport> {
         let response = self.call_node(node, MessageKind::Report, &(), REPORT_TIMEOUT);
         response.await.ok()
@@ -263,12 +264,12 @@ impl Node {
         rpc::decode_response(call.with_timeout(timeout).await)
     }
 
-    /// Has the leader of the meta group answer, wherever it is.
+    /// Sends a request to the meta leader, which may be this node.
     pub(super) async fn call_meta_leader(&self, request: MetaRequest) -> MetaResponse {
         self.call_meta_leader_in(self.incarnation(), request).await
     }
 
-    /// The same, for as long as the cluster lives in this incarnation.
+    /// Like [`Node::call_meta_leader`], but gives up when the cluster leaves `incarnation`.
     async fn call_meta_leader_in(&self, incarnation: u64, request: MetaRequest) -> MetaResponse {
         let until = Instant::now() + META_TIMEOUT;
         let mut hint = None;
@@ -306,8 +307,8 @@ impl Node {
         }
     }
 
-    /// The answer to a question that node `from` has for the leader of the meta group. What it says
-    /// of its own address is passed on: neither may look for the other where that is now.
+    /// Handles a meta request from node `from`. A follower forwards a change of the sender's own
+    /// address, because the sender and the leader may both have outdated addresses for each other.
     pub(crate) async fn handle_meta_from(&self, from: u64, request: MetaRequest) -> MetaResponse {
         let is_own = matches!(
             &request,
@@ -320,7 +321,7 @@ impl Node {
         }
     }
 
-    /// Has the cluster know this node's address, with the help of whoever it can reach.
+    /// Announces this node's addresses to the cluster, through any node that it can reach.
     pub(crate) async fn announce_address(&self, info: NodeInfo) -> MetaResponse {
         let change = ClusterChange::Readdress {
             node_id: self.node_id(),
@@ -344,7 +345,7 @@ impl Node {
         MetaResponse::Unknown
     }
 
-    /// The answer to a question for the leader of the meta group.
+    /// Handles a meta request on this node, which must be the meta leader.
     pub(crate) async fn handle_meta(&self, request: MetaRequest) -> MetaResponse {
         match request {
             MetaRequest::PutConfig { expected, next } => {
@@ -371,7 +372,7 @@ impl Node {
                         Err(ClusterRefusal::NotFounded) => {
                             return MetaResponse::NotLeader { leader: None };
                         }
-                        // Others may have made what this one lacks.
+                        // A deposed leader may lack newer changes, so its rejection may be wrong.
                         Err(_) if !self.is_confirmed_meta_leader() => {
                             return MetaResponse::NotLeader { leader: None };
                         }
@@ -386,7 +387,7 @@ impl Node {
                         return MetaResponse::NotLeader { leader: None };
                     }
                     match self.propose_meta(&MetaCommand::PutCluster { next }).await {
-                        // Another change came first: what it has done is looked at anew.
+                        // A concurrent change won. Validate again against the new revision.
                         MetaResponse::Conflict(_) => sleep(RETRY_INTERVAL).await,
                         answer => return answer,
                     }
@@ -399,7 +400,7 @@ impl Node {
         self.groups().peers.credentials().identity().incarnation
     }
 
-    /// Whether a quorum agrees that this node leads the meta group.
+    /// Whether this node leads the meta group and a quorum has recently acknowledged it.
     pub(super) fn is_confirmed_meta_leader(&self) -> bool {
         let lease = self.timing().lease();
         let leads = |raft: &GroupRaft| {
@@ -408,7 +409,7 @@ impl Node {
         self.groups().raft(META_GROUP).as_ref().is_some_and(leads)
     }
 
-    /// Where the meta group is led, if not here with everything applied.
+    /// A redirect to the meta leader. `None` if this node is the leader and has caught up.
     fn meta_redirect(&self) -> Option<MetaResponse> {
         let Some(raft) = self.groups().raft(META_GROUP) else {
             return Some(MetaResponse::NotLeader { leader: None });
@@ -429,7 +430,7 @@ impl Node {
         let Some(raft) = self.groups().raft(META_GROUP) else {
             return MetaResponse::NotLeader { leader: None };
         };
-        // Without a quorum there is no answer until there is one again.
+        // Without a quorum, the write would block until the quorum is back.
         match timeout(META_TIMEOUT, raft.client_write(Payload(command.encode()))).await {
             Err(_) => MetaResponse::Unknown,
             Ok(Ok(written)) => match written.data {
@@ -445,8 +446,7 @@ impl Node {
         }
     }
 
-    /// The first node of a new cluster writes the cluster's first
-    /// revision, once all its groups run.
+    /// On the first node of a new cluster: starts all groups and writes the first revision.
     pub(crate) async fn bootstrap_if_alone(&self) {
         let own = self.node_id();
         if !self.groups().is_sole_voter(META_GROUP)
@@ -465,7 +465,7 @@ impl Node {
                 return;
             }
         }
-        // A new cluster has no older node to wait for.
+        // A new cluster has no older nodes, so it can use the newest protocol at once.
         self.agree_on_protocol(&self.cluster()).await;
         let info = self.groups().info.clone();
         if let Err(answer) = self
@@ -476,7 +476,7 @@ impl Node {
         }
     }
 
-    /// A promotion as some replica has it: this node's, or, where it has none, another's.
+    /// Reads a promotion from the local replica, or from another node if there is no local replica.
     pub async fn stale_promotion(&self, promotion_id: &PromotionId) -> Option<StaleRead> {
         if self.groups().shards.is_alive() {
             return self.local_stale_read(promotion_id);
@@ -496,7 +496,7 @@ impl Node {
         None
     }
 
-    /// A promotion as this node's replica has it; `None` where it has none.
+    /// Reads a promotion from the local replica. `None` if there is no local replica.
     pub(crate) fn local_stale_read(&self, promotion_id: &PromotionId) -> Option<StaleRead> {
         let group = &self.groups().shards;
         let raft = group.raft().filter(|_| group.is_alive())?;

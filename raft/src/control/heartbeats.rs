@@ -1,5 +1,4 @@
-//! A node says to the others that it is there, compares clocks with them, and looks whether groups
-//! have a leader.
+//! The periodic task that sends node heartbeats, compares clocks, and checks for leaderless groups.
 
 use std::time::Duration;
 
@@ -13,15 +12,15 @@ use crate::peer::Lane;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::{sleep_to_tick, spawn};
 
-/// The protocol from which on nodes tell each other the time.
+/// The first protocol in which nodes exchange clock readings.
 pub const CLOCKS_PROTOCOL: u16 = 13;
 
-/// How long the time is waited for. A late answer tells less, but nothing wrong.
+/// Timeout of a clock request. A late response is less precise, but never misleading.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Says to the nodes with greater numbers that this one is there, and hears the same from them,
-/// until the task is dropped. A node whose store takes no more writes is as good as gone, and does
-/// not.
+/// Sends heartbeats to all nodes with a higher id, whose responses are heartbeats too. Runs until
+/// the task is dropped. It ends early if the store fails, so that other nodes consider this one
+/// down.
 pub async fn run_heartbeats(node: Node) {
     let interval = node.options().timing.node_heartbeat_interval();
     let mut leaderless = Leaderless::new();
@@ -51,7 +50,7 @@ pub async fn run_heartbeats(node: Node) {
     }
 }
 
-/// Asks one other node for the time, each in its turn, and all whose clocks are not known.
+/// Requests the clock of one other node, in rotation, and of every node without a reading.
 fn compare_clocks(node: &Node, heartbeat: usize) {
     let clock = &node.inner.clock;
     clock.compare();

@@ -1,9 +1,9 @@
-//! Leaderships on their way from this node to another, because the document wants
-//! it or because this node stops.
+//! Leadership transfer to another node, either because the desired state requires it or because
+//! this node is shutting down.
 //!
-//! Invariant: the actor stands still from before the transfer until the other leads or has
-//! failed to; nothing is decided that the next leader might lack, and no lease of the term that
-//! was given away counts any more.
+//! Invariant: the sequencer is paused from before the transfer until the target has become leader
+//! or has failed to. It decides nothing that the next leader could lack, and the lease of the
+//! transferred term is revoked.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,21 +17,21 @@ use crate::log::group_id::{GROUPS, name};
 use crate::node::Node;
 use crate::runtime::spawn;
 
-/// How long the next leader may take to have what is in the log already, while this one still
-/// decides. One whose disk is slower would have everybody wait for it.
+/// Time for the target to replicate the existing log, while this node still accepts writes. A
+/// target with a slower disk would make all clients wait.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// How long a leader waits until all it has proposed is committed and the next leader has it.
+/// Time for all proposed entries to commit and reach the target.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long the next leader may take to take over.
+/// Time for the target to become leader.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pause between two looks while a leadership is handed over.
+/// Poll interval during a transfer.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Node {
-    /// Hands a group over to the first of those who should lead it that can.
+    /// Transfers leadership, in the background, to the first node in `planned` that can take it.
     pub(crate) fn transfer_as_planned(&self, group: GroupId, planned: Vec<u64>) {
         if !self.begin_change(group) {
             return;
@@ -53,15 +53,15 @@ impl Node {
         });
     }
 
-    /// Whether a node is there to stay: one that is about to stop gives away what it leads.
+    /// Whether a node is healthy and not draining. A draining node would transfer leadership again.
     async fn can_take_over(&self, node: u64) -> bool {
         let report = self.fetch_report(node).await;
         report.is_some_and(|report| !report.draining && report.can_commit())
     }
 
-    /// Hands the leadership of a group to `to`: nothing new is decided, what is
-    /// pending is committed, the next leader has all of it and takes over.
-    /// Commands wait meanwhile and follow it.
+    /// Transfers the leadership of a group to `to`. It pauses the sequencer, waits until pending
+    /// entries are committed and on the target, and then triggers the transfer. Commands queue
+    /// meanwhile and are then routed to the new leader.
     pub(crate) async fn transfer_leadership(&self, group: GroupId, to: u64) -> Result<(), String> {
         let raft = self
             .groups()
@@ -119,7 +119,7 @@ impl Node {
             }
             sleep(POLL_INTERVAL).await;
         }
-        // Word of it may come to the other after this node has given up waiting for it.
+        // The transfer request may reach the target even after this node has timed out.
         if let Some(shard) = self.groups().shard_group(group) {
             shard.revoke_lease(raft.with_metrics(|metrics| metrics.current_term));
         }
@@ -140,7 +140,7 @@ impl Node {
         Ok(())
     }
 
-    /// Whether nothing is pending and the next leader has the whole log.
+    /// Whether nothing is pending and the target has the whole log.
     fn is_settled(&self, group: GroupId, raft: &GroupRaft, to: u64) -> bool {
         let pending = self
             .groups()
@@ -149,7 +149,7 @@ impl Node {
         !pending && matched(raft, to) == raft.with_metrics(|metrics| metrics.last_log_index)
     }
 
-    /// Hands every leadership to others; for a node that is about to stop.
+    /// Transfers all leaderships to other nodes, for a graceful shutdown.
     pub async fn transfer_all(&self) {
         let led = GROUPS.into_iter().filter_map(|group| {
             let raft = self.groups().raft(group).filter(|raft| raft.is_leader())?;
@@ -180,7 +180,7 @@ impl Node {
     }
 }
 
-/// The last entry that another node has, as its leader knows.
+/// The last index that the leader knows to be replicated to `node`.
 fn matched(raft: &GroupRaft, node: u64) -> Option<u64> {
     raft.with_metrics(|metrics| {
         let progress = metrics.replication.as_ref()?;

@@ -1,7 +1,7 @@
-//! The steps that bring a group's members to what the cluster's document says: who listens, who
-//! votes, and at which address. On the group's leader `reconcile` asks for one step at a time.
+//! The steps that move a group's Raft membership towards the desired state: its learners, voters
+//! and addresses. On the group's leader, `reconcile` takes one step at a time.
 //!
-//! Invariant: a node listens before it votes, and is given a vote only when it has caught up.
+//! Invariant: a node joins as a learner, and becomes a voter only after it has caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,25 +15,25 @@ use crate::log::group_id::{META_GROUP, name};
 use crate::log::types::TypeConfig;
 use crate::node::Node;
 
-/// Entries that a learner may lack when it becomes a voter: it has them within a moment.
+/// Maximum lag, in entries, at which a learner may become a voter.
 const CAUGHT_UP_ENTRIES: u64 = 512;
 
-/// How a group's members differ from what they should be.
+/// One change of a group's membership.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// These are to listen first.
+    /// Add these nodes as learners.
     AddLearners(BTreeMap<u64, NodeInfo>),
-    /// The voters are to be these; then nobody else is to listen but the rest.
+    /// Replace the voters with these nodes.
     SetVoters(BTreeSet<u64>),
-    /// These have other addresses now.
+    /// Update the addresses of these nodes.
     Readdress(BTreeMap<u64, NodeInfo>),
-    /// These are no longer to listen.
+    /// Remove these learners.
     RemoveLearners(BTreeSet<u64>),
 }
 
 impl Node {
-    /// The next step of a group that can be taken now: who has flows that others still
-    /// lack listens until they have them.
+    /// The next step that can be taken now. A leaving node stays a learner until the remaining
+    /// nodes have its flows.
     pub(super) async fn due_step(
         &self,
         cluster: &Cluster,
@@ -45,12 +45,11 @@ impl Node {
                 let free = self.removable_nodes(cluster, group, leaving).await;
                 (!free.is_empty()).then_some(Step::RemoveLearners(free))
             }
-            // It would be begun and never end.
+            // Without a healthy majority of the new voters, the change would never complete.
             Step::SetVoters(wanted) => {
                 let is_there = |id: &&u64| **id == self.node_id() || self.is_healthy(raft, **id);
                 let there = wanted.iter().filter(is_there).count();
-                // Nobody is given a vote that is not there to use it: one more failure would stop
-                // the sale.
+                // Never promote an unhealthy node: one more failure would stop the sale.
                 let votes = |metrics: &RaftMetrics<TypeConfig>| {
                     metrics.membership_config.voter_ids().collect()
                 };
@@ -62,7 +61,7 @@ impl Node {
         }
     }
 
-    /// Whether a node is alive and not far behind.
+    /// Whether a node is alive and has caught up.
     pub(crate) fn is_healthy(&self, raft: &GroupRaft, node: u64) -> bool {
         self.groups().liveness.is_alive(node)
             && raft.with_metrics(|metrics| caught_up(metrics, node))
@@ -78,16 +77,16 @@ fn caught_up(metrics: &RaftMetrics<TypeConfig>, node: u64) -> bool {
     matched.is_some_and(|matched| matched.index + CAUGHT_UP_ENTRIES >= last)
 }
 
-/// The next step towards the members that a group should have. Its leader `own`
-/// votes until it has handed over.
+/// The next step towards the desired membership. The leader, `own`, remains a voter until it has
+/// transferred leadership.
 fn next_step(cluster: &Cluster, group: GroupId, raft: &GroupRaft, own: u64) -> Option<Step> {
     let mut wanted: BTreeSet<u64> = cluster.voters().iter().copied().collect();
     if wanted.is_empty() {
         return None;
     }
     wanted.insert(own);
-    // All others listen. Who leaves the cluster leaves the sales first, once others have its flows;
-    // of its leaving it is told by the meta group.
+    // All other nodes are learners. A leaving node leaves the sales group first, once the others
+    // have its flows. It stays in the meta group, which informs it of its removal.
     let is_learner = |(id, member): &(&u64, &Member)| {
         !wanted.contains(id) && (group == META_GROUP || member.duty != Duty::Leaving)
     };
@@ -122,7 +121,7 @@ fn next_step(cluster: &Cluster, group: GroupId, raft: &GroupRaft, own: u64) -> O
         if !moved.is_empty() {
             return Some(Step::Readdress(moved));
         }
-        // Last, for it may have to wait.
+        // Removal comes last, because it may have to wait for backfill.
         let superfluous: BTreeSet<u64> = present
             .keys()
             .copied()
@@ -146,7 +145,7 @@ pub(super) async fn take_step(group: GroupId, raft: &GroupRaft, step: Step) -> R
             }
             return Ok(());
         }
-        // Who no longer votes listens until the next step, so that it hears of it.
+        // A demoted voter stays a learner until the next step, so that it learns of the change.
         Step::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters),
         Step::RemoveLearners(nodes) => ChangeMembers::RemoveNodes(nodes),
         Step::Readdress(nodes) => ChangeMembers::SetNodes(nodes),

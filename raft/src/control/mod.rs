@@ -1,4 +1,5 @@
-//! How the cluster comes to be as it should be: what operators ask, and what nodes do for it.
+//! The control plane: administrative operations, and the tasks that move the cluster towards its
+//! desired state.
 
 pub mod admin;
 pub mod heartbeats;

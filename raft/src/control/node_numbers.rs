@@ -1,5 +1,5 @@
-//! A number for a node that joins without one. The leader of the meta group gives them out, so that
-//! nodes which join at once get different ones, whomever they ask.
+//! Assigns a number to a node that joins without one. The meta leader assigns the numbers, so nodes
+//! that join concurrently get different ones, whichever node they contact.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -10,20 +10,20 @@ use tokio::time::timeout;
 use crate::node::Node;
 use crate::node::messages::{MetaRequest, MetaResponse};
 
-/// How long the leader is waited for: several elections, and less than the newcomer waits.
+/// Time to wait for the meta leader: several elections, but less than the joining node's timeout.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a node that has just been started may take to know that it is a member.
+/// Time for a node that has just started to learn that it is a member.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The protocol from which on the leader knows the question.
+/// The first protocol in which the meta leader supports this request.
 const SINCE_PROTOCOL: u16 = 13;
 
 impl Node {
-    /// The number for the node at this peer address. Without a leader it is chosen by what is known
-    /// here: a node may join a cluster that has no quorum.
+    /// The number for the node at this peer address. Without a leader it is chosen from local
+    /// state, because a node may join a cluster that has no quorum.
     pub(crate) async fn number_for(&self, address: String) -> Result<u64, String> {
-        // Any other node would give away the number of a member that it does not know.
+        // A non-member could assign the number of a member that it does not know.
         let mut state = self.meta_state();
         let is_member = state.wait_until(|state| state.cluster.nodes.contains_key(&self.node_id()));
         let is_member = timeout(MEMBERSHIP_TIMEOUT, is_member).await.is_ok();
@@ -42,7 +42,7 @@ impl Node {
         Ok(self.assign_number_locally(&address))
     }
 
-    /// The same by what this node knows.
+    /// Assigns a number from this node's own view of the cluster.
     pub(super) fn assign_number_locally(&self, address: &str) -> u64 {
         let cluster = self.cluster();
         let number_reservations = self.inner.number_reservations.lock();

@@ -1,6 +1,6 @@
-//! A node that comes with an empty disk takes the place of the one that had its number, and that
-//! one is out for good. So it must be gone: one that is started anew, or stands still for a moment,
-//! keeps its place.
+//! The safety check for replacing a node. A node that joins with an empty disk permanently replaces
+//! the member with the same number. So that member must really be gone, and not just restarting or
+//! briefly paused.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ use crate::node::Node;
 use crate::node::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
 
-/// For how long nobody has heard a node that is gone.
+/// How long a node must be unreachable from all others before it can be replaced.
 const GONE_AFTER: Duration = Duration::from_secs(10);
 
 impl Node {
-    /// Why a newcomer cannot take the place of the node that has its number, if there is one and
-    /// that may come back.
+    /// Why `new_node` cannot replace the member with the same number yet. `None` if there is no
+    /// such member, or if it is gone.
     pub(super) async fn replacement_blocker(&self, new_node: u64) -> Option<String> {
         let cluster = self.cluster();
         let number = node_number(new_node);
         let former = cluster.find(number).ok().filter(|id| *id != new_node)?;
-        // One that cannot write says to nobody that it is there, but answers.
+        // A node whose store has failed sends no heartbeats, but still responds to requests.
         if self.fetch_report(former).await.is_some() {
             return Some(format!("node {number} still answers: stop it first"));
         }
@@ -42,9 +42,9 @@ impl Node {
     }
 }
 
-/// How long it takes until a node is gone that these have watched, if it is not.
+/// The time until the node counts as gone, based on these reports. `None` if it already does.
 fn remaining_wait(reports: impl Iterator<Item = LivenessReport> + Clone) -> Option<Duration> {
-    // Who has just been started cannot tell, but others may.
+    // A node that has just started has not observed for long enough, but others may have.
     let observed_for = reports.clone().map(|watch| watch.observed_for).max()?;
     let last_seen = reports.filter_map(|watch| watch.last_seen).min();
     let silent = last_seen.map_or(observed_for, |last_seen| last_seen.min(observed_for));

@@ -1,8 +1,8 @@
-//! Bringing about what the cluster's document says: each node, for the groups it leads, lets nodes
-//! listen, vote and leave, and has leaderships handed over.
+//! The reconciler, which moves the cluster towards its desired state. For the groups that it leads,
+//! each node adds learners, changes voters, removes nodes and transfers leadership.
 //!
-//! Invariant: every step may be done twice or not at all; nobody waits for it. What is wanted is in
-//! the document, what is there is in the groups, and the difference grows smaller with every round.
+//! Invariant: repeating or missing a step is safe, and no caller waits for one. Each round compares
+//! the desired state with the groups' actual state and reduces the difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,58 +22,58 @@ use crate::node::messages::{Members, MetaResponse, ShardRequest};
 use crate::peer::rpc::MessageKind;
 use crate::runtime::spawn;
 
-/// How often a node looks, at least; it also looks when the document changes.
+/// Maximum time between two rounds. A change of the desired state also starts a round.
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long a new leader keeps what it has before it hands it over to whoever should have it.
+/// Minimum time that a new leader keeps its leadership before transferring it to the planned
+/// leader.
 const LEADERSHIP_MIN: Duration = Duration::from_secs(2);
 
-/// The longest pause between two such attempts. Every one has the sale stand still for a moment, in
-/// vain where the other node is slow.
+/// Maximum backoff between transfer attempts. Each attempt briefly pauses the sale, even if it
+/// fails because the target is slow.
 const TRANSFER_BACKOFF_MAX: Duration = Duration::from_mins(2);
 
-/// The same after one that succeeded: the other node has only lost the leadership again.
+/// Maximum backoff after a successful transfer, when the target has lost the leadership again.
 const TRANSFER_BACKOFF_AFTER_SUCCESS: Duration = Duration::from_secs(8);
 
-/// How long a node is asked for its view of a group.
+/// Timeout of a request for another node's view of a group.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a voter may be silent before another node votes in its place: longer than a machine
-/// takes to start again.
+/// How long a voter may be unreachable before it is replaced. This outlasts a reboot.
 const REPLACED_AFTER: Duration = Duration::from_mins(10);
 
-/// How often nodes are asked whether they know a newer protocol, while some do not: a line in their
-/// log each time.
+/// How often nodes are probed for a newer protocol while some do not support it. Each probe logs a
+/// line on those nodes.
 const PROTOCOL_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long one change of a group's membership may take before it is looked at anew.
+/// Timeout of one membership change. After it, the next round plans again.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the rounds remember.
+/// State that the reconciler keeps between rounds.
 #[derive(Default)]
 pub struct ReconcilerState {
-    /// Since when this node leads a group, by group.
+    /// For each group that this node leads, when it became the leader.
     leads_since: BTreeMap<GroupId, Instant>,
-    /// What this node last tried to hand over.
+    /// The last transfer attempt for each group.
     tried: BTreeMap<GroupId, TransferAttempt>,
-    /// When this node last looked for nodes that leave, are lost, or have moved.
+    /// When this node last checked for leaving, lost and readdressed nodes.
     swept_at: Option<Instant>,
-    /// When it last asked whether all know a newer protocol, or began to lead.
+    /// Start of the current wait before the next probe for a newer protocol.
     polled_at: Option<Instant>,
 }
 
-/// An attempt to hand a group over.
+/// An attempt to transfer a group's leadership.
 struct TransferAttempt {
-    /// To which node, by which revision of the document.
+    /// The target node and the revision of the desired state.
     wanted: (u64, u64),
     at: Instant,
-    /// Before the next.
+    /// The backoff before the next attempt.
     pause: Duration,
 }
 
 impl ReconcilerState {
-    /// Whether to try now to hand a group over as is `wanted`. The pause doubles with every attempt
-    /// that follows soon: the one before it has failed, or the leadership came back.
+    /// Whether to attempt the `wanted` transfer now. The backoff doubles when attempts follow each
+    /// other closely, which means that the last one failed or the leadership came back.
     fn may_try(&mut self, group: GroupId, wanted: (u64, u64), now: Instant) -> bool {
         let before = self.tried.get(&group);
         let pause = match before.filter(|before| before.wanted == wanted) {
@@ -89,7 +89,7 @@ impl ReconcilerState {
         true
     }
 
-    /// Another node leads a group, or none.
+    /// Records that this node does not lead the group.
     fn on_not_leader(&mut self, group: GroupId, leader: Option<u64>) {
         self.leads_since.remove(&group);
         let tried = self.tried.get_mut(&group);
@@ -99,16 +99,16 @@ impl ReconcilerState {
     }
 }
 
-/// Works at the difference until the node stops.
+/// Runs the reconciler until the node stops.
 pub async fn run_reconciler(node: Node) {
     let mut state = node.groups().meta_state.subscribe();
     let mut reconciler = ReconcilerState::default();
     loop {
-        // Whether the document has changed or the interval is over, there may be something to do.
+        // Run a round on a change of the meta state, or after the interval.
         let _ = timeout(ROUND_INTERVAL, state.changed()).await;
         if let Some(fault) = node.groups().store.fault() {
-            // It can commit nothing and would lead on by its heartbeats
-            // alone: the others are to elect.
+            // This node cannot commit, but its heartbeats would keep it the leader. Stop the groups
+            // so that the others elect a new one.
             tracing::error!(
                 fault,
                 "the store has failed; stopping every group on this node"
@@ -119,7 +119,7 @@ pub async fn run_reconciler(node: Node) {
         let known = state.borrow_and_update().clone();
         let credentials = node.groups().peers.credentials();
         if credentials.upgrade_protocol(known.protocol).await.is_err() {
-            // The store has said why, and the next round stops every group.
+            // The store has logged the error, and the next round stops every group.
             continue;
         }
         node.apply_meta_state(&known);
@@ -148,8 +148,8 @@ impl Node {
                 .entry(group)
                 .or_insert_with(Instant::now);
             let planned = self.planned_leaders(cluster, group, &raft);
-            // Who is to lead nothing, or to leave the group, hands over first. A leader that left
-            // while it leads would be followed by one whose election no lease holds back.
+            // A node that must not lead, or must leave the group, transfers leadership first. If it
+            // left as the leader, its successor's election would not wait for its lease to expire.
             let own = cluster.nodes.get(&self.node_id());
             let leads = own.is_some_and(Member::leads);
             let goes = !leads || !cluster.voters().contains(&self.node_id());
@@ -207,7 +207,7 @@ impl Node {
         response.await.ok()
     }
 
-    /// The leader of the meta group notes which leaving nodes hold nothing any more.
+    /// On the meta leader: completes the removal of nodes that have left their groups.
     async fn retire_nodes(&self, cluster: &Cluster) {
         let leaving = cluster
             .nodes
@@ -226,7 +226,7 @@ impl Node {
                     if let Some(members) = members.filter(|members| members.leads) {
                         leader_responded = true;
                         gone &= !members.voters.contains(leaving);
-                        // Being told of its leaving is the last the meta group does for it.
+                        // The node stays a meta learner so that it learns of its removal.
                         gone &= group == META_GROUP || !members.learners.contains(leaving);
                         break;
                     }
@@ -255,8 +255,8 @@ impl Node {
         }
     }
 
-    /// The leader of the meta group has others vote in the place of nodes that are silent for long:
-    /// otherwise majorities would no longer span both data centres.
+    /// On the meta leader: replaces voters that have been unreachable for long. Otherwise a
+    /// majority would no longer span both data centres.
     async fn replace_lost_voters(&self, cluster: &Cluster) {
         if !self.is_confirmed_meta_leader() {
             return;
@@ -266,7 +266,7 @@ impl Node {
         let voters = cluster.voters().iter().filter(|id| **id != self.node_id());
         for lost in voters.filter(|id| liveness.silent_for(**id) >= REPLACED_AFTER) {
             let change = ClusterChange::Replace { node_id: *lost };
-            // Most often nobody is there to take its place.
+            // Usually there is no spare node to take over the vote.
             if cluster.decide(&change, &alive).is_ok() && self.change_cluster(change).await.is_ok()
             {
                 tracing::warn!(
@@ -277,12 +277,12 @@ impl Node {
         }
     }
 
-    /// The leader of the meta group has all speak the newest protocol that it knows, once every
-    /// node knows it, too.
+    /// On the meta leader: activates this node's newest protocol once every node supports it.
     pub(super) async fn agree_on_protocol(&self, cluster: &Cluster) {
         let peers = &self.groups().peers;
         let protocol = peers.credentials().newest_protocol();
-        // Not what this node speaks: it may have heard that from a peer, and lack the entry.
+        // Use the recorded protocol, not the active one. This node may have upgraded in a handshake
+        // without having the log entry.
         let recorded = self.meta_state().borrow().protocol;
         if protocol <= recorded.max(qiang_engine::protocol::OLDEST) {
             return;
@@ -302,7 +302,7 @@ impl Node {
         tracing::info!(protocol, ?response, "all nodes support a newer protocol");
     }
 
-    /// Who should lead a group instead of this node, of those who are well: the best first.
+    /// The healthy nodes that should lead a group instead of this node, best first.
     fn planned_leaders(&self, cluster: &Cluster, group: GroupId, raft: &GroupRaft) -> Vec<u64> {
         let own = self.node_id();
         let dc = |id: u64| cluster.nodes.get(&id).map(|member| member.info.dc.as_str());
@@ -328,8 +328,8 @@ impl Node {
             let is_witness = cluster.nodes.get(id).is_some_and(Member::is_witness);
             *id != own && !is_witness && votes(*id) && self.is_healthy(raft, *id)
         };
-        // Who is to lead nothing does not wait for the one that should lead,
-        // nor who leaves for one that may.
+        // A node that must not lead accepts any eligible leader, not just the planned one. A node
+        // that leaves the group accepts any voter.
         let takes = |id: &u64| is_planned(*id) || goes && leads(*id) || leaves;
         let candidates = cluster.voters().iter().copied();
         let mut found: Vec<u64> = candidates.filter(takes).filter(can).collect();
@@ -337,7 +337,7 @@ impl Node {
         found
     }
 
-    /// A node that came back with other addresses says so.
+    /// Announces this node's addresses if they differ from those in the desired state.
     async fn readdress(&self, cluster: &Cluster) {
         let own = self.node_id();
         let info = &self.groups().info;

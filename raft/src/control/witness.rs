@@ -1,9 +1,8 @@
-//! A witness votes and does not stand for election, unless nobody else can be elected: where it has
-//! entries that those who are left lack, they cannot win its vote, and have them from a leader
-//! only. Then it leads until one of them has caught up (`reconcile` hands over).
+//! A witness votes, but campaigns only as a last resort. If it has entries that the remaining
+//! voters lack, they cannot win its vote, and only a leader can give them those entries. The
+//! witness then leads until one of them has caught up, and `reconcile` transfers the leadership.
 //!
-//! Invariant: it takes a leadership from nobody, for it asks whether it
-//! would be elected before it is.
+//! Invariant: a witness never deposes a leader, because it uses pre-vote.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +14,15 @@ use crate::log::group_id::GROUPS;
 use crate::node::Node;
 use crate::runtime::spawn;
 
-/// How long the others may take to elect one of them, in times that followers trust a leader for:
-/// long enough for several elections.
+/// Time for the other voters to elect a leader, in multiples of the liveness timeout. It allows for
+/// several elections.
 const ELECTION_GRACE_FACTOR: u32 = 4;
 
-/// Since when groups have had no leader, as far as is heard here, or when this node last stood.
+/// For each group without a known leader: when that began, or when this node last campaigned.
 pub type Leaderless = BTreeMap<GroupId, Instant>;
 
 impl Node {
-    /// Looks at every group once: has it been without a leader for so long that this node,
-    /// if it is a witness, is to stand?
+    /// On a witness: starts an election in each group that has had no leader for too long.
     pub(crate) fn campaign_if_leaderless(&self, leaderless: &mut Leaderless) {
         if self.groups().info.dc != WITNESS_DC {
             return;
@@ -43,7 +41,7 @@ impl Node {
                 continue;
             }
             *since = Instant::now();
-            // Fails only where Raft has stopped, as its metrics tell.
+            // This fails only if Raft has stopped, which its metrics report.
             spawn(async move { raft.trigger().elect(true).await });
         }
     }

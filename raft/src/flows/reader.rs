@@ -1,13 +1,13 @@
-//! Reading flows: what is committed of a shard in its log, record by record, void batches left out.
+//! Reads flows: the committed records of one shard, in log order, without void batches.
 //!
-//! A cursor is `index << 16 | position`: unique and growing in commit order, so a reader that
-//! keeps the last one misses none and sees none twice. The last record of an entry has the
-//! greatest position there is: so who has read all of an entry is told from who has read a part of
-//! it, also when the entry is gone.
+//! A cursor is `index << 16 | position`. Cursors are unique and increase in commit order, so a
+//! reader that remembers its last cursor neither misses nor repeats a flow. The last record of an
+//! entry always has the highest possible position. So a cursor shows whether an entry was read
+//! completely, even after the entry has been deleted.
 //!
-//! A node that was away for long has a gap in its log, where a snapshot took the place
-//! of entries. Others have those, each with gaps of its own, so one log is read as far
-//! as it goes, and then another's.
+//! A node that was offline for long has a gap in its log, where a snapshot replaced the entries.
+//! Other nodes have those entries, but may have gaps of their own. So a read follows one log as far
+//! as it goes, and then continues on another node.
 
 use std::io;
 use std::ops::{Range, RangeInclusive};
@@ -30,16 +30,17 @@ use crate::runtime::{blocking, capacity};
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 1 << 20;
 
-/// How often a reader that waits looks at most, however often its shard has new flows.
+/// Minimum interval between two reads of a waiting reader, however often its shard gets new flows.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Bytes that are read first to find what is old, and last: in all a third more.
+/// Bytes of the first and of the largest read of an expiry scan. Each read is four times the
+/// previous one, so a scan reads a third more than the maximum in total.
 const SCAN_BYTES_MIN: usize = 1 << 16;
 const SCAN_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes of entries after which their flows are given out, though they are fewer than asked for:
-/// they are in memory at once, and go from node to node in one message, on the lane of the
-/// heartbeats, where a reader may wait without its connection falling silent.
+/// A page ends after this many bytes of entries, even if it has fewer flows than requested. A page
+/// is held in memory and sent between nodes as one message. It uses the heartbeat lane, where a
+/// reader can long-poll without the connection appearing silent.
 const PAGE_BYTES: usize = 1 << 20;
 
 const _: () = assert!(PAGE_BYTES < FRAME_BYTES_MAX / 4);
@@ -50,23 +51,23 @@ const POSITION_BITS: u32 = 16;
 /// The position of the last record of an entry.
 const LAST: u64 = (1 << POSITION_BITS) - 1;
 
-// A record may be told as two.
+// One stored record may be published as two flows.
 const _: () = assert!(2 * qiang_engine::limits::ENTRY_RECORDS_MAX as u64 <= LAST);
 
 /// Which flows to read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowQuery {
-    /// Of which shard.
+    /// The shard to read.
     pub shard: ShardId,
-    /// After which cursor; 0 from the oldest.
+    /// Read after this cursor. 0 starts at the oldest flow.
     pub after: u64,
-    /// How many at most.
+    /// Maximum number of flows.
     pub limit: usize,
-    /// How long to wait for the first.
+    /// How long to wait for the first flow.
     pub wait: Duration,
-    /// Only those that concern this promotion.
+    /// Only flows that concern this promotion.
     pub promotion_id: Option<PromotionId>,
-    /// Only those that concern this order.
+    /// Only flows that concern this order.
     pub order_id: Option<OrderId>,
 }
 
@@ -82,7 +83,7 @@ impl FlowQuery {
 /// One committed change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flow {
-    /// Its place in the shard's flows.
+    /// Its position in the shard's change feed.
     pub cursor: u64,
     /// The shard.
     pub shard: ShardId,
@@ -92,25 +93,27 @@ pub struct Flow {
     pub record: Record,
 }
 
-/// The cursor of the end of what lies before entry `index`, which is not the first of all.
+/// The last cursor before entry `index`, which must not be 0.
 pub(crate) fn before(index: u64) -> u64 {
     (index << POSITION_BITS) - 1
 }
 
-/// The cursors that flows in entry `index` have.
+/// The range of cursors in entry `index`.
 pub(crate) fn cursors_of(index: u64) -> RangeInclusive<u64> {
     index << POSITION_BITS..=index << POSITION_BITS | LAST
 }
 
-/// The first entry that may hold flows: the one before it says who is in the group.
+/// The first entry that may hold flows. Entry 0 is the initial membership.
 pub(crate) const FIRST_ENTRY: u64 = 1;
 
-/// The entry with which a reader at `cursor` goes on: the one after, if it has all of its own.
+/// The entry at which a reader at `cursor` continues: the cursor's entry, or the next one if that
+/// was read completely.
 pub(crate) fn next_entry(cursor: u64) -> u64 {
     (cursor.saturating_add(1) >> POSITION_BITS).max(FIRST_ENTRY)
 }
 
-/// How many records of entry `index` a reader at `cursor`, who is to go on with it, has read.
+/// How many records of entry `index` a reader at `cursor` has already read. `index` is the reader's
+/// next entry or later.
 fn records_read(index: u64, cursor: u64) -> usize {
     if index == cursor >> POSITION_BITS {
         usize::try_from((cursor & LAST) + 1).expect("few bits")
@@ -119,26 +122,25 @@ fn records_read(index: u64, cursor: u64) -> usize {
     }
 }
 
-/// What one log says.
+/// The result of reading one log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
-    /// As many flows as were asked for, or as may be given out at once, or
-    /// all up to the end or to a gap.
+    /// The flows, up to the query's limit, the page size, the end of the log or a gap.
     pub flows: Vec<Flow>,
-    /// The first entry that is lacking here, if the flows end at a gap.
+    /// If the flows end at a gap: the first missing entry.
     pub gap: Option<u64>,
 }
 
 /// Why flows could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum FlowError {
-    /// What follows the cursor is on no node any more: retention has deleted
-    /// it, or it went with lost nodes.
+    /// No node has the flows after the cursor. Retention deleted them, or they were lost with their
+    /// nodes.
     #[error(
         "the flows after this cursor no longer exist on any node; the remaining flows follow the cursor {oldest}"
     )]
     Forgotten {
-        /// The cursor that all that is left follows.
+        /// The cursor just before the oldest remaining flow.
         oldest: u64,
     },
     /// The group is not running.
@@ -147,27 +149,28 @@ pub enum FlowError {
     /// The log could not be read.
     #[error("{0}")]
     Storage(String),
-    /// What follows the cursor may be left on a node that cannot be asked.
+    /// The flows after the cursor may exist on a node that is unreachable.
     #[error("the flows after this cursor may exist on node {}, which is currently unreachable", node_number(*.node))]
     NodeUnreachable {
         /// The node.
         node: u64,
-        /// The cursor that all that is left elsewhere follows, if that is known.
+        /// The cursor just before the oldest flow on the reachable nodes, if known.
         oldest: Option<u64>,
     },
-    /// The cursor is of another history, in which it names another flow.
+    /// The cursor belongs to another history, in which it names a different flow.
     #[error(
         "this cursor belongs to another history of the cluster: after a restore or a forced recovery, cursors refer to the flows of history {history}"
     )]
     OtherHistory {
-        /// The present one.
+        /// The current history id.
         history: String,
     },
 }
 
 impl FlowError {
-    /// What is to be told where neither of two logs had what was asked for. That it was deleted is
-    /// told only where nobody else may have it, and then from where on either has flows.
+    /// Combines the errors of two logs that both lacked the requested flows. The result is
+    /// `Forgotten` only if no other node may have them, and it then carries the older of the two
+    /// cursors.
     pub(crate) fn or(self, other: FlowError) -> FlowError {
         match (self, other) {
             (Self::Unavailable, known) | (known, Self::Unavailable) => known,
@@ -205,12 +208,12 @@ pub struct FlowReader {
     pub(crate) group: Arc<ShardGroup>,
     pub(crate) shard: ShardId,
     pub(crate) log: GroupLog,
-    /// What the shard has in the log that it wrote to before.
+    /// The shard's legacy log, if the cluster once had several logs.
     pub(crate) old: Option<LegacyShardLog>,
 }
 
 impl FlowReader {
-    /// Up to `limit` flows after the cursor `after` that `wanted` lets through. Blocks on the disk.
+    /// Reads up to `limit` flows after the cursor `after` that match `wanted`. Blocks on the disk.
     pub fn read(
         &self,
         after: u64,
@@ -261,7 +264,7 @@ impl FlowReader {
                 }
             }
         }
-        // A group that has begun anew meanwhile no longer knew which entries are void.
+        // If the group was reset meanwhile, it no longer knew which entries are void.
         if *self.group.applied.borrow() < applied {
             return Err(FlowError::Unavailable);
         }
@@ -269,11 +272,11 @@ impl FlowReader {
         Ok(Page { flows, gap })
     }
 
-    /// The entry with which reading after the cursor `after` begins.
+    /// The entry at which a read after the cursor `after` starts.
     pub(crate) fn start(&self, after: u64) -> Result<u64, FlowError> {
         let applied = *self.group.applied.borrow();
         let next = self.next_of(next_entry(after));
-        // Each of two logs is forgotten from its own beginning on.
+        // Retention trims the legacy log and the current log separately.
         let boundary = self.old.as_ref().map(|old| old.next_index);
         let begins_at = boundary.filter(|boundary| next >= *boundary).unwrap_or(0);
         let mut runs = self.runs().into_iter();
@@ -287,8 +290,8 @@ impl FlowReader {
         Ok(next.max(first))
     }
 
-    /// The first index from `index` on that may hold flows of the shard: between the end of the log
-    /// that it wrote to before and the beginning of this one there is nothing.
+    /// The first index from `index` on that may hold flows of the shard. There are no entries
+    /// between the end of its legacy log and the start of the current log.
     fn next_of(&self, index: u64) -> u64 {
         match &self.old {
             Some(old) if index > old.last_index => index.max(old.next_index),
@@ -296,7 +299,7 @@ impl FlowReader {
         }
     }
 
-    /// The runs of entries that are here, of both logs.
+    /// The index ranges that this node has, in the legacy log and the current log.
     fn runs(&self) -> Vec<Range<u64>> {
         let runs = self.log.runs();
         let Some(old) = &self.old else { return runs };
@@ -309,9 +312,9 @@ impl FlowReader {
         all.filter(|run| run.start < run.end).collect()
     }
 
-    /// Whether this log has the entry with which reading after the cursor `after` begins. A
-    /// log that does not go so far yet has not; one of which all is forgotten has nothing,
-    /// and knows that there is nothing.
+    /// Whether this node can serve a read after the cursor `after`. It cannot if the next entry is
+    /// missing or not applied yet. A log whose entries were all deleted can serve a read at its
+    /// end, because it knows that nothing follows.
     pub fn has_entry_after(&self, after: u64) -> Result<bool, FlowError> {
         let next = self.start(after)?;
         let applied = *self.group.applied.borrow();
@@ -320,14 +323,13 @@ impl FlowReader {
         Ok(next <= applied && runs.iter().any(is_here) || runs.is_empty() && next == applied + 1)
     }
 
-    /// Whether this log has the entry with which reading after the cursor
-    /// `after` goes on, applied or not.
+    /// Whether this log has the next entry after the cursor `after`, applied or not.
     pub fn may_have_after(&self, after: u64) -> bool {
         let next = self.next_of(next_entry(after));
         self.runs().iter().any(|run| run.contains(&next))
     }
 
-    /// Flows as asked for; waits for the first while there is none, unless `stop` says so.
+    /// Runs the query. If there is no flow yet, waits for one, unless `stop` returns true.
     pub async fn query(
         &self,
         query: &FlowQuery,
@@ -338,7 +340,7 @@ impl FlowReader {
         let mut after = query.after;
         loop {
             let read_at = Instant::now();
-            // Subscribed before the look, so that no flow is missed.
+            // Subscribe before reading, so that no flow is missed.
             let mut notifier = self.group.notifier.next(self.shard);
             let applied = *self.group.applied.borrow();
             let page = self.read_available(after, &query).await?;
@@ -346,15 +348,16 @@ impl FlowReader {
             if !waiting || !matches!(timeout_at(until, notifier.next()).await, Ok(true)) {
                 return Ok(page);
             }
-            // What was looked at in vain is not looked at again, nor what other shards had since;
-            // nor does a reader look with every commit where only flows come that it does not want.
+            // Skip the entries that were already read without a match, and those of other shards.
+            // Then wait, so that a filtered reader does not read on every commit.
             let first = *notifier.borrow();
             after = after.max(before(first.max(applied + 1)));
             sleep_until(until.min(read_at + POLL_INTERVAL)).await;
         }
     }
 
-    /// What is there now. It takes a thread only if the shard has anything after the cursor.
+    /// Reads the flows that exist now. Uses a blocking thread only if the shard has entries after
+    /// the cursor.
     async fn read_available(&self, after: u64, query: &Arc<FlowQuery>) -> Result<Page, FlowError> {
         if self.start(after)? > self.group.notifier.last(self.shard) {
             let (flows, gap) = (Vec::new(), None);
@@ -367,27 +370,30 @@ impl FlowReader {
     }
 }
 
-/// How far a log was looked through for what is too old to be kept.
+/// The progress of the scan for entries that are past retention.
 #[derive(Debug, Default)]
 pub struct ExpiryScan {
     next: u64,
-    /// Of the entries since the last old one that were passed over because their time had not come:
-    /// the first index, and the earliest time.
+    /// The entries since the last expired one that were skipped because their timestamps are in the
+    /// future: their first index and their earliest timestamp.
     ahead: Option<(u64, UnixMs)>,
 }
 
 impl ExpiryScan {
-    /// The end of what a log begins with that was decided before `time`, if more of it is found:
-    /// below `to`, and as far as one look goes; the next goes on from there. Clocks may have been
-    /// wrong for a while. So nothing is old that anything young comes before, and what is later
-    /// than `now` says nothing until then, and what is earlier than any data, nothing. Nor does
-    /// what cannot be read: it would be kept for ever, and all that follows it.
+    /// Scans for the prefix of the log that was decided before `time`. Returns the prefix's new end
+    /// if it has grown. One call reads a limited amount below `to`, and the next call continues.
+    ///
+    /// Clocks may have been wrong for a while, so these rules apply:
+    /// - An entry that follows an unexpired entry is not expired.
+    /// - A timestamp after `now` is ignored until that time has come.
+    /// - A timestamp before [`EARLIEST`] is ignored.
+    /// - An unreadable entry is ignored. Otherwise it and all later entries would be kept for ever.
     pub fn scan(&mut self, log: &GroupLog, time: UnixMs, now: UnixMs, to: u64) -> Option<u64> {
         let mut end = None;
         if let Some((first, _)) = self.ahead.take_if(|(_, earliest)| *earliest <= now) {
             self.next = first;
         }
-        // Most often the first entry is young.
+        // Start small: usually the first entry has not expired.
         let mut bytes_max = SCAN_BYTES_MIN;
         for run in log.runs().into_iter().take_while(|run| run.start < to) {
             self.next = self.next.max(run.start);
@@ -426,7 +432,7 @@ impl ExpiryScan {
     }
 }
 
-/// When the batch in an entry was decided, if it holds one.
+/// The decision time of the batch in an entry. `None` if the entry holds no batch.
 fn decided_at(index: u64, value: &Bytes) -> io::Result<Option<UnixMs>> {
     let Some(bytes) = batch_in(index, value)? else {
         return Ok(None);
@@ -437,7 +443,7 @@ fn decided_at(index: u64, value: &Bytes) -> io::Result<Option<UnixMs>> {
     Ok(records.next().map(Record::at))
 }
 
-/// What one batch holds of a shard, as flows.
+/// Converts one shard's records of the entry at `index` to flows.
 pub fn flows_of(shard: ShardId, index: u64, records: Vec<Record>) -> impl Iterator<Item = Flow> {
     let records: Vec<Record> = records.into_iter().flat_map(Record::told).collect();
     let last = records.len().saturating_sub(1) as u64;

@@ -1,4 +1,4 @@
-//! What a reader makes of one log: where it goes on, where it ends, and what it says of gaps.
+//! Tests of reading one log: where a read continues and ends, and how gaps are reported.
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchSender;
@@ -37,12 +37,12 @@ impl TestLog {
         }
     }
 
-    /// Appends an entry with so many records, which hold so many nonces each, and applies it.
+    /// Appends and applies an entry with `records` records of `nonces` nonces each.
     fn append(&self, index: u64, records: usize, nonces: usize) {
         self.append_at(index, UnixMs(1), records, nonces);
     }
 
-    /// The same, decided at this time.
+    /// Like `append`, with the decision time `at`.
     fn append_at(&self, index: u64, at: UnixMs, records: usize, nonces: usize) {
         let record = Record::Forgotten {
             orders: Vec::new(),
@@ -71,14 +71,14 @@ impl TestLog {
         applied.send_if_modified(|shown| std::mem::replace(shown, index) != index);
     }
 
-    /// A snapshot takes the place of everything up to `index`.
+    /// Simulates a snapshot that replaces all entries up to `index`.
     fn skip_to(&self, index: u64) {
         let purged = self.reader.log.purge(index, encode_log_id(&log_id(index)));
         purged.expect("it is taken");
         self.applied(index);
     }
 
-    /// Cursors, as entry and position, and the gap.
+    /// Returns the cursors as (entry, position), and the gap.
     fn read(&self, after: u64, limit: usize) -> (Vec<(u64, u64)>, Option<u64>) {
         let page = self.reader.read(after, limit, |_| true).expect("flows");
         let place = |flow: &Flow| (flow.index, flow.cursor & LAST);
@@ -104,7 +104,7 @@ fn a_reader_goes_on_within_an_entry_and_behind_it() {
         (all[2..].to_vec(), None)
     );
     assert_eq!(test_log.read(cursor(2, LAST), 10), (vec![], None));
-    // The last record's own number, as cursors once had it.
+    // Older cursors used the last record's actual position.
     assert_eq!(test_log.read(cursor(1, 1), 10), (all[2..].to_vec(), None));
     assert_eq!(test_log.read(cursor(2, 0), 10), (vec![], None));
     assert_eq!(test_log.read(u64::MAX, 10), (vec![], None));
@@ -180,7 +180,7 @@ fn where_a_log_begins_too_late_it_says_where_it_begins() {
 fn where_retention_has_passed_the_end_of_old_logs_it_says_where_the_flows_begin() {
     let mut test_log = TestLog::new();
     let log = test_log.store.log(GroupId(1)).expect("a new log");
-    // Without a time retention never takes them.
+    // No-op entries have no timestamp, so retention never deletes them.
     let blanks = [1, 2].map(|index| encode_entry(&Entry::new_blank(log_id(index))));
     let written = Box::new(|written: Result<(), _>| written.expect("it is taken"));
     log.append(1, blanks.to_vec(), written);
@@ -205,7 +205,7 @@ fn where_retention_has_passed_the_end_of_old_logs_it_says_where_the_flows_begin(
 #[test]
 fn large_records_are_given_out_in_pages_that_fit_a_message() {
     let test_log = TestLog::new();
-    // Somewhat more than an eighth of a mebibyte each.
+    // Each entry is slightly more than 1/8 MiB.
     for index in 1..=12 {
         test_log.append(index, 1, 7_500);
     }
@@ -235,7 +235,7 @@ fn of_two_failures_the_one_that_tells_more_is_told() {
     assert_eq!(unasked(Some(1)).or(forgotten(2)), unasked(Some(1)));
 }
 
-/// A time of which there can be data.
+/// A timestamp after `EARLIEST`.
 fn later(ms: u64) -> UnixMs {
     EARLIEST.plus_ms(ms)
 }
@@ -265,7 +265,7 @@ fn what_says_nothing_is_passed_over_for_good() {
     let test_log = TestLog::new();
     let (ahead, entries) = (later(900), 12);
     for index in 1..=entries {
-        // Each has four megabytes.
+        // Each entry is 4 MB.
         test_log.append_at(index, ahead, 1, 220_000);
     }
     test_log.append_at(entries + 1, later(50), 1, 0);

@@ -1,8 +1,10 @@
-//! Deletes flows that are past their retention, for the keeper, and tells it up to where they are.
+//! Deletes flows that are past retention. The compactor calls it, and uses the end of the expired
+//! entries to schedule snapshots.
 //!
-//! Invariant: a flow is deleted only when it is old, Raft has purged it, and two snapshots hold its
-//! effects: from what stays the shards can be rebuilt even if the newest goes bad. A follower to
-//! which nothing comes that it could make a second one of goes by one, as a new replica does.
+//! Invariant: a flow is deleted only if it has expired, Raft has purged it, and two snapshots
+//! contain its effects. So the shards can be rebuilt even if the newest snapshot is damaged. An
+//! idle follower gets no entries from which to build a second snapshot, so it relies on one, as a
+//! new replica does.
 
 use std::io;
 use std::ops::Range;
@@ -14,19 +16,20 @@ use crate::flows::reader::ExpiryScan;
 use crate::group::groups::Groups;
 use crate::log::group_id::SALES;
 
-/// Looks for old flows in one round, as long as each finds more: some hundred megabytes.
+/// Maximum scans per round, which covers a few hundred megabytes. A round ends earlier when a scan
+/// finds nothing.
 const SCANS_PER_ROUND: usize = 32;
 
-/// What is old in one log.
+/// The retention state of one log.
 #[derive(Default)]
 pub struct FlowRetention {
     inputs: ScanInputs,
     old: ExpiryScan,
-    /// The entries before this one were found to be old.
+    /// All entries before this index have expired.
     end: u64,
 }
 
-/// What was found holds for as long as this stays. Flows that fill a gap were never looked at.
+/// The scan restarts when any of these change. For example, backfilled entries were never scanned.
 #[derive(Default, PartialEq, Eq)]
 struct ScanInputs {
     retention_ms: u64,
@@ -34,23 +37,24 @@ struct ScanInputs {
     history: String,
 }
 
-/// What counts as old in one round.
+/// The retention cutoff of one round.
 #[derive(Debug, Clone, Copy)]
 pub struct Cutoff {
     pub retention_ms: u64,
-    /// What was decided before this time.
+    /// Entries decided before this time have expired.
     pub before: UnixMs,
-    /// What the wall clock shows.
+    /// The wall clock's reading.
     pub now: UnixMs,
 }
 
 impl FlowRetention {
-    /// The end of the entries that were found to be old, whether they are deleted yet or not.
+    /// The end of the expired entries, whether or not they are deleted yet.
     pub fn end(&self) -> u64 {
         self.end
     }
 
-    /// Looks on in a group's log, and deletes what is old and may go. Blocks on the disk.
+    /// Continues the scan of a group's log, and deletes expired entries that are no longer needed.
+    /// Blocks on the disk.
     pub fn delete_expired(&mut self, groups: &Groups, id: GroupId, age: Cutoff) -> io::Result<()> {
         let log = groups.store.log(id).map_err(io::Error::other)?;
         let inputs = ScanInputs {
@@ -87,12 +91,12 @@ impl FlowRetention {
     }
 }
 
-/// The end of the entries that neither Raft nor a start needs.
+/// The end of the entries that neither Raft nor a restart needs.
 fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
     let Some((floor, _)) = log.floor() else {
         return Ok(0);
     };
-    // One that was joined to another is needed by readers alone.
+    // Only flow readers need a legacy log.
     if log.group() != SALES {
         return Ok(floor + 1);
     }
@@ -109,12 +113,12 @@ fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
     })
 }
 
-/// Lets readers know what the entries before `end` held, before they go.
+/// Records which shards had flows in the entries before `end`, before those are deleted.
 fn record_deleted(groups: &Groups, log: &GroupLog, end: u64) {
     let (shards, store) = (&groups.shards, &groups.store);
     let mut deleted = shards.deleted().clone();
     deleted.scan(log, end, |index| shards.is_void(index));
-    // They go all the same: the disk may be full of them.
+    // Delete the entries anyway: they may be what fills the disk.
     if let Err(error) = deleted.save(store) {
         tracing::warn!(%error, "cannot write the file `deleted-flows`; after a restart, readers of idle shards may get flows_forgotten");
     }

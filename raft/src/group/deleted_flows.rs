@@ -1,10 +1,11 @@
-//! Where each shard had its last flow among the entries that retention has deleted.
+//! Tracks each shard's last flow among the entries that retention has deleted.
 //!
-//! A reader's cursor stays at the last flow of its shard while the log goes on. By this a reader of
-//! a quiet shard, who has missed nothing, is told from one who comes too late.
+//! A reader's cursor stays at the last flow of its shard while the shared log grows. This record
+//! distinguishes the reader of an idle shard, which has missed nothing, from a reader that is too
+//! late.
 //!
-//! Invariant: what is not known counts as a flow of every shard. So a file that is lost, damaged
-//! or behind can have a reader refused, and never lets one miss a flow.
+//! Invariant: an unknown entry counts as a flow of every shard. So a lost, damaged or outdated file
+//! can cause a reader to be rejected, but never lets it miss a flow.
 
 use std::fs;
 use std::io;
@@ -16,27 +17,27 @@ use qiang_storage::{GroupLog, Store};
 use crate::clock::steady_time::replace_file;
 use crate::log::types::batch_in;
 
-/// Where it is kept in the data directory: one line of words, which are the format, the history,
-/// `end`, `last` and a checksum of all before it.
+/// The file in the data directory. It has one line of space-separated fields: the format, the
+/// history id, `end`, `last`, and a checksum of the preceding text.
 const FILE: &str = "deleted-flows";
 const FORMAT: &str = "1";
 
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 1 << 20;
 
-/// What is known of the beginning of the log of the sales.
+/// A summary of the deleted prefix of the sales log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeletedFlows {
-    /// The history that it is true of.
+    /// The history that the summary belongs to.
     history: String,
-    /// It speaks of the entries before this one.
+    /// The summary covers the entries before this index.
     end: u64,
-    /// For each shard, the last of them that may have had flows of it.
+    /// For each shard, the last covered entry that may have held flows of that shard.
     last: [u64; SHARDS as usize],
 }
 
 impl DeletedFlows {
-    /// What was written down in this store of its present history.
+    /// Loads the stored summary. It is empty if it belongs to another history.
     pub fn load(store: &Store) -> Self {
         let text = fs::read_to_string(store.dir().join(FILE)).unwrap_or_default();
         let mut known = Self::parse(&text).unwrap_or_default();
@@ -44,12 +45,12 @@ impl DeletedFlows {
         known
     }
 
-    /// Writes it down.
+    /// Writes the summary to its file.
     pub fn save(&self, store: &Store) -> io::Result<()> {
         replace_file(store.dir(), FILE, &self.text())
     }
 
-    /// Begins anew, unless it is of this history.
+    /// Clears the summary unless it belongs to `history`.
     pub fn reset_unless_history(&mut self, history: &str) {
         if self.history != history {
             *self = DeletedFlows {
@@ -59,19 +60,19 @@ impl DeletedFlows {
         }
     }
 
-    /// The entry before which all is deleted, or about to be.
+    /// All entries before this index are deleted, or about to be.
     pub fn end(&self) -> u64 {
         self.end
     }
 
-    /// Whether the shard is known to have had no flows from entry `from` to before `to`.
+    /// Whether the shard is known to have had no flows in the entries `from..to`.
     pub fn had_no_flows(&self, shard: ShardId, from: u64, to: u64) -> bool {
         self.last[usize::from(shard.0)] < from && to <= self.end
     }
 
-    /// Goes through the entries before `end`, which are about to be deleted. Blocks on the disk.
+    /// Adds the entries before `end`, which are about to be deleted. Blocks on the disk.
     pub fn scan(&mut self, log: &GroupLog, end: u64, is_void: impl Fn(u64) -> bool) {
-        // Before logs were joined, shards had other places.
+        // Entries from before the logs were merged use different shard indexes.
         let joined = log.joined_up_to().map_or(0, |joined| joined + 1);
         self.skip_unread(log.first_index().unwrap_or(end).max(joined).min(end));
         while self.end < end {
@@ -117,7 +118,7 @@ impl DeletedFlows {
         for last in &mut known.last {
             *last = words.next()?.parse().ok()?;
         }
-        // That compares format and checksum.
+        // Encoding it again verifies the format and the checksum.
         (known.text() == text).then_some(known)
     }
 }

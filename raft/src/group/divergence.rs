@@ -1,10 +1,11 @@
-//! Whether what another node says of a group can be the group's own past.
+//! Rejects Raft messages from a log that has diverged from the committed local log.
 //!
-//! A node that goes on without the log that it had, or on an old copy of it, may elect itself alone
-//! and lead a group that was begun anew, in a higher term than the one that lives. Raft would take
-//! that for the newer truth and delete what is committed here. But every leader has all that was
-//! committed before it, and in one log leaders follow each other in the order of their terms.
-//! Invariant: nothing that breaks this order reaches a group, so what is committed stays.
+//! A node that has lost its log, or runs on an old copy, may elect itself and lead a fresh group in
+//! a higher term than the real one. Raft would treat that leader as newer and truncate committed
+//! entries here. This can be detected: a real leader has every earlier commit, and terms never
+//! decrease within one log.
+//!
+//! Invariant: no message that violates this order reaches a group, so committed entries stay.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -23,8 +24,8 @@ use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, TypeConfig};
 
 impl Groups {
-    /// Refuses an append unless its leader's log goes on from what is committed here. To one that
-    /// is deposed Raft says so.
+    /// Rejects an append unless the leader's log continues the locally committed entries. An append
+    /// from a deposed leader passes, so that Raft can answer with the higher vote.
     pub fn check_append(
         &self,
         group: GroupId,
@@ -36,7 +37,7 @@ impl Groups {
         self.check_leader(group, &append.vote, append.leader_commit, theirs)
     }
 
-    /// The same for a snapshot that reaches up to `last`.
+    /// Like [`Groups::check_append`], for a snapshot that ends at `last`.
     pub fn check_snapshot(
         &self,
         group: GroupId,
@@ -46,7 +47,7 @@ impl Groups {
         self.check_leader(group, leader, last, last.into_iter())
     }
 
-    /// Refuses a candidate that cannot have all that is committed here: it is not to be elected.
+    /// Rejects a candidate that cannot have all locally committed entries.
     pub fn check_vote(
         &self,
         group: GroupId,
@@ -58,8 +59,8 @@ impl Groups {
                 log.last().map_err(error_text)?,
                 log.vote().map_err(error_text)?,
             );
-            // What it had sent before a crash, and had not on disk itself, others may have. That
-            // is over once it has begun to lead again.
+            // After a crash, others may have entries that this node sent but had not synced. That
+            // no longer applies once it has become leader again.
             let leads = last.map(|last| last.leader_id) == vote.map(|vote| vote.leader_id);
             return Err(if leads && request.last_log_id > last {
                 self.stop_permanently(&name(group), request.vote.leader_id.node_id)
@@ -75,7 +76,7 @@ impl Groups {
         if request.last_log_id.is_some_and(has_all) {
             return Ok(());
         }
-        // One that is only behind has no entries of later terms.
+        // A candidate that merely lags has no entries of later terms.
         let is_later = |last: LogId| last.leader_id.term > committed.leader_id.term;
         if request.last_log_id.is_some_and(is_later) {
             self.log_divergence(&name(group), request.vote.leader_id.node_id);
@@ -112,7 +113,7 @@ impl Groups {
         ))
     }
 
-    /// Says once of each leader or candidate that it is not heard, and what to do.
+    /// Logs a diverged leader or candidate once, with advice for the operator.
     fn log_divergence(&self, group: &str, node: u64) {
         if self.diverged_peers.is_new(group, node) {
             let is_recovered = self.store.identity().incarnation > FIRST_INCARNATION;
@@ -125,7 +126,7 @@ impl Groups {
         }
     }
 
-    /// Whether nobody else votes in a group, by the log that is here.
+    /// Whether this node is the group's only voter, according to the local log.
     pub fn is_sole_voter(&self, group: GroupId) -> bool {
         let alone = |metrics: &RaftMetrics<TypeConfig>| {
             metrics.membership_config.voter_ids().eq([self.node_id])
@@ -134,8 +135,8 @@ impl Groups {
             .is_some_and(|raft| raft.with_metrics(alone))
     }
 
-    /// A node that votes alone has everything. If it has not, its log is not what it was: it must
-    /// answer nobody from it.
+    /// Stops the store. A sole voter must have every entry. If it lacks some, it has lost data and
+    /// must not serve any requests.
     fn stop_permanently(&self, group: &str, other: u64) -> String {
         let why = format!(
             "node {} has more entries of group {group}, although this node is the only voter according to its log: \
@@ -152,9 +153,9 @@ impl Groups {
 }
 
 impl LogStore {
-    /// Whether something is missing here that the only voter must have: nobody else was elected
-    /// since its last entry, and nothing is committed without it. Entries alone prove nothing: a
-    /// deposed leader may send some that nobody else ever had.
+    /// Whether the leader's message proves that this sole voter has lost entries: no other node can
+    /// have been elected since its last entry, and nothing can commit without it. Unknown entries
+    /// alone prove nothing, because a deposed leader may send entries that no other node ever had.
     fn is_missing_entries(
         &self,
         leader: &VoteOf<TypeConfig>,
@@ -167,8 +168,9 @@ impl LogStore {
         Ok(leader.leader_id > last.leader_id || !commit.is_none_or(has))
     }
 
-    /// Whether an entry can be in one log with what is `committed` here. An own one that cannot be
-    /// read proves nothing: a leader that begins asks for any, and again until it is answered.
+    /// Whether an entry can be in the same log as the `committed` one. An unreadable local entry is
+    /// no evidence of divergence: a new leader may probe any index, and retries until it gets a
+    /// response.
     fn is_compatible(&self, it: &LogId, committed: &LogId) -> bool {
         let is_below = it.index < committed.index;
         let own = is_below.then(|| self.id_at(it.index).ok().flatten());
@@ -179,7 +181,7 @@ impl LogStore {
     }
 }
 
-/// Leaders that are not heard, and have been named in the log.
+/// The diverged peers that have already been logged.
 #[derive(Default)]
 pub struct DivergedPeers(Mutex<BTreeSet<(String, u64)>>);
 
@@ -190,9 +192,9 @@ impl DivergedPeers {
     }
 }
 
-/// Which node to replace where the log of a leader contradicts what is committed on node `own`. A
-/// forced recovery goes on from the longest log, which may lack what was committed elsewhere: by an
-/// earlier recovery that did not end, or by a majority that was lost.
+/// Advice on which node to replace when a leader's log contradicts what node `own` has committed. A
+/// forced recovery continues from the longest surviving log. That log may lack entries committed by
+/// an interrupted earlier recovery or by the lost majority.
 fn advice(leader: u64, own: u64, is_recovered: bool) -> String {
     let leaders =
         format!("node {leader} has lost its log, or runs on an old copy; replace node {leader}");
@@ -209,7 +211,7 @@ fn error_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// Whether two entries can stand in one log.
+/// Whether two entries can be in the same log.
 fn can_share_log(a: &LogId, b: &LogId) -> bool {
     match a.index.cmp(&b.index) {
         Ordering::Less => a.leader_id <= b.leader_id,

@@ -1,7 +1,8 @@
-//! Word of new flows, shard by shard. All shards share a log; this is how a reader sleeps through
-//! the entries of the others, and need not read them afterwards.
+//! Notifies waiting readers of new flows, per shard. All shards share one log. This lets a reader
+//! sleep through other shards' entries and skip them afterwards.
 //!
-//! Invariant: an entry is noted before it is shown as applied, and told of after.
+//! Invariant: an entry is recorded before it is published as applied, and readers are notified
+//! after that.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,16 +16,18 @@ use crate::runtime::watch;
 /// No entry.
 const NONE: u64 = u64::MAX;
 
-/// The news of all shards. The actor's task notes and tells; readers ask.
+/// The notification state of all shards. The sequencer's task records and notifies, and readers
+/// subscribe.
 #[derive(Default)]
 pub struct FlowNotifier([ShardState; SHARDS as usize]);
 
 struct ShardState {
     /// No applied entry after this one has flows of the shard.
     last: AtomicU64,
-    /// The first entry that was noted and not told of yet.
+    /// The first recorded entry of which readers have not been notified.
     first_unnotified: AtomicU64,
-    /// Whoever waits. It is used for one word, so that a late reader does not hear a later one.
+    /// The channel of the waiting readers. It carries a single notification, so that a slow reader
+    /// never sees a later index in its place.
     waiting: Mutex<Option<watch::Sender<u64>>>,
 }
 
@@ -39,18 +42,18 @@ impl Default for ShardState {
 }
 
 impl FlowNotifier {
-    /// Notes the encoded batch at `index`.
+    /// Records the encoded batch at `index`.
     pub fn record_batch(&self, index: u64, bytes: &[u8]) {
         let shards = Batch::places_in(bytes).filter_map(|place| self.0.get(place.index()));
         shards.for_each(|shard| shard.record(index, index));
     }
 
-    /// Notes that any entry up to `index` may have flows of any shard: a snapshot has come.
+    /// Records that any entry up to `index` may have flows of any shard, as after a snapshot.
     pub fn record_all(&self, index: u64) {
         self.0.iter().for_each(|shard| shard.record(0, index));
     }
 
-    /// Wakes the readers of the shards for which something was noted.
+    /// Wakes the readers of all shards with newly recorded entries.
     pub fn notify(&self) {
         for shard in &self.0 {
             if shard.first_unnotified.load(Ordering::Relaxed) == NONE {
@@ -58,18 +61,18 @@ impl FlowNotifier {
             }
             let first = shard.first_unnotified.swap(NONE, Ordering::Relaxed);
             let waiting = shard.lock().take();
-            // Its readers may have left.
+            // The readers may be gone.
             let _ = waiting.map(|waiting| waiting.send(first));
         }
     }
 
-    /// An entry after which none that was shown as applied has flows of the shard.
+    /// An index after which no applied entry has flows of the shard.
     pub fn last(&self, shard: ShardId) -> u64 {
         self.0[usize::from(shard.0)].last.load(Ordering::Acquire)
     }
 
-    /// Will be told an index before which the shard has no flows but those that are shown as
-    /// applied by now, as soon as it may have some from there on.
+    /// Subscribes to the shard's next notification. Its value is the first index that may have new
+    /// flows: all of the shard's flows before that index are already applied now.
     pub fn next(&self, shard: ShardId) -> watch::Receiver<u64> {
         let mut waiting = self.0[usize::from(shard.0)].lock();
         let waiting = waiting.get_or_insert_with(|| watch::Sender::new(0));

@@ -1,7 +1,8 @@
-//! The two groups that run on this node: started when they have data here or their leader calls.
+//! The two Raft groups of this node. A group starts if it has local data, or when its leader first
+//! sends a message.
 //!
-//! Invariant: starting and stopping of groups is one after another; a group that is stopped has
-//! handed everything it had to say to its actor before the actor is told to begin anew.
+//! Invariant: groups start and stop one at a time. A stopped group delivers all its log events to
+//! the sequencer before the sequencer is reset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -32,13 +33,13 @@ use crate::peer::Peers;
 use crate::runtime::{NodeRuntime, blocking, watch};
 use crate::snapshot;
 
-/// Every group of a node.
+/// The Raft groups of a node, and what they share.
 pub struct Groups {
     pub node_id: u64,
     pub info: NodeInfo,
     pub store: Store,
     pub peers: Peers,
-    /// The group of all shards.
+    /// The sales group, which replicates all shards.
     pub shards: Arc<ShardGroup>,
     pub meta_state: watch::Sender<MetaState>,
     pub liveness: Liveness,
@@ -50,52 +51,51 @@ pub struct Groups {
     timing: Timing,
     times: BTreeMap<GroupId, Mutex<ContactTimes>>,
     meta: RwLock<Option<GroupRaft>>,
-    /// Where groups run, whoever starts them.
+    /// The runtime on which groups run, whichever thread starts them.
     pub node_runtime: NodeRuntime,
     /// Held while a group is started or stopped.
     open: tokio::sync::Mutex<Lifecycle>,
-    /// That all groups stand still for an attempt at recovery, if they do.
-    /// Held while a step of one is done.
+    /// Set while a recovery attempt has stopped all groups. Locked during each step of a recovery.
     pub recovery_fence: tokio::sync::Mutex<Option<RecoveryFence>>,
 }
 
-/// What is known of one group's time here.
+/// When a group last had contact with a leader.
 struct ContactTimes {
-    /// Until when an instance that is gone may have answered a leader: at
-    /// first, one of the process before.
+    /// The latest time at which a previous Raft instance may have acknowledged a leader. Initially
+    /// the start of this process.
     last_ack: Instant,
-    /// When a leader's word last came.
+    /// When the last message from a leader arrived.
     leader_contact: Option<Instant>,
 }
 
-/// Who votes in groups, by number.
+/// The voter sets of each group, by group number.
 pub type Voters = BTreeMap<u16, Vec<Vec<u64>>>;
 
-/// All groups stand still for an attempt at recovery.
+/// Records that a recovery attempt has stopped all groups.
 pub struct RecoveryFence {
-    /// The attempt.
+    /// The id of the attempt.
     pub attempt: u64,
-    /// Who voted in each group that ran.
+    /// The voters of each group that was running.
     pub voters: Voters,
 }
 
-/// Which groups may run.
+/// Whether groups may start, and which state machines exist.
 struct Lifecycle {
-    /// Whether any may start.
+    /// Whether groups may start.
     is_open: bool,
-    /// Word of the end of each state machine there is.
+    /// For each state machine, a channel that closes when it is dropped.
     ends: BTreeMap<GroupId, oneshot::Receiver<Infallible>>,
 }
 
-/// Kept by a state machine as long as it is there. Raft does not wait for it when it stops, so it
-/// may still have something to say then.
+/// Owned by a state machine, to signal when it is dropped. Raft's shutdown does not wait for the
+/// state machine, which may still be delivering entries.
 #[derive(Debug)]
 pub struct AliveGuard {
     _end: oneshot::Sender<Infallible>,
 }
 
 impl AliveGuard {
-    /// With word of its end.
+    /// Returns the guard and a channel that closes when the guard is dropped.
     pub fn new() -> (Self, oneshot::Receiver<Infallible>) {
         let (end, word) = oneshot::channel();
         (AliveGuard { _end: end }, word)
@@ -141,27 +141,27 @@ impl Groups {
         }
     }
 
-    /// The group of shards, if it is this one.
+    /// The shard group, if `group` is the sales group.
     pub fn shard_group(&self, group: GroupId) -> Option<&Arc<ShardGroup>> {
         (group == SALES).then_some(&self.shards)
     }
 
-    /// Notes that a group's leader has spoken.
+    /// Records a message from the group's leader.
     pub fn record_leader_contact(&self, group: GroupId) {
         if let Some(mut times) = self.times(group) {
             times.leader_contact = Some(Instant::now());
         }
     }
 
-    /// Whether this node may have promised a leader not to vote against it yet, and forgotten it: a
-    /// group's instance does not know what the one before it had answered, and the leader's lease
-    /// still rests on that.
+    /// Whether a leader may still hold a lease that this node acknowledged and has forgotten. A new
+    /// Raft instance does not know what the previous one acknowledged, so it must not vote until
+    /// that lease has expired.
     pub fn lease_may_be_active(&self, group: GroupId) -> bool {
         self.times(group)
             .is_some_and(|times| times.last_ack.elapsed() < self.timing.liveness_timeout())
     }
 
-    /// How long ago a group's leader last spoke to this node.
+    /// Time since the last message from the group's leader.
     pub fn since_leader_contact(&self, group: GroupId) -> Option<Duration> {
         self.times(group)?.leader_contact.map(|at| at.elapsed())
     }
@@ -197,15 +197,16 @@ impl Groups {
             .store
             .groups()
             .map_err(|error| group_error("of this node", &error))?;
-        // Logs that were joined to another hold flows and nothing else.
+        // Legacy logs hold only flows and are not Raft groups.
         Ok(groups
             .into_iter()
             .filter(|id| GROUPS.contains(id))
             .collect())
     }
 
-    /// Refuses to go on without what was here: whoever founded the cluster has its own group, and
-    /// whoever ever held a group at least its vote in it, also when all have left.
+    /// Fails if the data directory has lost its groups. The node that bootstrapped the cluster must
+    /// have the meta group. A node that joined must have at least the vote of one group, even if it
+    /// has left all groups.
     pub fn check_data_present(&self) -> Result<(), StartError> {
         let identity = self.store.identity();
         if !identity.has_history {
@@ -232,8 +233,8 @@ impl Groups {
         }))
     }
 
-    /// Writes down that groups are here for good: from then on a directory without any has lost
-    /// them.
+    /// Records in the identity file that this node has groups. From then on, a directory without
+    /// groups counts as data loss.
     pub async fn mark_initialized(&self) -> Result<(), StartError> {
         if self.store.identity().has_history {
             return Ok(());
@@ -242,7 +243,7 @@ impl Groups {
         let log = log.map_err(|error| group_error(&name(META_GROUP), &error))?;
         let store = self.store.clone();
         let remember = async {
-            // What has just begun must not be lost after it was said to be there.
+            // The groups must be durable before the identity file claims that they exist.
             LogStore::new(log).wait_until_durable().await?;
             blocking(move || store.set_has_history().map_err(io::Error::other)).await?
         };
@@ -252,7 +253,7 @@ impl Groups {
             .map_err(|source| StartError::System { doing, source })
     }
 
-    /// A group's Raft instance, started if it does not run: its leader calls.
+    /// Returns a group's Raft instance, and starts it if necessary. Called for a leader's message.
     pub async fn get_or_start(&self, group: GroupId) -> Result<GroupRaft, StartError> {
         if let Some(raft) = self.raft(group) {
             return Ok(raft);
@@ -260,7 +261,7 @@ impl Groups {
         self.start(group).await
     }
 
-    /// Starts a group on what is on disk; one that runs goes on.
+    /// Starts a group from its data on disk. Does nothing if it is already running.
     pub async fn start(&self, group: GroupId) -> Result<GroupRaft, StartError> {
         let mut open = self.open.lock().await;
         if let Some(raft) = self.raft(group) {
@@ -284,8 +285,8 @@ impl Groups {
         Ok(raft)
     }
 
-    /// Begins a new group of this node alone, or has one that this node alone votes in elect its
-    /// leader without waiting for the election timeout.
+    /// If this node is the group's only voter, triggers an election without waiting for the
+    /// timeout. With `bootstrap`, initializes an empty group with this node as its only member.
     pub async fn lead_as_sole_voter(
         &self,
         group: GroupId,
@@ -294,7 +295,7 @@ impl Groups {
         let Some(raft) = self.raft(group) else {
             return Ok(());
         };
-        // It could not read its log: the node starts all the same, and says why.
+        // Raft could not read its log. The node still starts, and reports the error.
         if raft.with_metrics(|metrics| metrics.running_state.is_err()) {
             return Ok(());
         }
@@ -318,8 +319,8 @@ impl Groups {
         Ok(())
     }
 
-    /// Deletes the snapshots of a group that has no log here: a crash has left them when the
-    /// group came to this node. Raft would go on from them, in a membership of then.
+    /// Deletes the snapshots of a group that has no local log. A crash while the node was joining
+    /// the group can leave them behind. Raft would resume from them with an outdated membership.
     async fn clear_orphans(&self, group: GroupId) -> io::Result<()> {
         let log = self.store.log(group).map_err(io::Error::other)?;
         if LogStore::new(log).last()?.is_some() {
@@ -349,7 +350,8 @@ impl Groups {
             };
             (Machine::Sales(to_actor), shards.follower_acks.clone())
         } else {
-            // Its leader answers nothing by a lease alone, so nobody counts who answers it.
+            // The meta leader serves nothing under a lease alone, so its acknowledgements are not
+            // used.
             let meta = MetaMachine::new(self.meta_state.clone());
             (Machine::Meta(meta), Arc::default())
         };
@@ -369,13 +371,14 @@ impl Groups {
         let config = self.config.clone();
         let raft = Raft::new(self.node_id, config, network, log_store, machine).await;
         let raft = GroupRaft::from(raft.map_err(|error| to_error(&error))?);
-        // It answers once it shows who votes. One that could not read its log says so itself.
+        // Wait until Raft has published its membership. A failure to read the log shows in its
+        // metrics.
         let _ = raft.is_initialized().await;
         self.set_raft(group, Some(raft.clone()));
         Ok(raft)
     }
 
-    /// Sees to it that a good snapshot reaches up to where Raft's view of the log begins.
+    /// Ensures that an intact snapshot covers all entries that Raft has purged.
     async fn repair_snapshot(
         &self,
         group: GroupId,
@@ -394,9 +397,9 @@ impl Groups {
         let Some(raft) = self.raft(group) else {
             return;
         };
-        // Taken away first: whoever meets an instance that is shut down takes that for a fault.
+        // Unpublish the instance first: callers treat a stopped instance as a fault.
         self.set_raft(group, None);
-        // One that has already stopped, for a fault, has nothing more to say.
+        // This fails only if Raft has already stopped because of a fault.
         let _ = raft.shutdown().await;
         if let Some(mut times) = self.times(group) {
             times.last_ack = Instant::now();
@@ -409,9 +412,9 @@ impl Groups {
         }
     }
 
-    /// Whether this node had more of a group than a candidate with this last entry has, and has
-    /// deleted it: former programs did when the group left the node, and wrote down how far it had
-    /// come. It must not vote as if it never had acknowledged that.
+    /// Whether this node once had a longer log than a candidate whose last entry is `candidate`.
+    /// Older versions deleted a group's log when the node left the group, and stored its last log
+    /// id as a tombstone. The node must not vote as if it had never acknowledged those entries.
     pub fn had_longer_log(&self, group: GroupId, candidate: Option<LogId>) -> io::Result<bool> {
         let log = self.store.log(group).map_err(io::Error::other)?;
         Ok(LogStore::new(log).tombstone()? > candidate)

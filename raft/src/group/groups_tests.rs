@@ -1,4 +1,4 @@
-//! What a group that is stopped has still to say.
+//! Tests of starting and stopping groups, and of the checks for diverged logs.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,10 +16,10 @@ use crate::testing::{groups, log_id};
 
 const GROUP: GroupId = SALES;
 
-/// More entries than find room in a mailbox that nobody looks into.
+/// More entries than fit into a mailbox that is not drained.
 const ENTRIES: u64 = 1_200;
 
-/// Long enough for whatever waits for nothing.
+/// Long enough for any task that is not blocked to finish.
 const A_WHILE: Duration = Duration::from_millis(200);
 
 /// Starts the group, led by this node alone, with an entry in its log.
@@ -95,7 +95,8 @@ async fn what_a_former_program_deleted_when_the_group_left_still_counts() {
 #[tokio::test]
 async fn a_group_that_comes_does_not_go_on_from_a_snapshot_that_a_crash_has_left() {
     let (_dir, groups) = groups();
-    // The process ended before the log said so. In it this node votes alone.
+    // The process crashed before the log recorded the snapshot, in which this node is the sole
+    // voter.
     let nodes = BTreeMap::from([(1, NodeInfo::default())]);
     let membership = openraft::Membership::new(vec![BTreeSet::from([1])], nodes);
     let at = Some(log_id(7));
@@ -146,7 +147,7 @@ async fn a_node_that_votes_alone_stops_for_what_others_have_committed_and_for_no
             leader_id: deposed,
             committed: true,
         },
-        // Nobody else ever had it.
+        // No other node ever had this entry.
         prev_log_id: Some(LogId::new(deposed, committed.index)),
         entries: Vec::new(),
         leader_commit,
@@ -181,7 +182,7 @@ async fn a_node_that_votes_alone_elects_nobody_else_and_stops_where_others_lead(
     };
     assert!(groups.check_vote(GROUP, &vote).is_err());
     assert_eq!(groups.store.fault(), None);
-    // A leader that has just begun does not know yet what is committed.
+    // A new leader does not know the commit index yet.
     let append = AppendEntriesRequest {
         vote: Vote {
             leader_id,

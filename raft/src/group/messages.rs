@@ -1,4 +1,4 @@
-//! What replicas of a group, and nodes for all their groups, tell each other.
+//! The replication messages that the replicas of a group exchange.
 
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::log::types::{LogId, TypeConfig, decode_entry, encode_entry};
 
-/// openraft's `AppendEntriesRequest` with its entries as they are stored.
+/// openraft's `AppendEntriesRequest`, with the entries in their stored encoding.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Append {
     vote: VoteOf<TypeConfig>,
@@ -18,7 +18,7 @@ pub struct Append {
 }
 
 impl Append {
-    /// As a message.
+    /// Converts openraft's request to a message.
     pub fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
         Append {
             vote: request.vote,
@@ -32,7 +32,7 @@ impl Append {
         }
     }
 
-    /// As openraft wants it.
+    /// Converts the message to openraft's request.
     pub fn into_request(self) -> std::io::Result<AppendEntriesRequest<TypeConfig>> {
         let entries = self.entries.iter().zip(self.first_index..);
         let entries: std::io::Result<Vec<_>> = entries
@@ -47,26 +47,26 @@ impl Append {
     }
 }
 
-/// A piece of a snapshot's file; the first, at offset 0, begins a new transfer.
+/// A chunk of a snapshot file. Offset 0 starts a new transfer.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SnapshotChunk {
     /// The snapshot's last log index.
     pub index: u64,
-    /// Where the bytes belong.
+    /// The chunk's offset in the file.
     pub offset: u64,
     /// The bytes.
     pub bytes: Bytes,
 }
 
-/// All pieces were sent: install the snapshot.
+/// Requests the installation of a snapshot whose chunks have all been sent.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SnapshotInstall {
     /// The sending leader's vote.
     pub vote: VoteOf<TypeConfig>,
-    /// What the snapshot reaches up to.
+    /// The snapshot's last log id and membership.
     pub meta: SnapshotMetaOf<TypeConfig>,
     /// Its last log index.
     pub index: u64,
-    /// Its length.
+    /// Its length in bytes.
     pub bytes: u64,
 }

@@ -1,4 +1,4 @@
-//! The cluster's own state as it is committed, and where this node shows it.
+//! The state machine of the meta group, which publishes the committed meta state.
 
 use std::io;
 
@@ -10,10 +10,10 @@ use crate::cluster::state::{EntryOutcome, MetaCommand, MetaState};
 use crate::log::types::Payload;
 use crate::runtime::watch;
 
-/// The cluster's own state as the meta group's entries change it.
+/// Applies the meta group's entries to the meta state.
 pub struct MetaMachine {
     state: MetaState,
-    /// Where it is shown. A group that is started again shows it only once it is as far as before.
+    /// The published state. A restarted group publishes again only once it has caught up with this.
     published: watch::Sender<MetaState>,
 }
 
@@ -25,7 +25,7 @@ impl MetaMachine {
         }
     }
 
-    /// Carries out a committed entry.
+    /// Applies a committed entry.
     pub fn apply(
         &mut self,
         index: u64,
@@ -39,7 +39,7 @@ impl MetaMachine {
         Ok(outcome)
     }
 
-    /// Takes over the state in a snapshot.
+    /// Replaces the state with that of a snapshot.
     pub fn replace(&mut self, state: MetaState) {
         self.state = state;
         self.publish();

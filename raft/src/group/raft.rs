@@ -1,4 +1,4 @@
-//! The Raft instance of a group, and what it shows of itself.
+//! The Raft instance of a group, with access to its metrics.
 
 use std::ops::Deref;
 
@@ -31,12 +31,12 @@ impl From<Raft<TypeConfig, StateMachine>> for GroupRaft {
 }
 
 impl GroupRaft {
-    /// Looks for a moment at what the instance shows of itself, which cannot change meanwhile.
+    /// Calls `inspect` with the current metrics. They are locked meanwhile, so it must be quick.
     pub fn with_metrics<T>(&self, inspect: impl FnOnce(&RaftMetrics<TypeConfig>) -> T) -> T {
         inspect(&self.metrics.borrow())
     }
 
-    /// Why the instance has ended, if it has.
+    /// The fatal error that stopped the instance, if any.
     pub fn fault(&self) -> Option<String> {
         self.with_metrics(|metrics| {
             metrics

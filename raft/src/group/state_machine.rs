@@ -1,7 +1,7 @@
-//! What openraft does with committed entries and with snapshots, for both groups.
+//! openraft's state machine for both groups: it handles committed entries and snapshots.
 //!
-//! Entries of the sales go on to the actor's mailbox, in order, and nothing is decided here: there
-//! "applied" means handed to the actor. Those of the cluster's own state are carried out at once.
+//! Sales entries are passed to the sequencer's mailbox in order, so for that group "applied" means
+//! delivered to the sequencer. Meta entries are applied directly.
 
 use std::io;
 use std::sync::Arc;
@@ -34,21 +34,22 @@ pub struct StateMachine {
     pub alive_guard: AliveGuard,
 }
 
-/// Where the state is that a group's entries change.
+/// The owner of the state that a group's entries change.
 pub enum Machine {
-    /// With the actor of all shards.
+    /// The sequencer owns the state of all shards.
     Sales(ToActor),
-    /// Here.
+    /// The state machine owns the meta state itself.
     Meta(MetaMachine),
 }
 
-/// The way of committed entries to the actor.
+/// Delivers committed entries to the sequencer.
 pub struct ToActor {
     pub node_id: u64,
     pub mailbox: Mailbox,
-    /// The term of the last vote when the group was started: until then this instance led in none.
+    /// The term of the stored vote when the group started. This instance was not the leader of any
+    /// term up to that one.
     pub inherited_term: u64,
-    /// Bytes of batches that came through here.
+    /// Total bytes of the delivered batches.
     pub log_bytes: Arc<AtomicU64>,
 }
 

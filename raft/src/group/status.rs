@@ -1,4 +1,4 @@
-//! A group as operators see it.
+//! The status of a group, as reported to operators.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use openraft::RaftMetrics;
 use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
 
-/// One shard, or the meta group, as operators see it; what is of its log and its actor is the
-/// same for all shards that share it.
+/// The status of one shard or of the meta group. The log and sequencer fields are the same for all
+/// shards.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -19,13 +19,14 @@ pub struct GroupStatus {
     pub group: String,
     /// Whether the group runs on this node.
     pub hosted: bool,
-    /// Nodes that vote in it, as this node knows them, ascending.
+    /// The voters known to this node, ascending.
     pub voters: Vec<u64>,
-    /// Nodes that only listen, ascending.
+    /// The learners, ascending.
     pub learners: Vec<u64>,
-    /// Whether its voters are being changed: until that is committed those before are needed, too.
+    /// Whether the voters are changing. Until the change is committed, the old voters are needed
+    /// too.
     pub changing: bool,
-    /// The node that leads, if one is known.
+    /// The leader, if one is known.
     pub leader: Option<u64>,
     /// The Raft term.
     pub term: u64,
@@ -35,22 +36,22 @@ pub struct GroupStatus {
     pub committed_index: u64,
     /// Index up to which entries are applied.
     pub applied_index: u64,
-    /// Whether this node leads the group and a quorum agrees, or follows a leader.
+    /// Whether this node is a leader with a quorum, or follows a leader.
     pub has_quorum: bool,
-    /// Whether this node decides for the shard now.
+    /// Whether this node is the leader and currently accepts writes.
     pub deciding: bool,
-    /// Older entries of the log that are still to come from other nodes: a
-    /// snapshot took their place here.
+    /// Older entries that a snapshot replaced here and that backfill has not fetched yet.
     pub lacking_entries: u64,
     /// Batches proposed and not yet committed, of all shards that share the log.
     pub pending_entries: usize,
-    /// Commands that wait in the mailbox, of all of them.
+    /// Commands queued in the mailbox, for all shards.
     pub mailbox_depth: usize,
     /// Orders held in memory, in any state.
     pub orders: u64,
-    /// A log index and the digest of the shard's counters there: replicas agree at equal indexes.
+    /// A log index and the digest of the shard's counters at that index. Replicas have equal
+    /// digests at equal indexes.
     pub digest: Option<(u64, u64)>,
-    /// Whether this node leads the group, whatever its quorum says.
+    /// Whether this node is the leader, with or without a quorum.
     pub leads: bool,
     /// Why the group was stopped, if it was.
     pub stopped: Option<String>,
@@ -90,8 +91,7 @@ pub fn members(metrics: &RaftMetrics<TypeConfig>) -> (Vec<u64>, Vec<u64>) {
     (config.voter_ids().collect(), learners.collect())
 }
 
-/// Whether a group's voters are others than those who are committed,
-/// or two sets of them are needed.
+/// Whether the group is in a joint consensus, or its membership is not committed yet.
 fn is_changing(metrics: &RaftMetrics<TypeConfig>) -> bool {
     let config = &metrics.membership_config;
     let committed = metrics.local_committed.map(|committed| committed.index);
@@ -99,7 +99,7 @@ fn is_changing(metrics: &RaftMetrics<TypeConfig>) -> bool {
         || config.log_id().map(|log_id| log_id.index) > committed
 }
 
-/// What a Raft instance says of itself.
+/// The status according to a Raft instance's metrics.
 pub fn raft_status(metrics: &RaftMetrics<TypeConfig>, lease: Duration) -> GroupStatus {
     let leads = metrics.current_leader == Some(metrics.id);
     let (voters, learners) = members(metrics);
@@ -140,8 +140,7 @@ mod tests {
     use crate::log::types::StoredMembership;
     use crate::testing::log_id;
 
-    /// Whether a group is changing whose voters, these sets of them,
-    /// are those of the entry at `at`.
+    /// Whether a group is changing if the entry at `at` has these voter sets.
     fn changing(sets: &[&[u64]], at: u64, committed: u64) -> bool {
         let sets = sets.iter().map(|ids| ids.iter().copied().collect());
         let sets: Vec<BTreeSet<u64>> = sets.collect();

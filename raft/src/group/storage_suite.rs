@@ -1,8 +1,8 @@
-//! openraft's own storage suite against the log store and the state machine of the shards.
+//! Runs openraft's storage test suite against the log store and the sales state machine.
 //!
-//! The suite applies entries that it never appends, with gaps between them. A shard's snapshot is
-//! made by replaying its log, so here a second log is written with whatever is applied, blanks in
-//! the gaps, and the state machine replays that one.
+//! The suite applies entries that it never appends, with gaps between them. But snapshots are built
+//! by replaying the log. So these tests write every applied entry to a second log, fill the gaps
+//! with no-op entries, and let the state machine replay that log.
 
 use std::io;
 
@@ -24,7 +24,7 @@ use crate::mailbox::Mailbox;
 use crate::snapshot::{SnapshotBuilder, SnapshotFile};
 use crate::testing::empty_store;
 
-/// A shard's state machine whose log gets what is applied.
+/// A sales state machine that also appends every applied entry to its log.
 struct Logged {
     machine: StateMachine,
     log: GroupLog,

@@ -1,10 +1,9 @@
-//! When the followers of a group last took this node for their leader: the time at
-//! which what they answered was sent.
+//! For each follower, the send time of the last request in which it acknowledged this node as
+//! leader.
 //!
-//! openraft keeps such times, too, but takes an answer for all requests up to the same
-//! entry, among them those that were made after the answered one had arrived. An answer
-//! that was held up on its way would then prolong a lease past what the follower has
-//! promised. A lease therefore needs both.
+//! openraft tracks such times too, but credits a response to all requests up to the same entry,
+//! including those sent after the acknowledged one arrived. A delayed response could then extend a
+//! lease beyond what the follower promised. So a lease requires both openraft's times and these.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,20 +11,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The last such time of each follower of one group.
+/// The send time of each follower's last acknowledged request, for one group.
 #[derive(Debug, Default)]
 pub struct FollowerAcks(Mutex<BTreeMap<u64, Instant>>);
 
 impl FollowerAcks {
-    /// Notes that `node` has answered what was sent at `sent`.
+    /// Records that `node` acknowledged the request that was sent at `sent`.
     pub fn record(&self, node: u64, sent: Instant) {
         let mut follower_acks = self.lock();
         let last = follower_acks.entry(node).or_insert(sent);
         *last = sent.max(*last);
     }
 
-    /// Whether with `own` a majority of each of these sets of voters has answered what was sent
-    /// less than `lease` before `now`.
+    /// Whether a majority of each voter set, counting `own`, acknowledged a request sent less than
+    /// `lease` before `now`.
     pub fn has_quorum_since(
         &self,
         own: u64,

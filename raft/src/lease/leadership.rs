@@ -1,4 +1,4 @@
-//! "Do I lead?" has three answers, each for what may rest on it.
+//! Three checks of whether this node is the leader, each for a different purpose.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,20 +8,20 @@ use openraft::{Instant, RaftMetrics};
 use crate::lease::follower_acks::FollowerAcks;
 use crate::log::types::TypeConfig;
 
-/// This node's leadership of a group, as the group's Raft shows it at one moment.
+/// This node's leadership of a group, according to the current Raft metrics.
 #[derive(Clone, Copy)]
 pub struct Leadership<'a>(pub &'a RaftMetrics<TypeConfig>);
 
 impl Leadership<'_> {
-    /// For proposing what rests on the state: this node leads and has applied an entry of its own
-    /// term, and so everything before.
+    /// For proposals that depend on the state: this node is the leader and has applied an entry of
+    /// its own term, and therefore all earlier entries.
     pub fn is_caught_up(self) -> bool {
         let applied_term = self.0.last_applied.map(|applied| applied.leader_id.term);
         self.claims_leadership() && applied_term == Some(self.0.current_term)
     }
 
-    /// For status, and for steps that may be taken twice: by openraft's own times a quorum has
-    /// answered within `lease`.
+    /// For status reports and idempotent steps: a quorum has responded within `lease`, by
+    /// openraft's own times.
     pub fn has_recent_quorum(self, lease: Duration) -> bool {
         let is_recent = || {
             let acked = self.0.last_quorum_acked;
@@ -30,8 +30,8 @@ impl Leadership<'_> {
         self.claims_leadership() && self.0.state.is_leader() && (self.is_alone() || is_recent())
     }
 
-    /// For answers to buyers that no entry confirms: nobody else can have been elected since
-    /// `term` began, for a quorum has answered what was sent within `lease`.
+    /// For client responses that no commit confirms: a quorum acknowledged a request sent within
+    /// `lease`, so no other leader can have been elected since `term` began.
     pub fn is_confirmed_leader(
         self,
         term: u64,
@@ -56,7 +56,7 @@ impl Leadership<'_> {
         self.voters().iter().all(alone)
     }
 
-    /// One set of voters, or two while they are changed.
+    /// One voter set, or two during a joint consensus.
     fn voters(&self) -> &[BTreeSet<u64>] {
         self.0.membership_config.membership().get_joint_config()
     }

@@ -1,7 +1,7 @@
-//! Which nodes are there: each pair of nodes says so to each other a few times a second, once for
-//! all their groups, and how long it would trust a lease.
+//! Node liveness. Each pair of nodes exchanges heartbeats a few times a second, once for all their
+//! groups. A heartbeat also carries the sender's lease duration.
 //!
-//! Invariant: a node that was heard spoke no earlier than it is noted to have.
+//! Invariant: a heartbeat's recorded time is never later than a time at which the node was alive.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,16 +13,17 @@ use tokio::time::Instant;
 
 use crate::options::Timing;
 
-/// A node is there.
+/// A heartbeat between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHeartbeat {
-    /// How long its leaders would trust a quorum, in milliseconds; as a follower it trusts longer.
+    /// The sender's lease duration as a leader, in milliseconds. As a follower it waits longer than
+    /// this.
     pub lease_ms: u64,
 }
 
-/// How long a leader trusts the answers of a quorum: as its own settings say, and no longer than
-/// any node does that this one has heard. While settings are changed node by node they differ, and
-/// a leader that trusted longer than its followers do could answer when there is another.
+/// The lease duration: the minimum of this node's setting and those of all nodes that have sent a
+/// heartbeat. Settings differ during a rolling change. A lease longer than a follower's timeout
+/// would let a leader respond after another one was elected.
 #[derive(Debug, Clone)]
 pub struct Lease {
     timing: Timing,
@@ -37,7 +38,7 @@ impl Lease {
         }
     }
 
-    /// What the node's own settings say.
+    /// The node's own timing settings.
     pub fn timing(&self) -> Timing {
         self.timing
     }
@@ -51,16 +52,16 @@ impl Lease {
     }
 }
 
-/// What a node knows of whether another is there.
+/// One node's view of whether another node is alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LivenessReport {
-    /// For how long it has listened.
+    /// How long the reporting node has been running.
     pub observed_for: Duration,
-    /// How long ago it heard the other, if it has.
+    /// Time since the other node's last heartbeat, if there was one.
     pub last_seen: Option<Duration>,
 }
 
-/// When nodes were last heard.
+/// The last heartbeat of each node.
 pub struct Liveness {
     began: Instant,
     timing: Timing,
@@ -84,24 +85,24 @@ impl Liveness {
         }
     }
 
-    /// How long nodes trust each other, and their leader, without a word.
+    /// How long a node or leader counts as alive after its last message.
     pub fn liveness_timeout(&self) -> Duration {
         self.timing.liveness_timeout()
     }
 
-    /// What this node says to the others.
+    /// The heartbeat that this node sends.
     pub fn own_heartbeat(&self) -> NodeHeartbeat {
         NodeHeartbeat {
             lease_ms: self.timing.election_ms_min,
         }
     }
 
-    /// Forgets who is no longer a member.
+    /// Drops the nodes that are no longer members.
     pub fn retain(&self, is_member: impl Fn(u64) -> bool) {
         self.lock().retain(|node, _| is_member(*node));
     }
 
-    /// Notes that a node spoke at `at` or later.
+    /// Records a heartbeat that shows that `node` was alive at `at` or later.
     pub fn record(&self, node: u64, heartbeat: &NodeHeartbeat, at: Instant) {
         let NodeHeartbeat { lease_ms } = *heartbeat;
         let mut last_seen = self.lock();
@@ -111,7 +112,7 @@ impl Liveness {
         self.lease.set(least);
     }
 
-    /// Whether a node was heard more recently than followers trust a leader for.
+    /// Whether the node's last heartbeat is within the liveness timeout.
     pub fn is_alive(&self, node: u64) -> bool {
         let last_seen = self.lock().get(&node).copied();
         last_seen.is_some_and(|last_seen| last_seen.at.elapsed() < self.timing.liveness_timeout())
@@ -126,8 +127,7 @@ impl Liveness {
             .collect()
     }
 
-    /// For how long nothing has been heard of a node, as far as this process knows: at most
-    /// since it began.
+    /// Time since the node's last heartbeat, or since this process started if there was none.
     pub fn silent_for(&self, node: u64) -> Duration {
         let last_seen = self.lock().get(&node).copied();
         last_seen
@@ -135,7 +135,7 @@ impl Liveness {
             .elapsed()
     }
 
-    /// What this process knows of whether a node is there.
+    /// This node's view of whether `node` is alive.
     pub fn report(&self, node: u64) -> LivenessReport {
         let last_seen = self
             .lock()

@@ -1,10 +1,11 @@
-//! Logs of when the shards of a cluster had several: a node that is alone in its cluster joins them
-//! to one when it starts. It folds each to its end and writes one snapshot of all shards, from
-//! which the first log goes on. Entries stay where they are, for readers of flows.
+//! Migration from data formats in which the shards were spread over several logs. When the only
+//! node of such a cluster starts, it merges the logs. It replays each one to its end and writes one
+//! snapshot of all shards, from which the first log continues. The old entries stay in place for
+//! flow readers.
 //!
-//! Invariant: every step may be interrupted and done again. Until the identity of the directory
-//! names the old logs, nothing has changed; from then on every start goes on until it says that
-//! they are joined.
+//! Invariant: every step can be interrupted and repeated. Nothing changes until the identity file
+//! lists the old logs. From then on, every start continues the merge until the identity file marks
+//! it as complete.
 
 use std::io;
 use std::ops::Range;
@@ -33,8 +34,8 @@ const NOT_BEGUN: &str = "the shards of this cluster were spread over several log
     empty on this node: if nothing was sold on this node yet, start it with an empty data directory; \
     otherwise restore a backup";
 
-/// Makes sure that the logs in a directory can be joined, if there are several. Nothing in it is
-/// changed: where they cannot, the program that wrote it goes on with it. Blocks.
+/// Checks that a directory's logs can be merged, if there are several. It changes nothing, so after
+/// a failure the older binary can still use the directory. Blocks.
 pub fn check(dir: &Path) -> Result<(), StartError> {
     let store = Store::open_offline(dir)?;
     let identity = store.identity();
@@ -45,7 +46,7 @@ pub fn check(dir: &Path) -> Result<(), StartError> {
     replayed.map_or_else(|error| Err(StartError::Logs(error.to_string())), |_| Ok(()))
 }
 
-/// Joins the logs of a node that is alone in its cluster, if there are several. Blocks.
+/// Merges the logs of a single-node cluster, if there are several. Blocks.
 pub fn join(store: &Store) -> io::Result<()> {
     let identity = store.identity();
     match identity.old_logs {
@@ -74,7 +75,7 @@ pub fn join(store: &Store) -> io::Result<()> {
     }
 }
 
-/// How logs ended that are to be joined.
+/// The last index and the void entries of each log that is to be merged.
 fn ends_of(replayed: &[ReplayedLog]) -> OldLogs {
     let end = |log: &ReplayedLog| OldLog {
         last_index: log.last.map_or(0, |last| last.index),
@@ -86,7 +87,8 @@ fn ends_of(replayed: &[ReplayedLog]) -> OldLogs {
     }
 }
 
-/// Has the first log go on with all shards, as they were folded unless their snapshot is there.
+/// Makes the first log the log of all shards. `replayed` is `None` if the merged snapshot already
+/// exists.
 fn continue_first_log(
     store: &Store,
     replayed: Option<Vec<ReplayedLog>>,
@@ -101,19 +103,19 @@ fn continue_first_log(
     };
     if let Some(replayed) = replayed {
         write_snapshot(store, replayed, last)?;
-        // What it was made from is deleted next.
+        // Verify the snapshot, because its inputs are deleted next.
         if !has_all_shards(store)? {
             let unread = "the snapshot of all shards cannot be read back from the disk";
             return Err(io::Error::other(unread));
         }
     }
-    // All of it is committed: nobody else votes.
+    // The whole log is committed, because this node is the only voter.
     log.save_committed(end.index, encode_log_id(&end));
     let purged = log.purge(last.index, encode_log_id(&last));
     purged.map_err(io::Error::other)?;
-    // What was handed over until now is durable then.
+    // This call waits until all earlier writes are durable.
     log.durable_gaps().map_err(io::Error::other)?;
-    // An older one would be of other shards.
+    // Older snapshots contain only some of the shards.
     store
         .snapshots(SALES)
         .keep_newest(1)
@@ -121,7 +123,7 @@ fn continue_first_log(
     for (number, end) in (0..).zip(&old.logs).skip(1) {
         let group = GroupId(number);
         store.snapshots(group).clear().map_err(io::Error::other)?;
-        // Nothing needs it but readers of flows.
+        // Only flow readers still need this log.
         let log = store.log(group).map_err(io::Error::other)?;
         log.save_committed(end.last_index, Bytes::new());
         let purged = log.purge(end.last_index, Bytes::new());
@@ -135,7 +137,7 @@ fn continue_first_log(
     store.set_old_logs(joined).map_err(io::Error::other)
 }
 
-/// Whether the newest snapshot of the first log is one of all shards.
+/// Whether the newest snapshot of the first log contains all shards.
 fn has_all_shards(store: &Store) -> io::Result<bool> {
     let newest = store.snapshots(SALES).newest_good();
     let Some(mut newest) = newest.map_err(io::Error::other)? else {
@@ -160,7 +162,7 @@ fn write_snapshot(store: &Store, replayed: Vec<ReplayedLog>, last: LogId) -> io:
     Ok(())
 }
 
-/// The state of all shards, from those that shared each log.
+/// Merges the states of all logs into one replica with all shards.
 pub fn joined(logs: Vec<Replica>) -> io::Result<Replica> {
     let sharing = sharing_of(logs.len())?;
     let mut shards: Vec<(ShardId, Shard)> = Vec::new();
@@ -173,7 +175,7 @@ pub fn joined(logs: Vec<Replica>) -> io::Result<Replica> {
     Ok(all)
 }
 
-/// A log folded to its end.
+/// A log that was replayed to its end.
 struct ReplayedLog {
     replica: Replica,
     membership: StoredMembership,
@@ -188,7 +190,7 @@ fn replay_if_alone(store: &Store, identity: &Identity) -> io::Result<Vec<Replaye
         return Err(io::Error::other(NOT_ALONE));
     }
     let replayed = replay_all(store, identity.logs, identity.node_id)?;
-    // A node that was to join a cluster and never did is alone as well, and knows nothing of it.
+    // A node that never finished joining a cluster also looks like a single node, but has no data.
     if replayed.iter().any(|log| log.last.is_none()) {
         return Err(io::Error::other(NOT_BEGUN));
     }
@@ -207,7 +209,7 @@ fn replay_all(store: &Store, logs: u16, node_id: u64) -> io::Result<Vec<Replayed
     replayed.collect()
 }
 
-/// Folds one of so many logs to its end: where nobody else votes, all of it is committed.
+/// Replays one of `logs` logs to its end. With a single voter, all entries are committed.
 fn replay(store: &Store, logs: u16, group: GroupId) -> io::Result<ReplayedLog> {
     let log = store.log(group).map_err(io::Error::other)?;
     let last = LogStore::new(log.clone()).last()?;
@@ -229,30 +231,30 @@ fn replay(store: &Store, logs: u16, group: GroupId) -> io::Result<ReplayedLog> {
     })
 }
 
-/// How the shards shared so many logs.
+/// How the shards were distributed over this number of logs.
 pub fn sharing_of(logs: usize) -> io::Result<Sharing> {
     let logs = u16::try_from(logs).ok();
     let sharing = logs.and_then(Sharing::over);
     sharing.ok_or_else(|| io::Error::other("the number of shard logs is invalid"))
 }
 
-/// What a shard has in the log that it wrote to before.
+/// A shard's part of the log that it used before the merge.
 #[derive(Clone)]
 pub struct LegacyShardLog {
     pub log: GroupLog,
-    /// How many shards shared it.
+    /// How many shards shared that log.
     pub shards: usize,
     pub place: Place,
     /// The last index of that log.
     pub last_index: u64,
-    /// The first index behind all old logs.
+    /// The first index after all legacy logs.
     pub next_index: u64,
     /// Which entries are void, ascending.
     pub voids: Vec<u64>,
 }
 
 impl LegacyShardLog {
-    /// That of a shard, if its cluster has had several logs.
+    /// The shard's legacy log, if its cluster once had several logs.
     pub fn of(store: &Store, shard: ShardId) -> io::Result<Option<Self>> {
         let Some(old) = store.identity().old_logs else {
             return Ok(None);
@@ -277,13 +279,14 @@ impl LegacyShardLog {
     }
 }
 
-/// The groups whose logs hold flows: that of all shards, and older ones.
+/// The groups whose logs hold flows: the sales group and any legacy logs.
 pub fn flow_groups(store: &Store) -> impl Iterator<Item = GroupId> + use<> {
     let old = store.identity().old_logs.map_or(1, |old| old.logs.len());
     (0..).take(old).map(GroupId)
 }
 
-/// Prepares a node that joins a cluster which has had several logs for what others have of them.
+/// On a node that joins a cluster with legacy logs: marks their entries as gaps, so that backfill
+/// fetches them.
 pub fn expect_old_flows(store: &Store) -> Result<(), ReadError> {
     let Some(old) = store.identity().old_logs else {
         return Ok(());
@@ -299,8 +302,8 @@ pub fn expect_old_flows(store: &Store) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// What of a log's gaps others may have: no log has anything between the end of the first old one
-/// and where it goes on.
+/// The gaps of a log that other nodes may be able to fill. No node has entries between the end of
+/// the first legacy log and the index at which the merged log continues.
 pub fn gaps_of(store: &Store, log: &GroupLog) -> Vec<Range<u64>> {
     let gaps = log.gaps();
     let old = store.identity().old_logs.filter(|_| log.group() == SALES);
@@ -343,7 +346,7 @@ mod tests {
         fs::copy(from.join("identity.json"), to.join("identity.json")).unwrap();
     }
 
-    /// Where the joining of logs was cut off.
+    /// The point at which the merge is interrupted.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
     enum Cut {
         AtOnce,
@@ -352,7 +355,7 @@ mod tests {
         BeforeMarkedJoined,
     }
 
-    /// The state of each shard when joining was cut off and begun again.
+    /// The state of each shard after the merge was interrupted and restarted.
     fn joined_after(cut: Cut) -> Vec<Shard> {
         let dir = tempfile::tempdir().unwrap();
         copy_four_logs(dir.path());

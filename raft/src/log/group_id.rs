@@ -1,18 +1,18 @@
-//! The two groups: the log of all sales, and the cluster's own state.
+//! The ids of the two Raft groups: sales and meta.
 
 use qiang_engine::routing::SHARDS;
 use qiang_storage::GroupId;
 
-/// The group of the cluster's own state, whose number is above all others'.
+/// The meta group, which replicates the desired state and the configuration. It has the highest id.
 pub const META_GROUP: GroupId = GroupId(SHARDS);
 
-/// The group of the log that all shards share.
+/// The sales group, whose log all shards share.
 pub const SALES: GroupId = GroupId(0);
 
 /// All groups.
 pub const GROUPS: [GroupId; 2] = [SALES, META_GROUP];
 
-/// What operators call a group.
+/// The group's name in logs and error messages.
 pub fn name(group: GroupId) -> String {
     match group {
         META_GROUP => "meta".to_owned(),

@@ -1,7 +1,7 @@
-//! openraft's log storage on top of `qiang_storage`: translation only, no state of its own.
+//! openraft's log storage on top of `qiang_storage`. It is a stateless adapter.
 //!
-//! Invariant: nothing here blocks the thread, on which all else that this node does runs as well: a
-//! disk that hangs lets the writer's queue fill up, and then only Raft waits.
+//! Invariant: nothing here blocks the thread, which also runs the node's other tasks. If the disk
+//! hangs, the writer's queue fills up and only Raft waits.
 
 use std::fmt::Debug;
 use std::io;
@@ -23,7 +23,7 @@ use crate::log::types::{Entry, LogId, TypeConfig, decode_entry, decode_log_id, e
 /// Bytes of entries handed to replication or apply at once.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// How often a writer's queue that is full is looked at.
+/// Poll interval while the writer's queue is full.
 const CAPACITY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The log of one group as openraft sees it.
@@ -45,7 +45,7 @@ impl LogStore {
             .transpose()
     }
 
-    /// The last entry, or where a snapshot has taken the place of all.
+    /// The id of the last entry, or of the last purged entry if the log is empty.
     pub fn last(&self) -> io::Result<Option<LogId>> {
         let Some(index) = self.log.last_index() else {
             return self.floor();
@@ -55,7 +55,7 @@ impl LogStore {
         last.ok_or_else(missing).map(Some)
     }
 
-    /// The entry at `index`, if it is here.
+    /// The id of the entry at `index`, if the log has it.
     pub fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
         let values = self.log.read(index, index + 1, 1);
         let values = values.map_err(io::Error::other)?;
@@ -63,7 +63,7 @@ impl LogStore {
         value.map(|value| decode_log_id(index, value)).transpose()
     }
 
-    /// The last entry that this node had of the group when it left.
+    /// The last log id that this node had when it left the group.
     pub fn tombstone(&self) -> io::Result<Option<LogId>> {
         let tombstone = self.log.tombstone();
         tombstone
@@ -79,7 +79,7 @@ impl LogStore {
             .transpose()
     }
 
-    /// Whether there was ever anything of the group here.
+    /// Whether this node has ever stored anything for the group.
     pub fn has_any_state(&self) -> bool {
         let log = &self.log;
         !log.is_empty() || log.vote().is_some() || log.tombstone().is_some()
@@ -104,13 +104,13 @@ impl LogStore {
             .collect()
     }
 
-    /// Waits until everything that was handed to the store, of any group, is durable.
+    /// Waits until all earlier writes to the store, of any group, are durable.
     pub async fn wait_until_durable(&self) -> io::Result<()> {
         self.write_durably(|done| self.log.append(0, Vec::new(), done))
             .await
     }
 
-    /// Waits until the store takes what is handed to it without blocking.
+    /// Waits until the store can accept a write without blocking.
     async fn wait_for_capacity(&self) {
         while !self.log.has_room() {
             sleep(CAPACITY_POLL_INTERVAL).await;
@@ -129,7 +129,7 @@ impl LogStore {
     }
 }
 
-/// A log id as it is kept with the floor and the committed index.
+/// Encodes a log id for the purge marker or the commit marker.
 pub fn encode_log_id(log_id: &LogId) -> Bytes {
     Bytes::from(codec::encode(log_id))
 }
@@ -154,7 +154,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(to) => *to,
             Bound::Unbounded => u64::MAX,
         };
-        // Flows stay readable below the floor that Raft sees; Raft itself must not see them.
+        // Purged entries remain readable as flows, but Raft must not see them.
         let above_floor = self.log.floor().map_or(0, |(floor, _)| floor + 1);
         let mut next = from
             .max(above_floor)
@@ -187,8 +187,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    /// Raft asks for this when it starts, and takes all that is there for durable. The instance
-    /// before may have been stopped sooner.
+    /// Raft calls this at startup and assumes that the whole log is durable. The previous instance
+    /// may have stopped before its writes were synced, so wait for them.
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         self.wait_until_durable().await?;
         let (purged, last) = (self.floor()?, self.last()?);
@@ -281,10 +281,10 @@ mod tests {
         let identity = Identity::new("tested", 1, 16);
         let store = Store::open(dir.path(), &identity, &options).expect("a new store");
         let log = store.log(GroupId(0)).expect("a log");
-        // The writer does nothing else until it is let go.
+        // Block the writer until the test releases it.
         let (let_go, hangs) = channel::<()>();
         let hang = move |_| {
-            // An error says that it is let go.
+            // The channel closes when the writer is released.
             let _ = hangs.recv();
         };
         log.append(0, Vec::new(), Box::new(hang));

@@ -1,4 +1,4 @@
-//! The log of a group as openraft has it: its types, its storage, and which groups there are.
+//! The Raft log: openraft's type configuration, the log storage adapter, and the group ids.
 
 pub mod group_id;
 pub mod log_store;

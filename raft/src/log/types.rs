@@ -1,6 +1,6 @@
-//! The types that openraft is instantiated with, and how an entry becomes bytes.
+//! openraft's type configuration, and the encoding of log entries.
 //!
-//! A stored entry is `[version][term u64][node u64][kind][payload]`, little-endian; its index is
+//! A stored entry is `[version][term u64][node u64][kind][payload]`, little-endian. Its index is
 //! its key. The version byte comes first, so that the layout can change.
 
 use std::fmt;
@@ -21,7 +21,7 @@ use crate::cluster::member::NodeInfo;
 use crate::cluster::state::EntryOutcome;
 use crate::runtime::Runtime;
 
-/// The bytes of one normal entry: an encoded batch of a shard, or a command of the meta group.
+/// The payload of a normal entry: an encoded batch, or a command of the meta group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payload(pub Bytes);
 
@@ -31,7 +31,7 @@ impl fmt::Display for Payload {
     }
 }
 
-/// openraft as qiang uses it.
+/// The types with which qiang instantiates openraft.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TypeConfig;
 
@@ -57,11 +57,12 @@ impl RaftTypeConfig for TypeConfig {
     type ErrorSource = BoxedErrorSource;
 }
 
-/// A proposal's end, told exactly once: with its result, or with `None` when nobody is left to say.
+/// A proposal's completion callback. It is called exactly once: with the result, or with `None` if
+/// Raft drops it.
 pub struct ProposalCallback<T>(Option<Box<dyn FnOnce(Option<T>) + Send>>);
 
 impl<T> ProposalCallback<T> {
-    /// Calls `callback` when the proposal has ended.
+    /// Wraps the callback.
     pub fn new(callback: impl FnOnce(Option<T>) + Send + 'static) -> Self {
         ProposalCallback(Some(Box::new(callback)))
     }
@@ -91,7 +92,7 @@ pub type StoredMembership = StoredMembershipOf<TypeConfig>;
 
 const HEADER_BYTES: usize = 18;
 
-/// The layout of stored entries written today.
+/// The current version of the entry layout.
 const ENTRY_VERSION: u8 = 1;
 
 fn malformed(what: impl fmt::Display) -> io::Error {
@@ -150,13 +151,13 @@ pub fn decode_entry(index: u64, bytes: &Bytes) -> io::Result<Entry> {
     Ok(Entry { log_id, payload })
 }
 
-/// The encoded batch in the stored entry at `index`, if it is a normal one.
+/// The encoded batch in the stored entry at `index`. `None` unless it is a normal entry.
 pub fn batch_in(index: u64, bytes: &Bytes) -> io::Result<Option<Bytes>> {
     decode_log_id(index, bytes)?;
     Ok((bytes[HEADER_BYTES - 1] == 1).then(|| bytes.slice(HEADER_BYTES..)))
 }
 
-/// The membership in the stored entry at `index`, if it is one.
+/// The membership in the stored entry at `index`. `None` unless it is a membership entry.
 pub fn membership_in(index: u64, bytes: &Bytes) -> io::Result<Option<StoredMembership>> {
     let entry = decode_entry(index, bytes)?;
     let log_id = entry.log_id;

@@ -1,8 +1,7 @@
-//! What a caller asks of the actor: commands that are handed over
-//! together, and the answers to them.
+//! A batch of commands that a caller submits to the sequencer, and their results.
 //!
-//! Invariant: every command handed over is answered exactly once. A reply that is dropped
-//! answers `outcome_unknown` by itself, so no caller waits for ever or is told what may be wrong.
+//! Invariant: every submitted command gets exactly one result. A dropped [`ReplySender`] sends
+//! `outcome_unknown`, so a caller never waits for ever and never gets a result that may be wrong.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -17,29 +16,28 @@ use qiang_engine::{Answer, Command, Place, Refusal, ShardId};
 use smallvec::{SmallVec, smallvec};
 use tokio::time::{Instant, timeout_at};
 
-/// What a command came to.
+/// The result of one command.
 pub type CommandResult = Result<Answer, Refusal>;
 
-/// One of each command that a caller hands over together, which is most often
-/// one: that takes no allocation.
+/// One value per command of a batch. The common case of a single command needs no allocation.
 pub type PerCommand<T> = SmallVec<[T; 1]>;
 
-/// The outcome of the only command.
+/// The result of a batch with one command.
 ///
 /// # Panics
-/// If there is none.
+/// If there is no result.
 pub fn only_result(outcomes: PerCommand<CommandResult>) -> CommandResult {
     let outcome = outcomes.into_iter().next();
     outcome.expect("one command has one outcome")
 }
 
-/// The shard that a grab goes to: that of its first item.
+/// The shard that a grab is routed to: the shard of its first item.
 pub fn shard_of_grab(grab: &Grab) -> ShardId {
     let first = grab.items.first();
     first.map_or(ShardId(0), |item| shard_of(&item.promotion_id))
 }
 
-/// The shard that a command goes to which came among grabs of any shards.
+/// The shard of a command in a batch that is not addressed to one shard.
 pub fn own_shard(command: &Command) -> ShardId {
     match command {
         Command::Grab(grab) => shard_of_grab(grab),
@@ -47,8 +45,8 @@ pub fn own_shard(command: &Command) -> ShardId {
     }
 }
 
-/// Commands that a caller hands over together, independent of each other, and
-/// their answers. It is asked once.
+/// Independent commands that a caller submits together, and their results. A batch can be submitted
+/// only once.
 pub struct CommandBatch {
     commands: PerCommand<Command>,
     results: Mutex<Results>,
@@ -57,21 +55,21 @@ pub struct CommandBatch {
 }
 
 struct Results {
-    /// `outcome_unknown` until it is there.
+    /// Each result is `outcome_unknown` until it is set.
     outcomes: PerCommand<CommandResult>,
-    /// Who takes all answers, if nobody waits for them.
+    /// Receives all results, if the caller does not await them.
     on_complete: Option<OnComplete>,
 }
 
 type OnComplete = Box<dyn FnOnce(&[Command], PerCommand<CommandResult>) + Send>;
 
 impl CommandBatch {
-    /// A question whose answers are waited for.
+    /// A batch whose results the caller awaits.
     pub fn new(commands: impl Into<PerCommand<Command>>) -> Arc<Self> {
         Self::with(commands.into(), None)
     }
 
-    /// A question whose answers `taker` is given when all are there, with what was asked.
+    /// A batch that calls `on_complete` with its commands and results when all results are set.
     pub fn with_callback(
         commands: PerCommand<Command>,
         on_complete: impl FnOnce(&[Command], PerCommand<CommandResult>) + Send + 'static,
@@ -92,22 +90,22 @@ impl CommandBatch {
         })
     }
 
-    /// What is asked.
+    /// The commands.
     pub fn commands(&self) -> &[Command] {
         &self.commands
     }
 
-    /// The answers that there are by `deadline`, in the order of the commands, and
-    /// `outcome_unknown` for those that there are not.
+    /// Waits for the results until `deadline`, and returns them in command order. A missing result
+    /// is `outcome_unknown`.
     pub async fn results(&self, deadline: Instant) -> PerCommand<CommandResult> {
-        // Whether all are there or the time is over, what is there is told.
+        // On a timeout, return the results that are set so far.
         let _ = timeout_at(deadline, self.complete()).await;
         self.take_results()
     }
 
     async fn complete(&self) {
         poll_fn(|context| {
-            // First be known, then look: an answer that comes in between wakes.
+            // Register the waker before checking, so that a result in between still wakes the task.
             self.waiter.register(context.waker());
             match self.remaining.load(Ordering::Acquire) {
                 0 => Poll::Ready(()),
@@ -122,7 +120,7 @@ impl CommandBatch {
     }
 
     fn set_result(&self, position: usize, outcome: CommandResult) {
-        // A caller that stopped waiting learns the outcome when it repeats the order id.
+        // A caller that has timed out learns the outcome by retrying with the same order id.
         if let Some(answer) = self.lock().outcomes.get_mut(position) {
             *answer = outcome;
         }
@@ -141,17 +139,17 @@ impl CommandBatch {
     }
 }
 
-/// The reply to one command of a question.
+/// Sends the result of one command to its batch.
 pub struct ReplySender(Option<(Arc<CommandBatch>, usize)>);
 
 impl ReplySender {
-    /// A reply that nobody waits for.
+    /// A sender whose result is discarded.
     #[cfg(test)]
     pub fn detached() -> Self {
         ReplySender(None)
     }
 
-    /// Answers.
+    /// Sends the result.
     pub fn send(mut self, outcome: CommandResult) {
         self.fill(outcome);
     }
@@ -169,17 +167,17 @@ impl Drop for ReplySender {
     }
 }
 
-/// Some of a question's commands on their way to the shard at a place.
+/// Consecutive commands of a batch, queued in the mailbox.
 pub struct CommandSlice {
-    /// Absent where each goes to [its own](own_shard).
+    /// The target shard. `None` if each command goes to [its own](own_shard).
     place: Option<Place>,
     batch: Arc<CommandBatch>,
-    /// Positions of those that were not taken.
+    /// Positions in the batch of the commands that are not decided yet.
     positions: Range<usize>,
 }
 
 impl CommandSlice {
-    /// All commands of `question`, so many at a time.
+    /// Splits all commands of `batch` into slices of at most `slice_len`.
     pub fn all(
         place: impl Into<Option<Place>>,
         batch: &Arc<CommandBatch>,
@@ -195,19 +193,19 @@ impl CommandSlice {
             })
     }
 
-    /// How many they are.
+    /// The number of commands.
     pub fn len(&self) -> usize {
         self.positions.len()
     }
 
-    /// The shard and the commands.
+    /// The commands, each with its shard.
     pub fn commands(&self) -> impl Iterator<Item = (Place, &Command)> {
         let commands = &self.batch.commands[self.positions.clone()];
         let commands = commands.iter();
         commands.map(|command| (place_of(self.place, command), command))
     }
 
-    /// Has `decide` answer each of the commands, until it fails.
+    /// Calls `decide` for each command, and stops at the first error.
     pub fn decide<E>(
         mut self,
         mut decide: impl FnMut(Place, &Command, ReplySender) -> Result<(), E>,
@@ -221,7 +219,7 @@ impl CommandSlice {
         Ok(())
     }
 
-    /// Refuses all of them.
+    /// Answers all commands with `refusal`.
     pub fn refuse(mut self, refusal: &Refusal) {
         self.end(refusal);
     }
@@ -239,7 +237,7 @@ impl Drop for CommandSlice {
     }
 }
 
-/// Where a command goes that was asked of this place, or of none.
+/// The shard of a command: the `requested` one, or otherwise [its own](own_shard).
 pub fn place_of(requested: Option<Place>, command: &Command) -> Place {
     requested.unwrap_or_else(|| own_shard(command).place())
 }

@@ -1,4 +1,4 @@
-//! Every command is answered once, whoever forgets it.
+//! Tests that every command gets exactly one result, even if its sender is dropped.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ async fn commands_are_decided_in_their_order_and_answered_in_any() {
         })
         .expect("nothing fails");
     }
-    // The last first, and one that nobody answers.
+    // Reply in reverse order, and drop one sender without a reply.
     while let Some(reply) = replies.pop() {
         if replies.len() != 2 {
             reply.send(OVERLOADED);

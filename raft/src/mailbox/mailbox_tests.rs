@@ -1,4 +1,5 @@
-//! When an actor is called: once for what comes together on a thread, and always.
+//! Tests that the sequencer is always woken, and only once for commands that arrive together on one
+//! thread.
 
 use std::future::poll_fn;
 use std::sync::atomic::AtomicBool;
@@ -24,7 +25,7 @@ async fn execute(mailbox: Mailbox, id: &'static str) -> PerCommand<CommandResult
     mailbox.execute(Place(0), &batch, deadline).await
 }
 
-/// Refuses all that waits; how many that were.
+/// Refuses all queued commands and returns their number.
 fn refuse_all(mailbox: &Mailbox) -> usize {
     let next = std::iter::from_fn(|| mailbox.take_commands());
     let refuse = |slice: CommandSlice| {
@@ -47,7 +48,7 @@ async fn what_comes_together_on_a_thread_calls_the_actor_once() {
     }
     let again = tokio::time::timeout(Duration::from_millis(20), mailbox.wakeup());
     assert!(again.await.is_err(), "nothing more came");
-    // And whoever comes later calls anew.
+    // A later command triggers a new wake-up.
     let later = spawn(execute(mailbox.clone(), "D"));
     mailbox.wakeup().await;
     assert_eq!(refuse_all(&mailbox), 1);
@@ -63,7 +64,7 @@ async fn a_caller_that_gives_up_has_called_nevertheless() {
         Poll::Ready(())
     })
     .await;
-    // Another came in the meantime and relied on that call.
+    // A second caller arrives meanwhile and relies on the first caller's wake-up.
     let other = spawn(execute(mailbox.clone(), "B"));
     tokio::task::yield_now().await;
     drop(asking);
@@ -87,7 +88,7 @@ fn threads_do_not_wait_for_the_calls_of_others() {
         Arc::new(AtomicBool::new(false)),
         Arc::new(AtomicBool::new(false)),
     );
-    // A thread that is held up right after it has put its command.
+    // This thread stalls right after it has queued its command.
     let (slow, at_it, end) = (mailbox.clone(), held.clone(), is_over.clone());
     let slow = runtime(Box::pin(async move {
         let asking = spawn(execute(slow.clone(), "A"));

@@ -1,5 +1,5 @@
-//! The way into an actor: one bounded mailbox for clients, one queue for what the log says, and the
-//! task to wake. Handles are cheap to clone.
+//! The sequencer's input: a bounded queue of client commands, a queue of log events, and a wake-up
+//! signal. Handles are cheap to clone.
 
 pub mod command_batch;
 
@@ -17,35 +17,35 @@ use crate::log::types::LogId;
 use crate::mailbox::command_batch::{CommandBatch, CommandResult, CommandSlice, PerCommand};
 use crate::runtime::{capacity, spawn, yield_to_others};
 
-/// Commands that may wait for one actor; past it the answer is `overloaded` at once. There is room
-/// for half as many more that ask for an order, and for as many more that are
-/// [urgent](Command::is_urgent): those who end an order ask for it first.
+/// Maximum queued commands. Further commands get `overloaded` at once. [Urgent](Command::is_urgent)
+/// commands may exceed the limit by 100 %. Order lookups may exceed it by 50 %, because a client
+/// reads an order before it ends it.
 const MAILBOX_COMMANDS_MAX: usize = 32_768;
 
-/// Entries that may wait for one actor before `apply` holds back.
+/// Maximum queued log events. Beyond it, the state machine's `apply` waits.
 const LOG_EVENTS_MAX: usize = 1024;
 
-/// What the log tells an actor, in order.
+/// An event from the log. The sequencer receives them in order.
 pub enum LogEvent {
     /// A batch was committed.
     Batch { index: u64, bytes: Bytes },
-    /// A blank entry was committed; `leader` is set if this process proposed it as leader.
+    /// A no-op entry was committed. `leader` is set if this process proposed it as leader.
     Blank { index: u64, leader: Option<LogId> },
-    /// An entry without meaning for the shard was committed.
+    /// An entry that does not affect the shards was committed.
     Other { index: u64 },
     /// A snapshot replaces the state.
     Snapshot { index: u64, replica: Box<Replica> },
-    /// A proposal was refused before it came into the log.
+    /// A proposal was rejected before it was appended to the log.
     Refused { tag: Tag },
     /// A proposal's outcome is not known.
     Unknown { tag: Tag },
-    /// The group was stopped on this node: what comes next begins from nothing.
+    /// The group was stopped on this node. Later events start from an empty state.
     Reset,
 }
 
 struct Inner {
     commands: SegQueue<CommandSlice>,
-    /// Commands that search through orders, one at a time.
+    /// Order searches, which are taken one at a time.
     searches: SegQueue<CommandSlice>,
     commands_waiting: AtomicUsize,
     commands_max: usize,
@@ -54,28 +54,28 @@ struct Inner {
     log_max: usize,
     log_drained: Notify,
     wakeup: Notify,
-    /// Threads on which a [`WakeUp`] is under way, a bit for each.
+    /// One bit for each thread that has a pending [`WakeUp`].
     wake_ups: AtomicU64,
 }
 
 thread_local! {
-    /// This thread's bit in [`Inner::wake_ups`]. Threads that share one
-    /// only wait for each other's wake-ups.
+    /// This thread's bit in [`Inner::wake_ups`]. Threads that share a bit merely wait for each
+    /// other's wake-ups.
     static THREAD: u64 = {
         static THREADS: AtomicU64 = AtomicU64::new(0);
         1 << (THREADS.fetch_add(1, Ordering::Relaxed) % u64::from(u64::BITS))
     };
 }
 
-/// A wake-up on its way to an actor, which finds the commands in the queue. It arrives when it is
-/// dropped, even if its caller gives up.
+/// A pending wake-up of the sequencer. It fires when it is dropped, so it fires even if the caller
+/// is cancelled.
 struct WakeUp {
     mailbox: Mailbox,
     thread: u64,
 }
 
 impl WakeUp {
-    /// Arrives after everybody who is ready has spoken.
+    /// Fires after all other ready tasks on this thread have run.
     async fn soon(self) {
         yield_to_others().await;
         drop(self);
@@ -90,7 +90,7 @@ impl Drop for WakeUp {
     }
 }
 
-/// A handle to one actor's mailbox.
+/// A handle to the sequencer's mailbox.
 #[derive(Clone)]
 pub struct Mailbox(Arc<Inner>);
 
@@ -110,9 +110,9 @@ impl Mailbox {
         }))
     }
 
-    /// Hands a question to the shard at `place` over and waits for all its answers
-    /// until `deadline`. What finds no room is `overloaded` at once, what is not
-    /// answered in time has an unknown outcome.
+    /// Queues a batch for the given shard and waits for its results until `deadline`. Commands that
+    /// do not fit into the queue get `overloaded` at once. Commands without a result by the
+    /// deadline get `outcome_unknown`.
     pub async fn execute(
         &self,
         place: impl Into<Option<Place>>,
@@ -126,7 +126,7 @@ impl Mailbox {
         batch.results(deadline).await
     }
 
-    /// Hands a question over as [`Mailbox::execute`] does, without waiting for its answers.
+    /// Like [`Mailbox::execute`], but does not wait for the results.
     pub fn submit(&self, place: impl Into<Option<Place>>, batch: &Arc<CommandBatch>) {
         self.put(place, batch);
         if let Some(wake_up) = self.begin_wake_up() {
@@ -134,8 +134,8 @@ impl Mailbox {
         }
     }
 
-    /// Hands a question over; without a place, each of its grabs goes to its own shard. The actor
-    /// finds it when it is woken.
+    /// Queues a batch without waking the sequencer. If no shard is given, each grab goes to its own
+    /// shard.
     pub fn put(&self, place: impl Into<Option<Place>>, batch: &Arc<CommandBatch>) {
         let waiting = &self.0.commands_waiting;
         let headroom = |command: &Command| match command {
@@ -162,10 +162,10 @@ impl Mailbox {
         }
     }
 
-    /// Begins a call that has the actor look around as soon as everybody who is ready on this
-    /// thread has spoken, so that what comes together is decided together and wakes the
-    /// actor's thread once. With one under way none is begun: it is still to come, and will be
-    /// heard after what was just put here.
+    /// Starts a deferred wake-up, which fires after all ready tasks on this thread have run. So
+    /// commands that arrive together are decided together, and the sequencer's thread is woken
+    /// once. Returns `None` if this thread already has a pending wake-up, which covers the new
+    /// commands too.
     fn begin_wake_up(&self) -> Option<WakeUp> {
         let thread = THREAD.with(|bit| *bit);
         let in_flight = self.0.wake_ups.fetch_or(thread, Ordering::AcqRel);
@@ -175,27 +175,27 @@ impl Mailbox {
         })
     }
 
-    /// Has the actor look around now.
+    /// Wakes the sequencer now.
     pub(crate) fn wake(&self) {
         self.0.wakeup.notify_one();
     }
 
-    /// Waits until there is something for the actor, or it was told to look around.
+    /// Waits until the sequencer is woken.
     pub(crate) async fn wakeup(&self) {
         self.0.wakeup.notified().await;
     }
 
-    /// Commands that wait.
+    /// The number of queued commands.
     pub fn depth(&self) -> usize {
         self.0.commands_waiting.load(Ordering::Relaxed)
     }
 
-    /// Takes what waits longest, searches aside.
+    /// Takes the oldest queued commands, excluding searches.
     pub(crate) fn take_commands(&self) -> Option<CommandSlice> {
         self.take(&self.0.commands)
     }
 
-    /// Takes the search that waits longest.
+    /// Takes the oldest queued search.
     pub(crate) fn take_search(&self) -> Option<CommandSlice> {
         self.take(&self.0.searches)
     }
@@ -222,7 +222,7 @@ impl Mailbox {
         Some(event)
     }
 
-    /// Waits until the actor is not too far behind the log.
+    /// Waits until the queue of log events is below its limit.
     pub(crate) async fn wait_for_log_capacity(&self) {
         loop {
             let drained = self.0.log_drained.notified();

@@ -1,4 +1,4 @@
-//! What nodes ask each other about themselves, the cluster and its flows.
+//! Messages between nodes about their status, the cluster and its flows.
 
 use std::ops::Range;
 
@@ -13,81 +13,83 @@ use crate::group::status::GroupStatus;
 use crate::log::types::LogId;
 use crate::peer::Exclusion;
 
-/// What the leader of the meta group is asked.
+/// A request to the meta leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum MetaRequest {
-    /// Put a configuration document in the place of version `expected`.
+    /// Replace the configuration if its current version is `expected`.
     PutConfig {
-        /// The version that must be in force.
+        /// The expected current version.
         expected: u64,
-        /// The next.
+        /// The new version.
         next: ConfigVersion,
     },
-    /// Change the cluster.
+    /// Change the desired state.
     Change(ClusterChange),
-    /// Give the node at this peer address a number. From protocol 13 on.
+    /// Assign a number to the node at this peer address. Since protocol 13.
     Number(String),
 }
 
-/// What the leader of the meta group answers.
+/// The response to a meta request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaResponse {
-    /// Done, in this version or revision; or the number that was asked for.
+    /// Success, with the new version or revision, or the assigned number.
     Done(u64),
-    /// Another version is in force.
+    /// The current version differs from the expected one.
     Conflict(u64),
-    /// It cannot be, for this reason; nothing was changed.
+    /// Rejected for this reason. Nothing was changed.
     Refused(String),
-    /// This node does not lead the meta group.
+    /// This node is not the meta leader.
     NotLeader {
-        /// The node that does, if known.
+        /// The leader, if known.
         leader: Option<u64>,
     },
-    /// It was sent for commit and its outcome is not known.
+    /// The change was proposed, and its outcome is unknown.
     Unknown,
 }
 
-/// What a shard's replica is asked beside commands.
+/// A read request to a replica.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ShardRequest {
-    /// Who are the voters and learners, as this node knows them?
+    /// The voters and learners that this node knows.
     Members {
         /// The group.
         group: u16,
     },
     /// Flows of a shard from this node's log.
     Flows {
-        /// Which.
+        /// The query.
         query: FlowQuery,
     },
-    /// A promotion as this replica has it, which may be behind.
+    /// A stale read of a promotion from this replica.
     StaleRead {
         /// The promotion.
         promotion_id: qiang_engine::PromotionId,
     },
-    /// What of a group's log is there? Answered with [`crate::across_nodes::backfill::LogRanges`].
+    /// The index ranges in a group's log. The response is a
+    /// [`crate::across_nodes::backfill::LogRanges`].
     LogRanges {
         /// The group.
         group: u16,
     },
-    /// The first committed entries in a part of a group's log. Answered with
-    /// [`crate::across_nodes::backfill::EntryPage`], if there are any.
+    /// The first committed entries in a range of a group's log. The response is an optional
+    /// [`crate::across_nodes::backfill::EntryPage`].
     Entries {
         /// The group.
         group: u16,
-        /// Their indexes.
+        /// The range of indexes.
         range: Range<u64>,
     },
-    /// The states of all promotions, as this replica shows them.
+    /// The states of all promotions in this replica's read view.
     States,
-    /// When was this node last heard? Answered with a [`crate::lease::liveness::LivenessReport`].
+    /// The time of another node's last heartbeat. The response is a
+    /// [`crate::lease::liveness::LivenessReport`].
     Liveness {
         /// The node.
         node: u64,
     },
-    /// What has this node counted of a sale? From protocol 13 on.
+    /// This node's counts for the timeline of a sale. Since protocol 13.
     Timeline {
-        /// The server's own question.
+        /// The request, encoded by the server.
         request: bytes::Bytes,
     },
 }
@@ -95,108 +97,110 @@ pub enum ShardRequest {
 /// The members of a group, as a replica knows them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
-    /// Whether this node leads the group now, with a quorum behind it.
+    /// Whether this node is the leader and has a quorum.
     pub leads: bool,
-    /// Nodes that vote.
+    /// The voters.
     pub voters: Vec<u64>,
-    /// Nodes that only listen.
+    /// The learners.
     pub learners: Vec<u64>,
 }
 
-/// Who a node is, for those who do not know it.
+/// A node's description of itself, for nodes that do not know it yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Introduction {
-    /// Its number.
+    /// Its id.
     pub node_id: u64,
     /// Its addresses, data centre and name.
     pub info: NodeInfo,
     /// Whether it has never been part of a group.
     pub fresh: bool,
-    /// The history of its cluster's flows, where that is not the cluster's id.
+    /// The history id of its cluster, if that differs from the cluster id.
     pub history: Option<String>,
-    /// How the logs ended that its cluster's shards had before they shared one.
+    /// The ends of its cluster's legacy logs, if there are any.
     pub old_logs: Option<OldLogs>,
 }
 
-/// A node's state, as it tells others.
+/// A node's status report.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// Its number.
+    /// Its id.
     pub node_id: u64,
     /// Its addresses, data centre and name.
     pub info: NodeInfo,
-    /// The cluster.
+    /// The cluster's id.
     pub cluster_id: String,
-    /// Which life of it.
+    /// The cluster's incarnation.
     pub incarnation: u64,
     /// The version of its binary.
     pub version: String,
     /// When it was started, in milliseconds of Unix time.
     pub started_at: u64,
-    /// Whether it is about to stop.
+    /// Whether it is shutting down.
     pub draining: bool,
-    /// Why its store takes no more writes, if it does not.
+    /// The error that stopped its store from accepting writes, if any.
     pub fault: Option<String>,
-    /// Why it is out of the cluster, if it is.
+    /// Why it is excluded from the cluster, if it is.
     pub fenced: Option<String>,
-    /// Every shard, in order, then `meta`, as this node has it.
+    /// The status of every shard, in order, then of `meta`.
     pub groups: Vec<GroupStatus>,
 }
 
 impl NodeReport {
-    /// Whether it takes part: nothing has stopped its groups.
+    /// Whether the node can take part in commits: it has no fault, is not fenced, and no group has
+    /// stopped.
     pub fn can_commit(&self) -> bool {
         let runs = self.groups.iter().all(|group| group.stopped.is_none());
         self.fault.is_none() && self.fenced.is_none() && runs
     }
 }
 
-/// What a survivor of a lost data centre is asked, in this order.
-/// The answers are [`SurvivorState`], [`Fenced`], and nothing.
+/// The requests that a survivor receives during a recovery, in this order. The responses are
+/// [`SurvivorState`], [`Fenced`] and `()`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum RecoverRequest {
-    /// How do you see the cluster, and each of your groups?
+    /// Report the desired state and the status of each group.
     State,
-    /// Stop your groups and begin this life of the cluster. Refused where that has begun already.
+    /// Stop all groups and start a new incarnation. Rejected if that incarnation has already
+    /// started.
     Fence {
         /// The next incarnation.
         incarnation: u64,
-        /// A number that no other attempt at recovery has.
+        /// A unique id of this recovery attempt.
         attempt: u64,
-        /// The history that flows belong to from now on, where cursors may name other ones.
+        /// The new history id, if cursors may be reused for different flows.
         history: Option<String>,
     },
-    /// Go on with these groups, whose voters are now these. Refused unless they have stood still
-    /// since this attempt stopped them.
+    /// Restart the groups with new voters. Rejected unless the groups have been stopped ever since
+    /// this attempt fenced them.
     Resume {
-        /// The attempt.
+        /// The id of the attempt.
         attempt: u64,
-        /// By group, its voters; those that this node begins anew, as the one with the longest log.
+        /// The plan for each group.
         groups: Vec<ResumePlan>,
     },
 }
 
-/// What a survivor knows.
+/// A survivor's state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SurvivorState {
-    /// Its report.
+    /// Its status report.
     pub report: NodeReport,
-    /// The history that its flows belong to.
+    /// Its history id.
     pub history: String,
-    /// The cluster as it should be if all is committed that its disk has.
+    /// The desired state, including uncommitted entries on its disk.
     pub cluster: Cluster,
-    /// Where each of its groups ends.
+    /// The log end of each of its groups.
     pub ends: Vec<GroupEnd>,
-    /// The nodes that it hears.
+    /// The nodes from which it receives heartbeats.
     pub alive_peers: Vec<u64>,
-    /// Whether its groups stand still, for an attempt that did not end.
+    /// Whether an unfinished recovery attempt has stopped its groups.
     pub is_fenced: bool,
-    /// Why it is out of the cluster, if it is.
+    /// Why it is excluded from the cluster, if it is.
     pub exclusion: Option<Exclusion>,
 }
 
 impl SurvivorState {
-    /// The latest life of the cluster that it lives in or has heard of.
+    /// The newest incarnation that it is in or knows of.
     pub fn newest_incarnation(&self) -> u64 {
         match self.exclusion {
             Some(Exclusion::SupersededBy(by)) => by.max(self.report.incarnation),
@@ -205,50 +209,50 @@ impl SurvivorState {
     }
 }
 
-/// A node that was given up, and sells.
+/// A split brain: an abandoned node that is still selling.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SplitBrain {
-    /// Its id.
+    /// The abandoned node's id.
     pub node_id: u64,
-    /// Where it listens for its peers.
+    /// Its peer address.
     pub address: String,
-    /// The life of the cluster that it is in.
+    /// Its incarnation.
     pub incarnation: u64,
 }
 
-/// How a group goes on after recovery.
+/// How a group resumes after a recovery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumePlan {
     /// The group.
     pub group: u16,
-    /// Its voters from now on.
+    /// Its new voters.
     pub voters: Vec<(u64, NodeInfo)>,
-    /// Whether the node asked has the longest log and writes the change of membership.
+    /// Whether the receiver has the longest log and must write the new membership.
     pub writes_membership: bool,
-    /// Above every term that was used.
+    /// The new term, above all earlier ones.
     pub term: u64,
 }
 
-/// Where a group ends on one node.
+/// The end of a group's log on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupEnd {
     /// The group.
     pub group: u16,
-    /// Its last entry.
+    /// The id of the last entry.
     pub last: Option<LogId>,
-    /// The highest term it has voted in.
+    /// The highest term in which the node has voted.
     pub term: u64,
-    /// A majority of these has what may be committed. While voters are being changed, those before
-    /// and those after: the change may be over for whoever has made it. Empty where neither is
-    /// known.
+    /// The voter sets whose majorities may have committed entries. During a membership change these
+    /// are the old and the new set, because the change may already be complete on the leader. Empty
+    /// if the voters are unknown.
     pub voters: Vec<Vec<u64>>,
 }
 
-/// What a survivor has whose groups stand still.
+/// A survivor's state after its groups have stopped.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Fenced {
-    /// The cluster as it should be if all is committed that its disk has.
+    /// The desired state, including uncommitted entries on its disk.
     pub cluster: Cluster,
-    /// Where each of its groups ends.
+    /// The log end of each of its groups.
     pub ends: Vec<GroupEnd>,
 }

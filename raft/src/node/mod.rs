@@ -1,5 +1,5 @@
-//! A node as the rest of the process uses it: commands, flows, the board, the
-//! configuration, the cluster, and its end.
+//! The node's API for the rest of the process: commands, flows, the read view, the configuration,
+//! the cluster state and shutdown.
 
 pub mod messages;
 mod report;
@@ -35,7 +35,7 @@ pub struct Node {
     pub(crate) inner: Arc<Inner>,
 }
 
-/// Answers another node's question. It may block.
+/// Handles another node's timeline request. It may block.
 pub(crate) type TimelineHandler = Box<dyn Fn(&[u8]) -> Option<bytes::Bytes> + Send + Sync>;
 
 /// What the clones of a node share.
@@ -47,15 +47,15 @@ pub(crate) struct Inner {
     pub router: Arc<Router>,
     pub flows: Vec<FlowReader>,
     pub read_view: ReadView,
-    /// Who tells other nodes what this one has counted of sales.
+    /// Serves this node's timeline counts to other nodes.
     pub timeline: std::sync::OnceLock<TimelineHandler>,
     pub policy: PolicyCell,
     /// Groups whose membership or leadership is being changed.
     pub changing: Mutex<BTreeSet<GroupId>>,
-    /// Who was given a number here, and waits to be added.
+    /// Numbers that this node has assigned to joining nodes.
     pub number_reservations: Mutex<NumberReservations>,
     pub draining: AtomicBool,
-    /// Where this cluster lives once more, if it was seen to.
+    /// The detected split brain, if any.
     pub split_brain: Mutex<Option<SplitBrain>>,
     pub started_at: UnixMs,
     pub stop: Arc<AtomicBool>,
@@ -74,7 +74,7 @@ impl Node {
         tasks.push(task);
     }
 
-    /// Has the leader answer a command for `shard`; waits for a leader until `deadline`.
+    /// Executes a command for `shard` on the leader. Waits for a leader until `deadline`.
     pub async fn execute(
         &self,
         shard: ShardId,
@@ -85,7 +85,7 @@ impl Node {
         only_result(self.execute_batch(shard, &batch, deadline).await)
     }
 
-    /// Has the leader answer each command of `question`, as [`Node::execute`] would.
+    /// Executes each command of `batch`, like [`Node::execute`].
     pub async fn execute_batch(
         &self,
         shard: ShardId,
@@ -95,7 +95,7 @@ impl Node {
         self.inner.router.execute(shard, batch, deadline).await
     }
 
-    /// Has the leader answer grabs of any shards, in their order.
+    /// Executes grabs for any shards on the leader, in order.
     pub async fn execute_grabs(
         &self,
         grabs: Vec<Command>,
@@ -104,10 +104,11 @@ impl Node {
         self.inner.router.execute_grabs(grabs, deadline).await
     }
 
-    /// The same without a task that waits: `told` is given all outcomes on whatever thread has the
-    /// last.
+    /// Like [`Node::execute_grabs`], but without a waiting task. `on_complete` receives all
+    /// results, on the thread that produces the last one.
     ///
-    /// Where nobody answers, nor does this: whoever asks has to keep the deadline, too.
+    /// If the sequencer never responds, the callback is never called. So the caller must enforce
+    /// the deadline too.
     pub fn submit(
         &self,
         grabs: Vec<Command>,
@@ -117,14 +118,13 @@ impl Node {
         self.inner.router.submit(grabs, deadline, on_complete);
     }
 
-    /// Refuses a grab at once, if this node leads and the refusal is certain. It is not for one
-    /// that came after grabs which are still to be [submitted](Node::submit).
+    /// Rejects a grab at once if this node is the leader and the rejection is certain. Do not call
+    /// it for a grab that arrived after others which are not [submitted](Node::submit) yet.
     pub fn refuse_early(&self, grab: &Grab) -> Option<Rejection> {
         self.inner.router.refuse_early(grab)
     }
 
-    /// The HTTP address of the node that leads the shards, as far as is known here, if it is
-    /// another one.
+    /// The HTTP address of the sales leader, if that is known and is another node.
     pub fn leader_elsewhere(&self) -> Option<String> {
         let groups = &self.inner.groups;
         let leader = groups.shards.with_metrics(|metrics| metrics.current_leader);
@@ -134,24 +134,24 @@ impl Node {
         Some(member.info.http_address.clone())
     }
 
-    /// The time: by this node's clock, unless that has just jumped or most others disagree.
+    /// The agreed time: this node's clock, unless it has just jumped or most other clocks disagree.
     pub fn now(&self) -> UnixMs {
         self.inner.clock.now()
     }
 
-    /// How far clocks are ahead of that time, in milliseconds, by the numbers of the nodes: this
-    /// one and the members that it has heard lately.
+    /// Clock skew by node number: how many milliseconds each clock is ahead of the agreed time.
+    /// Covers this node and the members with a recent reading.
     pub fn clock_offsets_ms(&self) -> BTreeMap<u64, i64> {
         let offsets = self.inner.clock.offsets_ms().into_iter();
         offsets.map(|(id, ms)| (node_number(id), ms)).collect()
     }
 
-    /// How long it waits for others.
+    /// The node's timing settings.
     pub(crate) fn timing(&self) -> Timing {
         self.inner.options.timing
     }
 
-    /// Its id, which has its number in it ([`qiang_storage::node_number`]).
+    /// The node's id, which contains its number ([`qiang_storage::node_number`]).
     pub fn node_id(&self) -> u64 {
         self.inner.groups.node_id
     }
@@ -171,22 +171,22 @@ impl Node {
         &self.inner.router
     }
 
-    /// The committed counters of all promotions, as this node's replica has them.
+    /// The committed counters of all promotions on this replica.
     pub fn read_view(&self) -> &ReadView {
         &self.inner.read_view
     }
 
-    /// How many order ids, pins and addresses are in the filters that early refusals rest on.
+    /// The number of order ids, pins and IP addresses in the Bloom filters for early refusals.
     pub fn filter_keys(&self) -> u64 {
         self.groups().shards.met.filters().keys()
     }
 
-    /// Puts a policy in force.
+    /// Replaces the policy in effect.
     pub fn set_policy(&self, policy: Policy) {
         self.inner.policy.set(policy);
     }
 
-    /// The configuration's versions and the cluster as it should be, and word of changes.
+    /// Subscribes to the meta state: the configuration versions and the desired state.
     pub fn meta_state(&self) -> watch::Receiver<MetaState> {
         self.inner.groups.meta_state.subscribe()
     }
@@ -196,7 +196,7 @@ impl Node {
         self.inner.groups.meta_state.borrow().config_version()
     }
 
-    /// The cluster as it should be, as far as this node knows.
+    /// This node's copy of the desired state.
     pub fn cluster(&self) -> Cluster {
         self.inner
             .groups
@@ -207,13 +207,13 @@ impl Node {
             .clone()
     }
 
-    /// Reads the flows that this node's log has of a shard.
+    /// The reader of a shard's flows in the local log.
     pub(crate) fn flow_reader(&self, shard: ShardId) -> Result<&FlowReader, FlowError> {
         let reader = self.inner.flows.get(usize::from(shard.0));
         reader.ok_or(FlowError::Unavailable)
     }
 
-    /// Begins to change a group, unless it is being changed already.
+    /// Marks a group as being changed. Returns false if a change is already running.
     pub(crate) fn begin_change(&self, group: GroupId) -> bool {
         let mut changing = self
             .inner
@@ -241,12 +241,12 @@ impl Node {
         changing.remove(&group);
     }
 
-    /// The protocol that the cluster is known to speak: nothing of a later one may be sent.
+    /// The cluster's active protocol. No message of a newer protocol may be sent.
     pub fn protocol(&self) -> u16 {
         self.inner.groups.peers.credentials().active_protocol()
     }
 
-    /// Takes in what the cluster's own state says of nodes.
+    /// Updates the protocol, peer addresses and member lists from the meta state.
     pub(crate) fn apply_meta_state(&self, state: &MetaState) {
         let (peers, cluster) = (&self.inner.groups.peers, &state.cluster);
         self.inner.groups.shards.upgrade_protocol(self.protocol());
@@ -263,12 +263,12 @@ impl Node {
         peers.credentials().set_nodes(members, removed);
     }
 
-    /// Whether another node is in the cluster, as far as is known here.
+    /// Whether this node knows `node` as a member of the cluster.
     pub(crate) fn has_member(&self, node: u64) -> bool {
         self.inner.groups.peers.credentials().is_member(node)
     }
 
-    /// How the node was started.
+    /// The options with which the node was started.
     pub fn options(&self) -> &NodeOptions {
         &self.inner.options
     }
@@ -278,13 +278,13 @@ impl Node {
         &self.inner.groups.store
     }
 
-    /// The node is about to stop: it says so, and its leaders go to others.
+    /// Starts a graceful shutdown: reports the node as draining and transfers its leaderships.
     pub async fn drain(&self) {
         self.inner.draining.store(true, Ordering::Release);
         self.transfer_all().await;
     }
 
-    /// Whether the node is about to stop.
+    /// Whether the node is shutting down.
     pub fn is_draining(&self) -> bool {
         self.inner.draining.load(Ordering::Acquire)
     }

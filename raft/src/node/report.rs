@@ -1,4 +1,4 @@
-//! What a node says of itself and of its groups, to operators and to other nodes.
+//! Status reports of a node and its groups, for operators and other nodes.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::log::group_id::{META_GROUP, SALES};
 use crate::node::messages::{Introduction, Members, NodeReport};
 
 impl Node {
-    /// The state of every shard on this node, in order, then of `meta`.
+    /// The status of every shard on this node, in order, then of `meta`.
     pub fn group_statuses(&self) -> Vec<GroupStatus> {
         let groups = &self.inner.groups;
         let lease = self.inner.options.timing.lease();
@@ -35,7 +35,7 @@ impl Node {
         let timeout = Duration::from_millis(2 * self.inner.options.timing.election_ms_max());
         let ids = shards().map(|_| SALES);
         for (status, group) in statuses.iter_mut().zip(ids.chain([META_GROUP])) {
-            // A follower does not forget a leader that is gone.
+            // A follower's metrics keep naming a leader that is gone, so check for recent contact.
             let follows = groups
                 .since_leader_contact(group)
                 .is_some_and(|elapsed| elapsed < timeout);
@@ -44,7 +44,7 @@ impl Node {
         statuses
     }
 
-    /// How many older entries of the shards' log are still to come here.
+    /// How many older entries of the sales log backfill still has to fetch.
     fn lacking_entries(&self) -> u64 {
         let reader = self.flow_reader(ShardId(0));
         let gaps = reader.map(|reader| gaps_of(self.store(), &reader.log));
@@ -52,7 +52,7 @@ impl Node {
         gaps.iter().map(|gap| gap.end - gap.start).sum()
     }
 
-    /// This node, as it tells others.
+    /// This node's status report.
     pub fn report(&self) -> NodeReport {
         let store = &self.inner.groups.store;
         let identity = store.identity();
@@ -70,7 +70,7 @@ impl Node {
         }
     }
 
-    /// Who this node is, for those who do not know it.
+    /// This node's description, for nodes that do not know it yet.
     pub(crate) fn introduction(&self) -> Introduction {
         let held = self
             .inner

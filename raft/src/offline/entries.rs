@@ -1,5 +1,4 @@
-//! The committed entries of a stopped node's log, in order, each read once, and what is missing
-//! among them.
+//! Reads the committed entries of a stopped node's log once, in order, and reports missing ones.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -15,35 +14,35 @@ use crate::flows::reader::{FIRST_ENTRY, cursors_of};
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 4 << 20;
 
-/// Entries that are read one by one where something near is damaged.
+/// How many entries are read one by one after a bulk read has hit damage.
 const SINGLE_READS: u64 = 256;
 
-/// Log entries that are not there, and with them the flows in them.
+/// A range of missing log entries, and therefore of missing flows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Missing {
     /// The shards that share the log.
     pub shards: Vec<ShardId>,
-    /// The first.
+    /// The first missing index.
     pub first: u64,
-    /// The last; `None` where the end of the log is lost: how many there were is not known.
+    /// The last missing index. `None` if the end of the log is lost, so that the number is unknown.
     pub last: Option<u64>,
-    /// Why.
+    /// The reason.
     pub why: MissingReason,
 }
 
-/// Why entries are not there.
+/// Why entries are missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MissingReason {
-    /// The disk has damaged them: what is wrong with the first.
+    /// They are damaged on disk. Holds the error of the first one.
     Damaged(String),
-    /// A snapshot took their place when this node had been away.
+    /// A snapshot replaced them after this node had been offline.
     ReplacedBySnapshot,
     /// The end of the log is lost.
     EndLost,
 }
 
 impl Missing {
-    /// The first cursor and, where it is known, the last that flows in them can have.
+    /// The first and, if known, the last cursor of the missing entries.
     pub fn cursors(&self) -> (u64, Option<u64>) {
         let last = self.last.map(|last| *cursors_of(last).end());
         (*cursors_of(self.first).start(), last)
@@ -74,7 +73,7 @@ impl fmt::Display for Missing {
     }
 }
 
-/// Numbers of shards, for people.
+/// Formats shard numbers for a message.
 pub(super) fn list(shards: &[ShardId]) -> String {
     let shards: Vec<String> = shards.iter().map(ToString::to_string).collect();
     shards.join(", ")
@@ -85,20 +84,20 @@ pub(super) struct EntryReader {
     log: GroupLog,
     shards: Vec<ShardId>,
     next: u64,
-    /// Exclusive.
+    /// The end index, exclusive.
     end: u64,
     read: vec::IntoIter<Bytes>,
-    /// Up to here they are read one by one.
+    /// Entries before this index are read one by one.
     single_reads_until: u64,
-    /// What was missing so far, if that is to be passed over.
+    /// The missing ranges so far. `None` if a missing entry is an error.
     missing: Option<Vec<Missing>>,
-    /// Whether more entries came behind the last.
+    /// Whether the log has lost entries after its last one.
     is_end_lost: bool,
 }
 
 impl EntryReader {
-    /// Of the log of these shards, up to `last` inclusive. What is missing ends the reading, unless
-    /// it `is_passed_over`.
+    /// Reads the log of these shards up to `last`, inclusive. A missing entry is an error, unless
+    /// `is_passed_over` is set.
     pub fn new(
         log: GroupLog,
         shards: Vec<ShardId>,
@@ -119,13 +118,13 @@ impl EntryReader {
         }
     }
 
-    /// Of a log whose end is lost.
+    /// Marks the end of the log as lost.
     pub fn without_end(mut self) -> Self {
         self.is_end_lost = true;
         self
     }
 
-    /// Without those up to `index`.
+    /// Skips the entries up to and including `index`.
     pub fn after(mut self, index: u64) -> Self {
         self.next = self.next.max(index + 1);
         self
@@ -169,20 +168,20 @@ impl EntryReader {
         }
     }
 
-    /// Notes that an entry that was read makes no sense.
+    /// Records that an entry could be read but not decoded.
     pub fn record_undecodable(&mut self, index: u64, error: &str) -> Result<(), OfflineError> {
         let detail = error.to_owned();
         self.record(index..=index, MissingReason::Damaged(detail))
     }
 
-    /// Whether anything was missing so far.
+    /// Whether any entry was missing so far.
     pub fn has_missing(&self) -> bool {
         self.missing
             .as_ref()
             .is_some_and(|missing| !missing.is_empty())
     }
 
-    /// What was missing, once all were read.
+    /// All missing ranges. Call it after reading to the end.
     pub fn missing(self) -> Vec<Missing> {
         let mut missing = self.missing.unwrap_or_default();
         if self.is_end_lost {

@@ -1,8 +1,8 @@
-//! A stopped node's data directory, for `qiang flows verify`, `export` and `rebuild`. Nothing in it
-//! is changed.
+//! Read-only access to a stopped node's data directory, for `qiang flows verify`, `export` and
+//! `rebuild`.
 //!
-//! Invariant: what is not there is an error that names it. Only who has opened a damaged directory
-//! for what is whole in it goes on behind that, and is told what is missing.
+//! Invariant: missing data is an error that identifies it. Only a directory opened with
+//! [`open_damaged`] is read past the damage, and the missing ranges are then reported.
 
 mod entries;
 mod replay;
@@ -33,7 +33,7 @@ pub enum OfflineError {
     /// It cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// Its logs are being joined to one.
+    /// The merge of its legacy logs is unfinished.
     #[error("the logs of {} are only partly merged: start the node to finish the merge", .dir.display())]
     Joining {
         /// The data directory.
@@ -42,18 +42,18 @@ pub enum OfflineError {
     /// A group's log cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The flows or the snapshots of the shards that share a log cannot be folded.
+    /// The entries or snapshots of a log cannot be replayed.
     #[error("log {log}: {source}")]
     Replay {
         /// The log.
         log: u16,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// The cluster's own state cannot be read.
+    /// The meta state cannot be read.
     #[error("group meta: {0}")]
     Cluster(io::Error),
-    /// The first flows are gone.
+    /// The oldest flows have been deleted.
     #[error(
         "shards {}: the flows before log index {first_index} have been deleted, so the counters cannot be rebuilt from flows alone: \
          `qiang flows verify --data-dir` compares the counters that can be verified",
@@ -71,7 +71,7 @@ pub enum OfflineError {
 }
 
 impl OfflineError {
-    /// Whether something is damaged, of which the rest can be saved.
+    /// Whether the error is damage, so that the remaining data may be salvaged.
     pub fn is_damage(&self) -> bool {
         match self {
             OfflineError::Open(OpenError::Corrupt { .. } | OpenError::NoDatabase { .. })
@@ -96,11 +96,11 @@ fn replay_error(
 pub struct Offline {
     store: Store,
     sharing: Sharing,
-    /// Absent if it is damaged.
+    /// The desired state. `None` if it is damaged.
     cluster: Option<Arc<Cluster>>,
-    /// Whether it was opened for what is whole in it.
+    /// Whether the directory was opened with [`open_damaged`].
     is_damaged: bool,
-    /// Whether more had been synced than what the logs end with.
+    /// Whether the logs end before the last synced entry.
     is_end_lost: bool,
 }
 
@@ -118,7 +118,8 @@ pub fn open(dir: &Path) -> Result<Offline, OfflineError> {
     })
 }
 
-/// Opens it for what is whole in it, whatever is damaged; says what was found to be so already.
+/// Opens a possibly damaged directory to salvage its intact data. Also returns the damage found so
+/// far.
 pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> {
     let (store, damage) = Store::open_damaged(dir)?;
     let sharing = sharing_in(&store)?;
@@ -138,7 +139,7 @@ pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> 
     Ok((offline, damage.into_iter().chain(unknown).collect()))
 }
 
-/// How the shards share logs, also where these were never joined to one.
+/// How the shards are distributed over logs. There may be several if they were never merged.
 fn sharing_in(store: &Store) -> Result<Sharing, OfflineError> {
     let identity = store.identity();
     if identity.old_logs.is_some_and(|old| !old.is_joined) {
@@ -155,17 +156,17 @@ fn cluster_in(store: &Store) -> io::Result<Arc<Cluster>> {
     Ok(MetaState::on_disk(&log, &store.snapshots(META_GROUP))?.cluster)
 }
 
-/// What became of reading a shard's flows.
+/// The result of reading a shard's flows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Read {
-    /// Whether earlier flows than the first were asked for and are not here any more.
+    /// Whether flows at the start of the requested range have been deleted.
     pub begins_late: bool,
-    /// What is missing among them.
+    /// The missing ranges.
     pub missing: Vec<Missing>,
 }
 
 impl Offline {
-    /// Hands every committed flow of a shard after the cursor `after` to `take`, in commit order.
+    /// Calls `take` with every committed flow of a shard after the cursor `after`, in commit order.
     pub fn flows(
         &self,
         shard: ShardId,
@@ -217,7 +218,7 @@ impl Offline {
         })
     }
 
-    /// The same of the log that the shard wrote to before all shared one; what is missing in it.
+    /// Like [`Offline::flows`], for the shard's legacy log. Returns the missing ranges.
     fn old_flows(
         &self,
         old: &LegacyShardLog,
@@ -247,7 +248,7 @@ impl Offline {
         Ok(entries.missing())
     }
 
-    /// What a shard has in the log that it wrote to before all shards shared one, if it did.
+    /// The shard's legacy log, if it has one.
     fn legacy_log(&self, shard: ShardId) -> Result<Option<LegacyShardLog>, OfflineError> {
         LegacyShardLog::of(&self.store, shard).map_err(|error| replay_error(SALES.0, error))
     }
@@ -257,14 +258,15 @@ impl Offline {
         (0..SHARDS).map(ShardId)
     }
 
-    /// Whether all flows of a part's shards are there from the first on.
+    /// Whether these shards still have all flows from the very first.
     pub fn is_whole(&self, (log, places): &ShardSet) -> Result<bool, OfflineError> {
         let old = self.legacy_log_of(*log, places)?;
         Ok(self.whole_from(*log, old.as_ref().map(|(_, old)| old))? <= 1)
     }
 
-    /// The first entry from which on all flows of a shard are there: in the log that it wrote to
-    /// before, if it did and nothing behind that is forgotten, or in the present one.
+    /// The first entry from which a shard's flows are contiguous. It is in the legacy log, if there
+    /// is one and the current log follows it without deleted entries. Otherwise it is in the
+    /// current log.
     fn whole_from(&self, log: u16, old: Option<&LegacyShardLog>) -> Result<u64, OfflineError> {
         let first_index = self.first_index(log)?;
         match old {
@@ -273,13 +275,13 @@ impl Offline {
         }
     }
 
-    /// The first entry of a log whose flows are not forgotten.
+    /// The first entry of a log that retention has not deleted.
     fn first_index(&self, log: u16) -> Result<u64, OfflineError> {
         let entries = self.store.log(GroupId(log))?;
         let floor = entries.floor().map(|(floor, _)| floor + 1);
         match entries.first_index().or(floor) {
             Some(first) => Ok(first),
-            // Of a log that is lost, those in its snapshot came before.
+            // If the whole log is lost, the entries in its snapshot are gone too.
             None if self.is_end_lost => {
                 Ok(self.snapshot_index(log)?.map_or(0, |reached| reached + 1))
             }
@@ -287,13 +289,13 @@ impl Offline {
         }
     }
 
-    /// How far the newest good snapshot of a log reaches.
+    /// The last index of a log's newest intact snapshot.
     pub fn snapshot_index(&self, log: u16) -> Result<Option<u64>, OfflineError> {
         let newest = self.newest_snapshot(log)?;
         Ok(newest.as_ref().map(SnapshotReader::index))
     }
 
-    /// Whether any good snapshot of the shards is left.
+    /// Whether any intact snapshot of the shards is left.
     pub fn has_snapshot(&self) -> Result<bool, OfflineError> {
         for log in 0..self.sharing.logs() {
             if self.snapshot_index(log)?.is_some() {
@@ -313,14 +315,14 @@ impl Offline {
         Ok(false)
     }
 
-    /// The entries of a log that are known to be committed: what lies behind them on this disk may
-    /// have had to give way to others since. Where nobody else votes, every entry is, and what a
-    /// snapshot holds is everywhere.
+    /// The entries of a log that are known to be committed. Later entries on this disk may have
+    /// been overwritten on the other nodes. With a single voter all entries are committed, and
+    /// entries covered by a snapshot always are.
     fn entries(&self, log: u16, snapshot: Option<u64>) -> Result<EntryReader, OfflineError> {
         let entries = self.store.log(GroupId(log))?;
         let mut committed = entries.committed().map(|(index, _)| index).max(snapshot);
         if self.is_end_lost {
-            // What a snapshot holds beyond the last entry is not here any more.
+            // The snapshot may cover entries that the log has lost.
             committed = committed.min(entries.last_index());
         }
         let voters = self.cluster.as_ref().map(|cluster| cluster.voters().len());
@@ -333,7 +335,7 @@ impl Offline {
         if self.is_end_lost {
             entries = entries.without_end();
         }
-        // What comes before is of the logs that were joined.
+        // Earlier entries belong to the legacy logs.
         let old = self.store.identity().old_logs;
         Ok(entries.after(old.map_or(0, |old| old.last_index())))
     }
@@ -344,14 +346,14 @@ impl Offline {
     }
 }
 
-/// Tells void batches from those that took effect, without folding any.
+/// Identifies void batches from their tags, without replaying them.
 #[derive(Debug)]
 struct TagChain {
-    /// Up to where a snapshot knows them.
+    /// The snapshot lists the void batches up to this index.
     known_through: Option<u64>,
     voids: Vec<u64>,
-    /// The last effective batch. Behind one that is missing it is not known, and the next one
-    /// counts.
+    /// The tag of the last effective batch. It is unknown after a missing entry, and the next batch
+    /// then counts as effective.
     tail: Option<Tag>,
     next: u64,
 }
@@ -375,7 +377,8 @@ impl TagChain {
         })
     }
 
-    /// Goes on to the entry at `index`. If those before it are missing, the tail is lost with them.
+    /// Advances to the entry at `index`. If entries before it are missing, the tail becomes
+    /// unknown.
     fn advance_to(&mut self, index: u64) {
         if index > self.next {
             self.mark_missing(index - 1);
@@ -383,7 +386,7 @@ impl TagChain {
         self.next = index + 1;
     }
 
-    /// The batch at `index` is missing.
+    /// Records that the batch at `index` is missing.
     fn mark_missing(&mut self, index: u64) {
         if Some(index) > self.known_through {
             self.tail = None;
@@ -412,8 +415,8 @@ mod tests {
     use crate::log::types::{Entry, encode_entry};
     use crate::testing::{empty_store, log_id};
 
-    /// How many shards have all their flows, where two logs that ended at 2 were joined to one, and
-    /// that has forgotten what comes before an index.
+    /// How many shards have all their flows, after two logs that ended at index 2 were merged and
+    /// the entries before `forgotten_below` were deleted.
     fn whole_shards(forgotten_below: u64) -> usize {
         let (dir, store) = empty_store();
         let end = OldLog {

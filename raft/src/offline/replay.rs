@@ -1,8 +1,9 @@
-//! Folding the flows of shards that share a log, and comparing the newest snapshot with them.
+//! Replays the flows of the shards that share a log, and compares the result with the newest
+//! snapshot.
 //!
-//! The log is read once for all of them. Where the fold comes to the snapshot's place, the two
-//! states must be the same: what they lead to is then the same, too. A shard that differs there is
-//! folded on in both ways, so that what differs in the end can be told.
+//! The log is read once for all these shards. At the snapshot's index the two states must be equal,
+//! which implies that the final states are equal too. If a shard differs there, both versions are
+//! replayed to the end, so that the final difference can be reported.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,76 +22,77 @@ use crate::log::types::batch_in;
 use crate::runtime::random_u64;
 use crate::snapshot::in_file;
 
-/// Bytes of a snapshot of whose shards only [`FEW_SHARDS`] are folded at a time: who checks a large
-/// shop should need little more memory than the node that runs it.
+/// Above this snapshot size, only [`FEW_SHARDS`] shards are replayed at a time. Verifying a large
+/// data set should need little more memory than the node that serves it.
 const LARGE_SNAPSHOT_BYTES: u64 = 1 << 30;
 const FEW_SHARDS: usize = 4;
 
-/// Entries after which shards forget which promotions were changed: they note that for readers.
+/// Shards track changed promotions for the read view. A replay clears those lists after this many
+/// entries.
 const ENTRIES_PER_CLEANUP: u64 = 1024;
 
-/// What states are computed from.
+/// The input from which a state is computed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplaySource {
-    /// From flows alone; the newest snapshot is compared with them.
+    /// Replay all flows, and compare the newest snapshot with the result.
     Flows,
-    /// From flows alone, without a look at snapshots.
+    /// Replay all flows, and ignore snapshots.
     FlowsWithoutSnapshots,
-    /// As [`ReplaySource::Flows`] if all flows are there, and otherwise from the newest snapshot on.
+    /// Like [`ReplaySource::Flows`] if all flows exist. Otherwise start from the newest snapshot.
     BestAvailable,
-    /// From the newest snapshot on, whatever flows are there.
+    /// Start from the newest snapshot, even if older flows exist.
     Snapshot,
 }
 
-/// Shards whose log is read once for all of them: the log, and their places in it.
+/// Shards that are replayed in one pass: the log's number, and their indexes in that log.
 pub type ShardSet = (u16, Range<usize>);
 
-/// What the flows of a part's shards fold to.
+/// The result of replaying a [`ShardSet`].
 #[derive(Debug)]
 pub struct Replayed {
     /// The shards.
     pub shards: Vec<Rebuilt>,
-    /// Whether the flows were folded from the first on.
+    /// Whether the replay started at the very first flow.
     pub is_whole: bool,
     /// Log indexes of void batches, ascending.
     pub voids: Vec<u64>,
-    /// First log index that was folded.
+    /// The first replayed log index.
     pub first_index: u64,
-    /// Last log index that was folded.
+    /// The last replayed log index.
     pub last_index: u64,
-    /// Entries folded.
+    /// The number of replayed entries.
     pub entries: u64,
-    /// The snapshot that was compared with, or, if the fold is not whole, began from.
+    /// The index of the snapshot that was compared, or that a partial replay started from.
     pub snapshot_index: Option<u64>,
-    /// What is not there. Nothing behind the first of it was folded.
+    /// The missing ranges. The replay stopped at the first one.
     pub missing: Vec<Missing>,
-    /// Entries behind that which are there.
+    /// The number of entries that exist after the first missing range.
     pub left_out: u64,
 }
 
 impl Replayed {
-    /// Whether the newest snapshot was compared with what the flows fold to.
+    /// Whether the newest snapshot was compared with the replayed flows.
     pub fn is_compared(&self) -> bool {
         self.is_whole && self.snapshot_index.is_some()
     }
 }
 
-/// One shard.
+/// The replayed state of one shard.
 #[derive(Debug)]
 pub struct Rebuilt {
-    /// Which.
+    /// The shard.
     pub id: ShardId,
-    /// What its flows fold to.
+    /// The state computed from its flows.
     pub state: Shard,
-    /// What the newest snapshot leads to, if that is something else.
+    /// The state computed from the newest snapshot, if it differs.
     pub counted: Option<Shard>,
 }
 
 impl Offline {
-    /// All shards, in parts.
+    /// All shards, divided into sets that are replayed together.
     pub fn parts(&self) -> Result<Vec<ShardSet>, OfflineError> {
         if self.store.identity().old_logs.is_some() {
-            // Each has its first flows in another log, or at another place.
+            // Each shard has its first flows in a different log, or at a different index in it.
             let alone = |place| (SALES.0, place..place + 1);
             return Ok((0..usize::from(SHARDS)).map(alone).collect());
         }
@@ -107,8 +109,7 @@ impl Offline {
         Ok(parts)
     }
 
-    /// The only shard of a part, and what it has in the log that it wrote to before all shards
-    /// shared one, if it did.
+    /// The only shard of a set and its legacy log, if it has one.
     pub(super) fn legacy_log_of(
         &self,
         log: u16,
@@ -118,7 +119,8 @@ impl Offline {
         Ok(self.legacy_log(shard)?.map(|old| (shard, old)))
     }
 
-    /// Folds the flows of a part's shards, and hands `each` all that are there, in commit order.
+    /// Replays the flows of a set of shards, and calls `each` for every available flow, in commit
+    /// order.
     pub fn replay(
         &self,
         (log, places): ShardSet,
@@ -224,8 +226,8 @@ impl Offline {
     }
 }
 
-/// Folds all that a shard has in the log that it wrote to before all shards shared one. The fold
-/// goes on behind that with `next`, a state of that shard alone.
+/// Replays a shard's legacy log. The returned replay continues in the current log with `next`, a
+/// replica of only that shard.
 fn replay_legacy(
     old: &LegacyShardLog,
     shard: ShardId,
@@ -249,7 +251,7 @@ fn replay_legacy(
             batch.records().for_each(|(_, record)| each(shard, record));
         }
     }
-    // The log behind it goes on from its end.
+    // The current log continues from the end of this one, so nothing may be missing.
     if let Some(missing) = entries.missing().into_iter().next() {
         return Err(OfflineError::Missing(missing));
     }
@@ -260,7 +262,7 @@ fn replay_legacy(
     })
 }
 
-/// A state and how far it has come.
+/// A state and the progress of its replay.
 struct Replay {
     replica: Replica,
     first_index: u64,
@@ -278,7 +280,8 @@ impl Replay {
         }
     }
 
-    /// Takes the next entry, unless the state has it already; whether its batch took effect.
+    /// Applies the next entry, unless the state already includes it. Returns whether its batch took
+    /// effect.
     fn entry(&mut self, index: u64, batch: Option<&Batch>) -> io::Result<bool> {
         if index < self.first_index {
             return Ok(self.replica.voids.binary_search(&index).is_err());
@@ -295,14 +298,14 @@ impl Replay {
     }
 }
 
-/// The newest snapshot beside a fold of the flows alone.
+/// Compares the newest snapshot with a replay of all flows.
 struct Comparison {
-    /// Absent once it was compared.
+    /// `None` once it has been compared.
     snapshot: Option<SnapshotReader>,
     places: Range<usize>,
-    /// Whether everything is compared, and not only counters and digests.
+    /// Whether to compare the full state, and not only counters and digests.
     is_thorough: bool,
-    /// What the snapshot leads to, of shards in which that is something else.
+    /// The states derived from the snapshot, for the shards in which it differs.
     differing: BTreeMap<usize, Replica>,
 }
 
@@ -320,7 +323,7 @@ impl Comparison {
         self.snapshot.is_none()
     }
 
-    /// Compares the snapshot with the state after entry `index`, if it is of there.
+    /// If the snapshot is at `index`, compares it with `state`.
     fn compare_at(&mut self, index: u64, state: &mut Replica) -> io::Result<()> {
         let Some(mut snapshot) = self.snapshot.take_if(|snapshot| snapshot.index() == index) else {
             return Ok(());
@@ -353,13 +356,13 @@ impl Comparison {
     }
 }
 
-/// Loads the state of the shards at these places.
+/// Loads the state of the shards with these indexes.
 fn load(snapshot: &mut SnapshotReader, places: Range<usize>) -> io::Result<Replica> {
     let head = head_before(snapshot, places.start)?;
     load_part(&head, places, snapshot)
 }
 
-/// Reads the head of a snapshot and what comes before the shard at a place.
+/// Reads the head of a snapshot and skips the shards before the given index.
 fn head_before(snapshot: &mut SnapshotReader, place: usize) -> io::Result<Head> {
     let head = Head::read(snapshot).map_err(|error| in_file(snapshot, &error))?;
     for before in 0..place {

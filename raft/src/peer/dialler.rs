@@ -1,7 +1,7 @@
-//! The task of a link: it keeps a connection while there is something to say.
+//! The task of a link, which keeps a connection open while there are requests.
 //!
-//! Invariant: a connection that fails is tried again only after a pause that doubles; meanwhile
-//! every question ends at once with `NotSent`, so nobody spins on a node that is down.
+//! Invariant: a failed connection is retried with exponential backoff. Meanwhile every request
+//! fails at once with `NotSent`, so no caller spins on a node that is down.
 
 use std::io;
 use std::pin::pin;
@@ -20,12 +20,12 @@ use super::peers::WeakPeers;
 use super::{Lane, Stream};
 use crate::runtime::{random_below, yield_to_others};
 
-/// The pause after a failed connection: the first, and the longest. A node that restarts is found
-/// again within the longest.
+/// The first and the longest backoff after a failed connection. A restarted node is reached again
+/// within the longest.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// Keeps the connection of a link.
+/// Maintains the connection of a link.
 pub struct Dialler {
     peers: WeakPeers,
     node: u64,
@@ -36,7 +36,7 @@ pub struct Dialler {
     last_logged: Option<String>,
 }
 
-/// However its dialler ends, a link ends with it.
+/// The link closes with its dialler, however that task ends.
 impl Drop for Dialler {
     fn drop(&mut self) {
         self.link.close();
@@ -44,7 +44,7 @@ impl Drop for Dialler {
 }
 
 impl Dialler {
-    /// That of the link to `node` on `lane`.
+    /// The dialler of the link to `node` on `lane`.
     pub fn new(peers: WeakPeers, node: u64, lane: Lane, link: Arc<Link>) -> Self {
         Dialler {
             peers,
@@ -56,7 +56,7 @@ impl Dialler {
         }
     }
 
-    /// Dials when there is something to say, until the link is closed.
+    /// Connects whenever there are requests, until the link is closed.
     pub async fn run(mut self) {
         while self.link.wait_for_requests().await {
             match self.peers.connect(self.node, self.lane).await {
@@ -72,7 +72,7 @@ impl Dialler {
         }
     }
 
-    /// After a failed connection: every question ends at once until the pause is over.
+    /// Backs off after a failed connection. Meanwhile every request fails at once.
     async fn back_off(&mut self, error: &io::Error) {
         let why = error.to_string();
         if self.last_logged.as_ref() != Some(&why) {
@@ -85,7 +85,7 @@ impl Dialler {
         self.link.mark_up();
     }
 
-    /// Sends questions and gives out answers until the connection ends.
+    /// Sends requests and delivers responses until the connection ends.
     async fn exchange(&self, stream: Box<dyn Stream>, protocol: u16) {
         self.link.begin();
         let (reader, writer) = split(stream);
@@ -97,12 +97,13 @@ impl Dialler {
         self.link.disconnect();
         if is_silent {
             tracing::debug!(node = node_number(self.node), lane = ?self.lane, "closed a connection on which the peer stopped responding");
-            // What still waits was meant for then.
+            // The queued requests are outdated by now.
             self.link.drop_waiting("the peer stopped responding".into());
         }
     }
 
-    /// Until the connection ends; whether it does because the other side is silent.
+    /// Sends requests until the connection ends. Returns whether it ended because the peer was
+    /// silent.
     async fn send_requests(&self, mut writer: WriteHalf<Box<dyn Stream>>, protocol: u16) -> bool {
         let link = &self.link;
         let is_current = || self.peers.is_protocol_current(protocol);
@@ -112,9 +113,9 @@ impl Dialler {
             tokio::select! {
                 biased;
                 open = link.wait_for_requests() => {
-                    // One frame carries the questions of many groups.
+                    // Let other tasks queue their requests, so that one frame carries them all.
                     yield_to_others().await;
-                    // What waits goes over the next connection, of the newer protocol.
+                    // After a protocol upgrade, the queued requests use a new connection.
                     if !open || !is_current() {
                         return false;
                     }
@@ -130,20 +131,20 @@ impl Dialler {
     }
 }
 
-/// Writes what waits, as long as the other side takes some of it now and then.
+/// Writes all queued frames. Fails if the peer accepts no bytes for too long.
 async fn send_frames(
     link: &Link,
     writer: &mut WriteHalf<Box<dyn Stream>>,
     is_current: impl Fn() -> bool,
 ) -> io::Result<()> {
     while let Some(mut frame) = link.take_frame() {
-        // Asked when it is known what the frame holds.
+        // Check after taking the frame, which may hold messages of a newer protocol.
         if !is_current() {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         while !frame.is_empty() {
             let mut write = pin!(writer.write(&frame));
-            // The system takes some at once, whether or not anybody is there.
+            // The kernel buffers some bytes at once, which does not prove that the peer is alive.
             let taken = if let Some(taken) = write.as_mut().now_or_never() {
                 taken?
             } else {
@@ -160,7 +161,7 @@ async fn send_frames(
     timeout(SILENCE_MAX, writer.flush()).await?
 }
 
-/// Gives out answers until the connection ends.
+/// Delivers responses until the connection ends.
 async fn read_responses(reader: ReadHalf<Box<dyn Stream>>, link: &Link) {
     let mut reader = BufReader::with_capacity(64 << 10, reader);
     let mut responses = Vec::new();

@@ -1,7 +1,7 @@
-//! Frames: `[length u32][crc32c u32][body]`, little-endian; the body is messages one after another,
-//! `[id u64][kind u8][length u32][payload]`.
+//! Framing. A frame is `[length u32][crc32c u32][body]`, little-endian. The body is a sequence of
+//! messages, each `[id u64][kind u8][length u32][payload]`.
 //!
-//! Invariant: a frame is taken whole and unharmed or ends its connection.
+//! Invariant: a truncated or corrupt frame closes its connection.
 
 use std::collections::VecDeque;
 use std::io;
@@ -9,11 +9,12 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// Bytes of a frame's body at most: above the largest message, which is a log entry, and far below
+/// Maximum bytes of a frame's body. This is above the largest message, a log entry, and far below
 /// what could exhaust a node's memory.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes after which a frame takes no further message, so that the first in it does not wait long.
+/// A frame of this size takes no further message, so that its first message is not delayed for
+/// long.
 pub const FRAME_BYTES_FULL: usize = 256 << 10;
 
 const HEAD_BYTES: usize = 8;
@@ -25,11 +26,11 @@ const _: () = assert!(FRAME_BYTES_FULL < FRAME_BYTES_MAX && FRAME_BYTES_MAX < u3
 /// One message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Pairs an answer with its question.
+    /// Matches a response to its request.
     pub id: u64,
-    /// What the payload is.
+    /// The type of the payload.
     pub kind: u8,
-    /// Its bytes.
+    /// The payload.
     pub payload: Bytes,
 }
 
@@ -55,7 +56,7 @@ impl FrameWriter {
         self.last_id = id;
     }
 
-    /// Whether it should go before it takes this message.
+    /// Whether the frame must be finished before this payload is added.
     fn is_full_for(&self, payload: &[u8]) -> bool {
         let outgrown = self.bytes.len() + MESSAGE_HEAD_BYTES + payload.len() > FRAME_BYTES_MAX;
         self.bytes.len() >= FRAME_BYTES_FULL || !self.is_empty() && outgrown
@@ -65,7 +66,7 @@ impl FrameWriter {
         self.bytes.is_empty()
     }
 
-    /// The finished frame of one message or more; the writer is empty again.
+    /// Finishes the frame, which must hold at least one message. The writer is then empty.
     pub fn finish(&mut self) -> BytesMut {
         assert!(!self.is_empty(), "a frame holds at least one message");
         let mut frame = self.bytes.split();
@@ -78,7 +79,7 @@ impl FrameWriter {
     }
 }
 
-/// Messages that wait to be sent, in as few frames as may be.
+/// Outgoing messages, packed into as few frames as possible.
 #[derive(Debug, Default)]
 pub struct Outbox {
     full: VecDeque<Frame>,
@@ -88,9 +89,9 @@ pub struct Outbox {
 /// A finished frame.
 #[derive(Debug)]
 pub struct Frame {
-    /// As it is sent.
+    /// The encoded frame.
     pub bytes: BytesMut,
-    /// The last message in it.
+    /// The id of its last message.
     pub last_id: u64,
 }
 
@@ -104,18 +105,18 @@ impl Outbox {
         self.open.push(id, kind, payload);
     }
 
-    /// Whether nothing waits.
+    /// Whether no message is queued.
     pub fn is_empty(&self) -> bool {
         self.full.is_empty() && self.open.is_empty()
     }
 
-    /// How many bytes wait, about.
+    /// The approximate number of queued bytes.
     pub fn bytes(&self) -> usize {
         let full = self.full.iter().map(|frame| frame.bytes.len());
         full.sum::<usize>() + self.open.bytes.len()
     }
 
-    /// The frame that is to be sent next.
+    /// Takes the next frame to send.
     pub fn take(&mut self) -> Option<Frame> {
         let open = |outbox: &mut Self| (!outbox.open.is_empty()).then(|| outbox.finish_open());
         self.full.pop_front().or_else(|| open(self))
@@ -128,7 +129,7 @@ impl Outbox {
     }
 }
 
-/// Whether a payload can be sent at all.
+/// Whether a payload fits into a frame.
 pub fn fits(payload: &[u8]) -> bool {
     payload.len() + MESSAGE_HEAD_BYTES <= FRAME_BYTES_MAX
 }
@@ -137,8 +138,8 @@ fn to_error(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// Reads one frame and hands its messages to `take`; false at the end of the connection. A body
-/// longer than `bytes_max` is refused before it is read.
+/// Reads one frame and passes its messages to `take`. Returns false at the end of the stream. A
+/// body longer than `bytes_max` is rejected before it is read.
 pub async fn read_frame(
     from: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,

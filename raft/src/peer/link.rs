@@ -1,7 +1,8 @@
-//! One lane to one node: what waits to be sent, and who waits for answers.
+//! A link is one lane to one node. It holds the queued requests and the callers that await
+//! responses.
 //!
-//! Invariant: whoever asks learns one end. `NotSent` is told only of what was given to no
-//! connection; what was given to one that ended is `Broken`.
+//! Invariant: every caller gets exactly one result. `NotSent` means that the request was never
+//! given to a connection. A request on a connection that has ended is `Broken`.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,40 +16,39 @@ use tokio::time::Instant;
 use super::frame::{Message, Outbox, fits};
 use super::peers::CallError;
 
-/// Questions that may wait for one lane's connection; past it the answer is `NotSent` at once.
+/// Maximum queued requests per link. Further requests fail at once with `NotSent`.
 pub const QUEUE_MAX: u64 = 16_384;
 
-/// Bytes that may wait as well.
+/// Maximum queued bytes per link.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
-/// How long a connection may be silent while answers are awaited. It is longer than any round trip
-/// and any sync of a healthy disk; what is silent for longer is likely cut, and a fresh connection
-/// finds the way sooner than the old one's retransmissions.
+/// How long a connection may be silent while responses are outstanding. This exceeds any round trip
+/// and any sync of a healthy disk. A longer silence probably means a broken path, and a new
+/// connection recovers faster than TCP retransmission.
 pub const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// Bytes that pass in a millisecond over the slowest link that nodes still live with: two megabits
-/// a second.
+/// The slowest supported link, in bytes per millisecond: 2 Mbit/s.
 const SLOWEST_BYTES_PER_MS: usize = 256;
 
-/// How long a question of so many bytes may be under way beside what any may.
+/// The extra time that a request of this size may take.
 pub fn transfer_time(bytes: usize) -> Duration {
     Duration::from_millis((bytes / SLOWEST_BYTES_PER_MS) as u64)
 }
 
-/// Bytes from which on a question takes noticeably longer.
+/// From this size on, a request's transfer time is added to the timeout.
 const LARGE_BYTES: usize = 32 << 10;
 
-/// How long a connection without any traffic is kept.
+/// How long an idle connection is kept.
 const IDLE_MAX: Duration = Duration::from_mins(1);
 
-/// Where an answer goes.
+/// Delivers a response to its caller.
 pub type ResponseSender = oneshot::Sender<Result<Bytes, CallError>>;
 
-/// One lane to one node, as those who ask and its dialler share it.
+/// The state that the callers and the dialler of one link share.
 #[derive(Default)]
 pub struct Link {
     state: Mutex<LinkState>,
-    /// There is something to send, or the link was closed.
+    /// Signals that there is something to send, or that the link was closed.
     wakeup: Notify,
 }
 
@@ -56,15 +56,15 @@ pub struct Link {
 struct LinkState {
     outbox: Outbox,
     callers: FxHashMap<u64, ResponseSender>,
-    /// Large questions and their bytes, the first of which may still be awaited.
+    /// The ids and sizes of large requests, starting at the oldest outstanding one.
     large: VecDeque<(u64, usize)>,
-    /// Questions asked so far; the number of one is how many there were with it.
+    /// The number of requests so far, which is also the id of the latest.
     enqueued: u64,
-    /// Questions of those that were given to a connection.
+    /// The id of the latest request that was given to a connection.
     sent: u64,
-    /// The last answer, or when answers began to be awaited.
+    /// The time of the last response, or when the wait for responses began.
     last_activity: Option<Instant>,
-    /// Why nothing can be sent now.
+    /// Why nothing can be sent at the moment.
     down: Option<Arc<str>>,
     closed: bool,
 }
@@ -74,12 +74,12 @@ impl Link {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks; `caller` learns the end, at once if it cannot be sent.
+    /// Queues a request. `caller` receives the result, at once if the request cannot be sent.
     pub fn enqueue(&self, kind: u8, payload: &[u8], caller: ResponseSender) {
         let mut state = self.lock();
         if let Some(why) = state.rejection(payload) {
             drop(state);
-            // Whoever asks holds the other end.
+            // This cannot fail: the caller still holds the receiver.
             let _ = caller.send(Err(CallError::NotSent(why)));
             return;
         }
@@ -100,12 +100,12 @@ impl Link {
         }
     }
 
-    /// Whether nothing is sent any more.
+    /// Whether the link is closed.
     pub fn is_closed(&self) -> bool {
         self.lock().closed
     }
 
-    /// Ends the link: nothing more is sent.
+    /// Closes the link and fails all its requests.
     pub fn close(&self) {
         self.lock().closed = true;
         self.mark_down("this node is stopping".into());
@@ -113,7 +113,7 @@ impl Link {
         self.wakeup.notify_one();
     }
 
-    /// Waits for something to send; false if the link was closed.
+    /// Waits until a request is queued. Returns false if the link was closed.
     pub async fn wait_for_requests(&self) -> bool {
         let waits = || {
             let state = self.lock();
@@ -125,7 +125,7 @@ impl Link {
         !self.is_closed()
     }
 
-    /// A connection begins.
+    /// Records the start of a connection.
     pub fn begin(&self) {
         self.lock().last_activity = Some(Instant::now());
     }
@@ -138,12 +138,12 @@ impl Link {
         Some(frame.bytes)
     }
 
-    /// The other side has taken a part of a frame: it is not silent.
+    /// Records that the peer has accepted part of a frame, so it is not silent.
     pub fn record_progress(&self) {
         self.lock().last_activity = Some(Instant::now());
     }
 
-    /// Gives out the answers of one frame.
+    /// Delivers the responses of one frame.
     pub fn deliver_responses(&self, responses: &mut Vec<Message>) {
         let mut state = self.lock();
         state.last_activity = Some(Instant::now());
@@ -152,19 +152,18 @@ impl Link {
         state.forget_large();
         drop(state);
         for (caller, payload) in answered {
-            // A caller that no longer waits needs no answer.
+            // The caller may have stopped waiting.
             let _ = caller.send(Ok(payload));
         }
     }
 
-    /// Whether the connection is silent though answers are awaited, or
-    /// nobody has needed it for long.
+    /// Whether the connection has been silent with responses outstanding, or idle for long.
     pub fn should_close(&self) -> bool {
         let state = self.lock();
         let time_limit = if state.callers.is_empty() {
             IDLE_MAX
         } else {
-            // Nobody answers before it has arrived.
+            // The peer cannot respond before a large request has fully arrived.
             let largest = state.large.iter().map(|(_, bytes)| *bytes).max();
             SILENCE_MAX + transfer_time(largest.unwrap_or(0))
         };
@@ -173,21 +172,20 @@ impl Link {
             .is_some_and(|last_activity| last_activity.elapsed() > time_limit)
     }
 
-    /// The connection has ended: what was sent over it gets no answer.
+    /// Fails the requests that were sent on a connection that has ended.
     pub fn disconnect(&self) {
         let state = self.lock();
         let sent = state.sent;
         end(state, |id| id <= sent, &CallError::Broken);
     }
 
-    /// Nothing can be sent for now: whoever waits for it, and whoever asks until
-    /// [`Link::mark_up`], learns why.
+    /// Fails all queued requests, and all new ones until [`Link::mark_up`].
     pub fn mark_down(&self, why: Arc<str>) {
         self.lock().down = Some(why.clone());
         self.drop_waiting(why);
     }
 
-    /// Whoever waits for it to be sent learns why it is not.
+    /// Fails all queued requests with `NotSent`.
     pub fn drop_waiting(&self, why: Arc<str>) {
         let mut state = self.lock();
         state.outbox = Outbox::default();
@@ -196,7 +194,7 @@ impl Link {
         end(state, |id| id > sent, &CallError::NotSent(why));
     }
 
-    /// It may be tried again.
+    /// Accepts requests again.
     pub fn mark_up(&self) {
         let mut state = self.lock();
         if !state.closed {
@@ -206,7 +204,7 @@ impl Link {
 }
 
 impl LinkState {
-    /// Forgets the large questions before the first that is still awaited.
+    /// Drops the large requests before the oldest outstanding one.
     fn forget_large(&mut self) {
         while let Some((id, _)) = self.large.front()
             && !self.callers.contains_key(id)
@@ -215,7 +213,7 @@ impl LinkState {
         }
     }
 
-    /// Why a question cannot be sent, if it cannot.
+    /// Why a request cannot be queued, if it cannot.
     fn rejection(&self, payload: &[u8]) -> Option<Arc<str>> {
         if let Some(why) = &self.down {
             return Some(why.clone());
@@ -229,15 +227,15 @@ impl LinkState {
     }
 }
 
-/// Tells an end to the callers whose questions are `which`.
+/// Fails the requests whose ids match `which`.
 fn end(mut state: MutexGuard<'_, LinkState>, which: impl Fn(u64) -> bool, error: &CallError) {
     let mut ended: Vec<_> = state.callers.extract_if(|id, _| which(*id)).collect();
     state.forget_large();
     drop(state);
-    // In the order of the questions, so that a simulation is a function of its seed.
+    // Fail them in request order, so that a simulation is deterministic.
     ended.sort_unstable_by_key(|(id, _)| *id);
     for (_, caller) in ended {
-        // As above.
+        // The caller may have stopped waiting.
         let _ = caller.send(Err(error.clone()));
     }
 }

@@ -1,15 +1,17 @@
-//! The way between nodes: questions and answers over one connection per pair of nodes and lane.
+//! The peer transport: requests and responses over one connection per pair of nodes and lane.
 //!
-//! A connection begins with a handshake (`hello`), then carries frames (`frame`): many messages in
-//! one frame, one checksum over all. Whoever dials asks (`peers`, with a `link` and its `dialler`
-//! for each lane), whoever accepts answers (`serve`); questions are handed over in the order they
-//! came, answers go back as they are ready. A lane has a connection of its own, so that a snapshot
-//! or a crowd of forwarded grabs never stands before a heartbeat.
+//! A connection starts with a `handshake` and then carries frames (`frame`). A frame holds many
+//! messages under one checksum. The connecting side sends requests (`peers`, with a `link` and a
+//! `dialler` per lane), and the accepting side responds (`serve`). Requests are handled in arrival
+//! order, and responses are sent as they become ready. Each lane has its own connection, so that a
+//! snapshot or a burst of forwarded grabs never delays a heartbeat.
 //!
-//! Invariants: a question is answered at most once and its caller always learns an end;
-//! `NotSent` is told only of what certainly never left; every queue is bounded; nothing a
-//! stranger sends is more than one log line; a node that has come to speak a newer protocol sends
-//! nothing more over a connection of an older one.
+//! Invariants:
+//! - A request gets at most one response, and its caller always gets a result.
+//! - `NotSent` means that the request certainly never left this node.
+//! - Every queue is bounded.
+//! - An unknown client causes at most one log line, whatever it sends.
+//! - After a protocol upgrade, a node sends nothing more on connections of the older protocol.
 
 mod dialler;
 mod frame;
@@ -42,21 +44,21 @@ pub use tls::{Tls, TlsError, TlsFiles, authorities, certificates, private_key};
 pub enum Lane {
     /// Log entries.
     Log,
-    /// Heartbeats, votes and everything small that must not wait.
+    /// Heartbeats, votes and other small, urgent messages.
     Control,
-    /// Clients' commands on their way to a leader.
+    /// Client commands that are forwarded to the leader.
     Forward,
     /// Snapshots.
     Bulk,
-    /// Recovery after the loss of a data centre, while nodes may live in different incarnations.
+    /// Disaster recovery, during which nodes may be in different incarnations.
     Recovery,
 }
 
-/// A connection's two directions.
+/// A bidirectional byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// A future on the heap.
+/// A boxed future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Opens connections: over TCP, with TLS or without, or through a simulated network.

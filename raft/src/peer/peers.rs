@@ -1,4 +1,4 @@
-//! Asking peers: one link for each lane to each node.
+//! The client side of the peer transport: one link per node and lane.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -20,28 +20,28 @@ use super::link::Link;
 use super::{Dial, Lane, Stream};
 use crate::runtime::{NodeRuntime, spawn};
 
-/// How long a connection and its handshake may take.
+/// Timeout of connecting, including the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Why a question got no answer.
+/// Why a request got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// It certainly never left this node.
+    /// The request certainly never left this node.
     #[error("not sent: {0}")]
     NotSent(Arc<str>),
-    /// It was sent, and the connection broke before the answer.
+    /// The request was sent, and the connection broke before the response.
     #[error("the connection broke before the response arrived")]
     Broken,
-    /// It was sent, and no answer came in time.
+    /// The request was sent, and the response did not arrive in time.
     #[error("timed out waiting for the response")]
     TimedOut,
 }
 
-/// A question on its way. Dropping it gives the answer up, not the question.
+/// A request in flight. Dropping it discards the response, but does not cancel the request.
 pub struct Call(oneshot::Receiver<Result<Bytes, CallError>>);
 
 impl Call {
-    /// Waits for the answer, at most for `patience`.
+    /// Waits at most `time_limit` for the response.
     pub async fn with_timeout(self, time_limit: Duration) -> Result<Bytes, CallError> {
         timeout(time_limit, self)
             .await
@@ -88,7 +88,7 @@ impl Inner {
 }
 
 impl Peers {
-    /// Links that introduce themselves with `credentials`, and run where this is called.
+    /// Creates links that authenticate with `credentials` and run on the current runtime.
     pub fn new(credentials: Credentials, dial: Arc<dyn Dial>) -> Self {
         Peers(Arc::new(Inner {
             credentials,
@@ -99,12 +99,12 @@ impl Peers {
         }))
     }
 
-    /// What this node shows in handshakes.
+    /// This node's handshake credentials.
     pub fn credentials(&self) -> &Credentials {
         &self.0.credentials
     }
 
-    /// Links of the same node that speak the newest protocol it knows.
+    /// Separate links of this node that use its newest protocol.
     #[must_use]
     pub fn with_newest_protocol(&self) -> Self {
         Self::new(
@@ -113,7 +113,7 @@ impl Peers {
         )
     }
 
-    /// Links of the same node that speak the oldest protocol it knows.
+    /// Separate links of this node that use its oldest protocol.
     #[must_use]
     pub fn with_oldest_protocol(&self) -> Self {
         Self::new(
@@ -122,8 +122,8 @@ impl Peers {
         )
     }
 
-    /// Begins the cluster's next life. What was asked in the last one, and waits for a connection,
-    /// is not sent: it would be taken for a question of this one.
+    /// Switches to a new incarnation. Queued requests of the old one are dropped, because the
+    /// receiver would attribute them to the new one.
     pub fn begin_incarnation(&self, incarnation: u64) {
         self.credentials().set_incarnation(incarnation);
         let links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);
@@ -134,7 +134,7 @@ impl Peers {
         }
     }
 
-    /// Says where a node is found; the next connection goes there.
+    /// Sets a node's address for future connections.
     pub fn set_address(&self, node: u64, address: &str) {
         let mut addresses = self
             .0
@@ -155,8 +155,8 @@ impl Peers {
         addresses.get(&node).cloned()
     }
 
-    /// Asks a node. The question is handed over before this returns: questions on one lane
-    /// leave in the order of the calls.
+    /// Sends a request. It is queued before this returns, so requests on one lane are sent in call
+    /// order.
     pub fn call(&self, node: u64, lane: Lane, kind: u8, payload: &[u8]) -> Call {
         let (caller, call) = oneshot::channel();
         self.link(node, lane).enqueue(kind, payload, caller);
@@ -177,8 +177,8 @@ impl Peers {
         link
     }
 
-    /// Asks whoever listens at `address`, over a connection of its own: for
-    /// nodes not yet known by number.
+    /// Sends one request to `address` over a separate connection, for nodes whose id is not known
+    /// yet.
     pub async fn call_address(
         &self,
         address: &str,
@@ -215,23 +215,23 @@ impl Peers {
         })
     }
 
-    /// Ends every link: questions under way are `Broken`.
+    /// Closes every link. Requests in flight fail with `Broken`.
     pub fn close(&self) {
         self.0.close();
     }
 }
 
-/// The links of a node, for whoever does not keep them.
+/// A weak reference to a node's links.
 pub struct WeakPeers(Weak<Inner>);
 
 impl WeakPeers {
-    /// Whether the node speaks no later protocol than this.
+    /// Whether the node has not upgraded beyond `protocol`.
     pub fn is_protocol_current(&self, protocol: u16) -> bool {
         let inner = self.0.upgrade();
         inner.is_some_and(|inner| inner.credentials.active_protocol() <= protocol)
     }
 
-    /// A connection to `node`, of which both sides know what it is for, and its protocol.
+    /// Connects to `node` and performs the handshake. Returns the stream and its protocol.
     pub async fn connect(&self, node: u64, lane: Lane) -> io::Result<(Box<dyn Stream>, u16)> {
         let inner = self.0.upgrade();
         let peers = Peers(inner.ok_or(io::ErrorKind::ConnectionAborted)?);

@@ -1,5 +1,4 @@
-//! What becomes of questions: answered out of order, never sent, sent into a connection
-//! that breaks, too many at once.
+//! Tests of requests: responses out of order, unsent requests, broken connections, and overload.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,7 +18,7 @@ use crate::testing::empty_store;
 
 const SOON: Duration = Duration::from_secs(5);
 
-/// A node that keeps every question until the test takes it.
+/// A handler that holds every request until the test takes it.
 #[derive(Default)]
 struct HoldingHandler {
     kept: Mutex<Vec<(Bytes, Responder)>>,
@@ -38,7 +37,7 @@ impl HoldingHandler {
         self.kept.lock().expect("whole").len()
     }
 
-    /// The first `count` questions, as soon as there are as many.
+    /// Waits for `count` requests and takes them.
     async fn take(&self, count: usize) -> Vec<(Bytes, Responder)> {
         while self.count() < count {
             self.came.notified().await;
@@ -47,18 +46,18 @@ impl HoldingHandler {
     }
 }
 
-/// Dials node 2, if it is there.
+/// Connects to a fake node 2.
 struct Dialer {
     node: Arc<HoldingHandler>,
     credentials: Credentials,
     is_away: AtomicBool,
-    /// It says who it is, and nothing more is heard of it, nor taken by it.
+    /// The node completes the handshake, and then neither reads nor writes.
     is_frozen: AtomicBool,
     serving: Mutex<Vec<AbortHandle>>,
 }
 
 impl Dialer {
-    /// Ends every connection.
+    /// Closes every connection.
     fn close(&self) {
         let serving = std::mem::take(&mut *self.serving.lock().expect("whole"));
         serving.iter().for_each(AbortHandle::abort);
@@ -87,7 +86,7 @@ impl Dial for Dialer {
     }
 }
 
-/// The links of node 1, and the way to node 2.
+/// The links of node 1, and the dialer that leads to node 2.
 fn links() -> (Peers, Arc<Dialer>) {
     links_of(Credentials::new("c", 1, 1), Credentials::new("c", 1, 2))
 }
@@ -159,7 +158,7 @@ async fn who_asks_a_node_that_is_away_learns_at_once_that_nothing_was_sent() {
     for call in calls {
         assert!(is_not_sent(&call.await));
     }
-    // While the link rests, nobody waits for it.
+    // During the backoff, requests fail without waiting.
     let now = Instant::now();
     assert!(is_not_sent(&ask(&peers, b"c").await));
     assert_eq!(Instant::now(), now);
@@ -186,7 +185,7 @@ async fn what_was_sent_is_broken_with_its_connection_and_the_next_one_goes_on() 
     dialer.close();
     assert_eq!(sent.await, Err(CallError::Broken));
     let call = ask(&peers, b"anew");
-    // An answer to a connection of the past is heard by nobody.
+    // A response on a closed connection is discarded.
     answer_all(kept, b"late");
     dialer
         .node
@@ -227,7 +226,7 @@ async fn who_was_let_in_just_before_the_next_incarnation_is_not_heard() {
     let ((mut requests, mut back), (mut responses, mut on)) = (split(near), split(far));
     tokio::spawn(async move { copy(&mut requests, &mut on).await });
     tokio::spawn(async move {
-        // Its welcome is decided, and half said.
+        // The handshake is accepted, and its response is partly sent.
         let first = responses.read_u8().await?;
         credentials.set_incarnation(2);
         back.write_u8(first).await?;
@@ -308,7 +307,7 @@ async fn a_large_question_is_waited_for_as_long_as_it_takes_over_a_slow_link() {
     sleep(SILENCE_MAX + transfer_time(payload.len()) / 2).await;
     answer_all(asked, b"here");
     assert_eq!(large.await, Ok(Bytes::from_static(b"here")));
-    // From then on as before.
+    // Afterwards the normal timeout applies again.
     let since = Instant::now();
     let small = ask(&peers, b"hello?");
     let _kept = dialer.node.take(1).await;
@@ -332,7 +331,7 @@ async fn a_connection_that_is_silent_while_answers_are_awaited_is_given_up() {
 
 #[tokio::test]
 async fn a_crowd_of_questions_is_read_as_far_as_there_is_room_and_the_rest_later() {
-    /// As many as are read at once, a frame more, and some that then wait.
+    /// Enough for the in-flight limit, one more frame, and some that must wait.
     const CROWD: usize = 15_000;
     let (peers, dialer) = links();
     let payload = [0; 100];
@@ -356,7 +355,7 @@ async fn a_crowd_of_questions_is_read_as_far_as_there_is_room_and_the_rest_later
 #[tokio::test]
 async fn what_finds_no_room_in_the_queue_or_in_a_frame_is_not_sent() {
     let (peers, _dialer) = links();
-    // On this thread nothing is sent while this goes on.
+    // Nothing is sent during this loop, because the runtime has one thread.
     let calls: Vec<Call> = (0..=QUEUE_MAX).map(|_| ask(&peers, b"q")).collect();
     let last = calls.into_iter().next_back().expect("many");
     assert!(is_not_sent(&last.await));
@@ -433,7 +432,7 @@ async fn a_newer_protocol_is_written_down_on_both_sides_before_anything_passes()
         let stores = [empty_store(), empty_store()];
         let [own, other] = stores.each_ref().map(|(_, store)| Credentials::of(store));
         let (peers, dialer) = links_of(own.clone(), other.clone());
-        // Both stores are those of a node 1.
+        // Both stores belong to a node with id 1.
         peers.set_address(1, "node-1:7500");
         let formats = || stores.each_ref().map(|(_, store)| store.format());
         let ahead = peers.with_newest_protocol();
@@ -457,7 +456,7 @@ async fn a_newer_protocol_is_written_down_on_both_sides_before_anything_passes()
     }
 }
 
-/// As where a node was rolled back just after it had said that it knows the newer protocol.
+/// This happens if a node is rolled back just after it reported support for the newer protocol.
 #[tokio::test(start_paused = true)]
 async fn nothing_newer_passes_a_connection_with_an_older_program_in_either_direction() {
     for older in 0..2 {

@@ -1,5 +1,5 @@
-//! What all questions between nodes have in common: their kinds, and how an answer is encoded.
-//! Every payload begins with the codec's version byte.
+//! The kinds of peer requests, and the encoding of responses. Every payload starts with the codec's
+//! version byte.
 
 use bytes::Bytes;
 use qiang_engine::codec;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::peer::{CallError, fits};
 
-/// What a message is.
+/// The type of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum MessageKind {
@@ -16,7 +16,7 @@ pub enum MessageKind {
     Append = 1,
     /// openraft's `VoteRequest`, to one group.
     Vote = 2,
-    /// The same, asking whether a vote would be granted.
+    /// A `VoteRequest` that only checks whether the vote would be granted.
     PreVote = 3,
     /// openraft's `TransferLeaderRequest`, to one group.
     TransferLeader = 4,
@@ -24,23 +24,23 @@ pub enum MessageKind {
     SnapshotChunk = 5,
     /// `SnapshotInstall`, to one group.
     SnapshotInstall = 6,
-    /// `Forwarded`: clients' commands for a shard that is led there.
+    /// `Forwarded`: client commands for the leader.
     Forward = 7,
     /// `MetaRequest`: for the leader of the meta group.
     Meta = 8,
-    /// What is this node's state? Answered with a `NodeReport`.
+    /// Requests a `NodeReport`.
     Report = 9,
-    /// Who is this? Answered with an `Introduction`, also to strangers.
+    /// Requests an `Introduction`. Non-members may send it.
     Introduce = 10,
-    /// `ShardRequest`: of any replica.
+    /// `ShardRequest`, to any replica.
     Shard = 11,
-    /// `RecoverRequest`: of a node that survived.
+    /// `RecoverRequest`, to a survivor.
     Recover = 12,
-    /// `NodeHeartbeat`: this node is there. Answered with another.
+    /// `NodeHeartbeat`. The response is a heartbeat too.
     NodeHeartbeat = 13,
-    /// What does the wall clock show? Answered with a `UnixMs`. From protocol 13 on.
+    /// Requests the wall clock as a `UnixMs`. Since protocol 13.
     Clock = 14,
-    /// Which number is the node at this peer address to have? Answered to strangers, too.
+    /// Requests a number for the node at a peer address. Non-members may send it.
     Number = 15,
 }
 
@@ -78,21 +78,21 @@ pub struct GroupMessage<T> {
     pub what: T,
 }
 
-/// Why a question was not answered as hoped.
+/// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// It did not come through.
+    /// The transport failed.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The other side could not.
+    /// The peer returned an error.
     #[error("{0}")]
     Refused(String),
-    /// What came back is not an answer to this.
+    /// The response cannot be decoded.
     #[error("cannot decode the response: {0}")]
     Malformed(String),
 }
 
-/// An answer as bytes: what was asked for, or why not.
+/// Encodes a response: a value or an error message.
 pub fn encode_response<T: Serialize>(answer: &Result<T, String>) -> Bytes {
     let encoded = codec::encode(answer);
     if fits(&encoded) {
@@ -102,7 +102,7 @@ pub fn encode_response<T: Serialize>(answer: &Result<T, String>) -> Bytes {
     codec::encode(&refused).into()
 }
 
-/// An answer from bytes.
+/// Decodes a response.
 pub fn decode_response<T: DeserializeOwned>(
     received: Result<Bytes, CallError>,
 ) -> Result<T, Error> {

@@ -1,7 +1,8 @@
-//! Answering peers: one task per accepted connection.
+//! The server side of the peer transport: one task per accepted connection.
 //!
-//! Invariant: a handler sees the questions of a connection in the order they were asked, one at a
-//! time. What it hands on before it returns is thus in order, whenever the answers come.
+//! Invariant: the handler receives a connection's requests one at a time, in the order in which
+//! they were sent. So any work that it submits before returning stays in order, whenever the
+//! responses complete.
 
 use std::future::Future;
 use std::io;
@@ -21,56 +22,54 @@ use super::handshake::{Credentials, HANDSHAKE_BYTES_MAX, receive_handshake};
 use super::{Lane, Stream};
 use crate::runtime::{spawn, yield_to_others};
 
-/// How long a stranger may take to say who it is.
+/// Timeout of an incoming handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Questions of one connection under way at once; past it, at the end of a frame, reading pauses
-/// and the asking side's queue fills.
+/// Maximum requests in flight per connection. Beyond it, reading pauses at the end of a frame, and
+/// the sender's queue fills up.
 const IN_FLIGHT_MAX: usize = 8192;
 
-/// Bytes of answers that wait for whoever asked; past it, at the end of a frame, reading pauses.
+/// Maximum bytes of unsent responses. Beyond it, reading pauses at the end of a frame.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
-/// Questions that are handled before others on this thread have their turn.
+/// After this many requests, the task yields to others on its thread.
 const REQUESTS_PER_YIELD: usize = 64;
 
-/// How often whoever works at questions that may take long says that it still does: silence is
-/// taken for a cut.
+/// Interval of keepalives during slow requests. The peer treats silence as a broken connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The question that word of that answers: there is none of this number.
+/// The message id of a keepalive. No request has this id.
 const KEEPALIVE_ID: u64 = 0;
 
-/// How long a connection is kept without a question: who dialled it has long closed it by then, or
-/// is gone.
+/// How long a connection without requests is kept. By then the peer has closed it or is gone.
 const IDLE_MAX: Duration = Duration::from_mins(5);
 
-/// Who asks.
+/// The sender of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Incoming {
-    /// The node that asks.
+    /// The sender's node id.
     pub from: u64,
-    /// Whether it shows this cluster's identity; a node that wants to join shows none.
+    /// Whether it presented this cluster's id. A joining node presents none.
     pub is_member: bool,
-    /// The lane it asks on.
+    /// The lane of the connection.
     pub lane: Lane,
 }
 
-/// Whoever answers questions.
+/// Handles peer requests.
 pub trait Handler: Send + Sync + 'static {
-    /// Begins to answer.
+    /// Starts handling a request.
     fn handle(&self, from: Incoming, kind: u8, payload: Bytes, to: Responder);
 }
 
-/// Takes the answer to one question. Dropped without one, whoever asked
-/// waits for as long as they like.
+/// Sends the response to one request. If it is dropped unused, the caller waits until its own
+/// timeout.
 pub struct Responder {
     connection: Arc<ConnectionState>,
     id: u64,
 }
 
 impl Responder {
-    /// Answers. Answers that are given one after the other leave together.
+    /// Queues the response. Consecutive responses are sent in one frame.
     pub fn respond(self, payload: &[u8]) {
         assert!(fits(payload), "handlers bound the size of their responses");
         let mut outbox = self.connection.lock();
@@ -82,7 +81,7 @@ impl Responder {
         }
     }
 
-    /// Answers with what `answering` comes to. It is polled once before this returns.
+    /// Responds with the output of `response`. The future is polled once before this returns.
     pub fn respond_with(self, response: impl Future<Output = Bytes> + Send + 'static) {
         let mut response = Box::pin(response);
         match (&mut response).now_or_never() {
@@ -105,14 +104,14 @@ impl Drop for Responder {
     }
 }
 
-/// What a connection shares with those who answer.
+/// The state that a connection shares with its responders.
 #[derive(Default)]
 struct ConnectionState {
     responses: Mutex<Outbox>,
     response_ready: Notify,
-    /// Questions read whose responders are still there.
+    /// The number of requests whose responders still exist.
     in_flight: AtomicUsize,
-    /// Whether questions have come since somebody last looked.
+    /// Whether a request has arrived since the last idle check.
     had_request: AtomicBool,
     has_capacity: Notify,
     closed: Notify,
@@ -129,7 +128,7 @@ impl ConnectionState {
         self.in_flight.load(Ordering::Acquire) == 0
     }
 
-    /// Waits until no question has come for long, and none is under way.
+    /// Waits until no request has arrived for long and none is in flight.
     async fn idle(&self) {
         loop {
             sleep(IDLE_MAX).await;
@@ -147,7 +146,7 @@ impl ConnectionState {
         }
     }
 
-    /// Waits until fewer than [`IN_FLIGHT_MAX`] questions are under way, and few answers wait.
+    /// Waits until the requests in flight and the unsent responses are below their limits.
     async fn wait_for_capacity(&self) {
         while self.in_flight.load(Ordering::Acquire) >= IN_FLIGHT_MAX
             || self.lock().bytes() >= RESPONSE_BYTES_MAX
@@ -157,14 +156,14 @@ impl ConnectionState {
     }
 }
 
-/// Serves one connection until it ends. An error is told in one line, whatever a stranger sends.
+/// Serves one connection until it ends. An error is logged as one line, whatever the client sends.
 pub async fn serve(stream: Box<dyn Stream>, credentials: Credentials, handler: Arc<dyn Handler>) {
     if let Err(error) = serve_connection(stream, credentials, handler).await {
         log_dropped(&error);
     }
 }
 
-/// Tells in one line why a connection was dropped.
+/// Logs why a connection was dropped.
 pub(crate) fn log_dropped(error: &io::Error) {
     match error.kind() {
         io::ErrorKind::UnexpectedEof
@@ -200,7 +199,7 @@ async fn serve_connection(
         is_member: !request.identity.cluster_id.is_empty(),
         lane: request.lane,
     };
-    // That of the handshake: a recovery may have begun the next one since.
+    // Use the incarnation of the handshake: a recovery may have started a new one since.
     let incarnation = if incoming.is_member {
         request.identity.incarnation
     } else {
@@ -214,7 +213,7 @@ async fn serve_connection(
         let lives = || credentials.identity().incarnation == incarnation;
         is_current() && (incoming.lane == Lane::Recovery || lives())
     };
-    // Answers before further questions, however many of those come.
+    // Writing responses has priority over reading requests.
     tokio::select! {
         biased;
         written = write_responses(writer, incoming.lane, &connection, is_current) => written,
@@ -230,7 +229,7 @@ async fn read_requests(
     still_ours: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(64 << 10, reader);
-    // Who belongs to no cluster yet has one question.
+    // A non-member may send one small request.
     let bytes_max = if incoming.is_member {
         FRAME_BYTES_MAX
     } else {
@@ -253,7 +252,7 @@ async fn read_requests(
             more = read => more?,
             () = &mut idle => return Ok(()),
         };
-        // A connection of the cluster's past life, or protocol, ends with it.
+        // A connection ends when its incarnation or protocol is superseded.
         if !more || !still_ours() {
             return Ok(());
         }
@@ -278,7 +277,7 @@ async fn write_responses(
     connection: &ConnectionState,
     is_current: impl Fn() -> bool,
 ) -> io::Result<()> {
-    // A snapshot is taken in, or all groups are stopped.
+    // These lanes carry slow requests: installing a snapshot, or stopping all groups.
     let may_take_long = matches!(lane, Lane::Bulk | Lane::Recovery);
     loop {
         tokio::select! {
@@ -291,7 +290,7 @@ async fn write_responses(
                 connection.lock().push(KEEPALIVE_ID, 0, &[]);
             }
         }
-        // One frame carries what all that are ready to answer say.
+        // Let other tasks queue their responses, so that one frame carries them all.
         yield_to_others().await;
         loop {
             let Some(frame) = connection.lock().take() else {

@@ -1,8 +1,7 @@
-//! TLS between nodes: either side shows a certificate that the cluster's own authority has
-//! signed, and checks the other's.
+//! Mutual TLS between nodes. Each side presents a certificate signed by the cluster's certificate
+//! authority (CA), and verifies the other's.
 //!
-//! Invariant: a node that speaks TLS hears nothing from, and says nothing to,
-//! whoever shows no such certificate.
+//! Invariant: a node with TLS exchanges no messages with a peer that lacks such a certificate.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,43 +20,43 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{BoxFuture, Dial, Lane, Stream, Tcp};
 
-/// How long whoever connects may take to show its certificate.
+/// Timeout of an incoming TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where a node's certificate lies, in PEM files.
+/// The PEM files of a node's TLS configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The node's certificate and those between it and the authority. It is good for the host of
-    /// the address at which peers find the node, as a server's and as a client's.
+    /// The node's certificate and any intermediates. It must be valid for the host of the node's
+    /// peer address, for both server and client authentication.
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,
-    /// The authorities whose nodes are let in.
+    /// The CA certificates that peers are verified against.
     pub authority: PathBuf,
 }
 
-/// Why a node cannot speak TLS.
+/// Why the TLS configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file cannot be read, or holds nothing of what it should.
+    /// A file cannot be read or lacks the expected content.
     #[error("cannot use {}: {why}", .path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The reason.
         why: String,
     },
-    /// The files do not go together.
+    /// The files do not match each other.
     #[error("cannot use the certificate in {}: {why}", .path.display())]
     Certificate {
         /// The certificate.
         path: PathBuf,
-        /// Why not.
+        /// The reason.
         why: String,
     },
 }
 
-/// TLS as this node speaks it. Clones share it.
+/// A node's TLS configuration. Clones share it.
 #[derive(Clone)]
 pub struct Tls {
     connector: TlsConnector,
@@ -65,7 +64,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Reads a node's certificate, its key and its authorities.
+    /// Loads the certificate, the key and the CA certificates.
     pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
         let certificates = certificates(&files.certificate)?;
         let key = private_key(&files.key)?;
@@ -96,7 +95,7 @@ impl Tls {
         })
     }
 
-    /// Has whoever has connected show its certificate.
+    /// Performs the server side of the TLS handshake, which verifies the client's certificate.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
         let accepting = timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(stream));
         let late = |_| {
@@ -123,7 +122,7 @@ impl Dial for Tls {
     }
 }
 
-/// Reads the certificates of a PEM file, of which there is at least one.
+/// Reads the certificates of a PEM file. Fails if there is none.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
     let certificates: Vec<_> = read.map_err(|error| unusable(path, &error))?;
@@ -133,7 +132,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErro
     Ok(certificates)
 }
 
-/// Reads the certificates of authorities that are to be trusted.
+/// Reads the trusted CA certificates of a PEM file.
 pub fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for authority in certificates(path)? {

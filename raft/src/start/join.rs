@@ -1,5 +1,5 @@
-//! What a node without data asks of the cluster that it joins: which cluster that is, and which
-//! number the node is to have.
+//! The requests of a node without data to the cluster that it joins: for the cluster's identity,
+//! and for its own number.
 
 use std::io;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::peer::rpc::{self, MessageKind};
 use crate::peer::{Credentials, PeerIdentity, Peers};
 use crate::runtime::random_u64;
 
-/// How long a node that joins waits for the node it asks.
+/// Timeout of a joining node's request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// The number for a node that was given none: that of its data directory; without one, the one
-    /// that the cluster which it joins chooses; otherwise that of `options`.
+    /// The number for a node that has none configured. It comes from the data directory if there is
+    /// one, otherwise from the cluster to join, otherwise from `options`.
     pub async fn find_number(
         options: &NodeOptions,
         environment: &Environment,
@@ -37,7 +37,7 @@ impl Node {
                     &request,
                 );
                 match response.await {
-                    // An older program hangs up on a question that it does not know.
+                    // An older binary closes the connection on a request that it does not know.
                     Err(StartError::Join { address, source })
                         if source.kind() == io::ErrorKind::UnexpectedEof =>
                     {
@@ -54,7 +54,7 @@ impl Node {
     }
 }
 
-/// Asks the node at `address` which cluster it belongs to.
+/// Fetches the cluster's identity from the node at `address`, and builds this node's identity.
 pub(super) async fn join(
     options: &NodeOptions,
     environment: &Environment,
@@ -89,7 +89,7 @@ pub(super) async fn join(
     })
 }
 
-/// Asks the node at `address` something before this one has a part in its cluster.
+/// Sends a request to the node at `address` as a non-member.
 async fn call_before_joining<T: DeserializeOwned>(
     options: &NodeOptions,
     environment: &Environment,
@@ -97,7 +97,7 @@ async fn call_before_joining<T: DeserializeOwned>(
     kind: MessageKind,
     request: &[u8],
 ) -> Result<(PeerIdentity, T), StartError> {
-    // An id that nobody has: one that was removed would not be let in.
+    // Use a random id, because the id of a removed node would be rejected.
     let unknown = new_node_id(0, random_u64()).expect("0 is a small number");
     let credentials = Credentials::new("", 0, unknown);
     credentials.set_protocols(options.protocols.clone());

@@ -1,4 +1,4 @@
-//! Taking the connections of peers, each of which is served until it ends or the node stops.
+//! Accepts peer connections, and serves each until it ends or the node stops.
 
 use std::io;
 use std::sync::Arc;
@@ -13,15 +13,15 @@ use crate::peer::{Handler, Stream, log_dropped, serve};
 use crate::peer_handler::PeerHandler;
 use crate::runtime::spawn;
 
-/// Connections of peers at a time: four lanes of every other node, and
-/// room for those that reconnect.
+/// Maximum concurrent peer connections: four lanes for every other node, plus spare capacity for
+/// reconnects.
 const PEER_CONNECTIONS_MAX: usize = 1024;
 
-/// The pause after a connection that could not be accepted: there may be too many open files.
+/// Delay after a failed accept, which may mean that there are too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 impl Node {
-    /// Answers peers that connect to `listener` until the node stops.
+    /// Serves peers that connect to `listener` until the node stops.
     pub fn serve_peers(&self, listener: TcpListener) {
         let node = self.clone();
         let permits = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
@@ -55,7 +55,7 @@ impl Node {
         }));
     }
 
-    /// A connection with what stands in front of it.
+    /// Performs the TLS handshake, if TLS is configured.
     async fn accept_tls(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
         match &self.inner.tls {
             Some(tls) => tls.accept(stream).await,
@@ -63,12 +63,12 @@ impl Node {
         }
     }
 
-    /// What answers this node's peers.
+    /// The handler for this node's peer requests.
     pub fn peer_handler(&self) -> Arc<dyn Handler> {
         Arc::new(PeerHandler::new(self.clone()))
     }
 
-    /// Answers the peer behind one connection until it ends or the node stops.
+    /// Serves one peer connection until it ends or the node stops.
     pub fn serve_peer(
         &self,
         stream: Box<dyn Stream>,
@@ -80,7 +80,7 @@ impl Node {
             tokio::select! {
                 biased;
                 () = serve(stream, credentials, handler) => {}
-                // Whether told or because nobody is left to tell.
+                // This also completes when the sender is dropped.
                 _ = stopped.wait_until(|stopped| *stopped) => {}
             }
         }

@@ -1,8 +1,8 @@
-//! How a node comes up: the store is opened, the actor begins its task, and every group that
-//! has data here begins or goes on.
+//! Node startup and shutdown. Startup opens the store, spawns the sequencer's task, and starts
+//! every group that has local data.
 //!
-//! `store` opens the data directory, `join` asks a cluster what a new node must know of it, and
-//! `listener` takes the connections of peers.
+//! `store` opens the data directory, `join` fetches what a new node needs from its cluster, and
+//! `listener` accepts peer connections.
 
 mod join;
 mod listener;
@@ -43,12 +43,12 @@ use crate::options::{Environment, NodeOptions, Policy, PolicyCell, StartError, S
 use crate::peer::{Credentials, Peers};
 use crate::runtime::{blocking, spawn, watch};
 
-/// Entries in one replication message at most.
+/// Maximum entries in one replication message.
 const PAYLOAD_ENTRIES_MAX: u64 = 1024;
 
 impl Node {
-    /// Opens the data directory and starts every group that has data in it. Returns when they run;
-    /// they decide as soon as each has a leader.
+    /// Opens the data directory and starts every group that has data in it. Returns when the groups
+    /// are running. Each accepts writes once it has a leader.
     pub async fn start(
         options: NodeOptions,
         policy: Policy,
@@ -87,7 +87,7 @@ impl Node {
             lease.clone(),
         ));
         let begun = async {
-            // Who did not join was told to found the cluster when the directory was made.
+            // A directory that was not created by joining was created by bootstrapping.
             let is_told = options.start_mode == StartMode::Bootstrap || environment.store.is_none();
             start_groups(&groups, is_told).await?;
             let readers = (0..SHARDS).map(|shard| reader(&groups, ShardId(shard)));
@@ -146,7 +146,8 @@ impl Node {
         Ok(node)
     }
 
-    /// Stops every group and actor, then closes the store. Whoever still waits is answered.
+    /// Stops the groups and the sequencer, then closes the store. All waiting callers get a
+    /// response.
     pub async fn stop(&self) {
         for task in std::mem::take(
             &mut *self
@@ -175,16 +176,17 @@ impl Node {
     }
 }
 
-/// Starts the groups that are here. Where none was ever begun for good and this node is to found
-/// the cluster, it begins all of them; nobody is served before that is written down, so a founding
-/// that was interrupted goes on where it was.
+/// Starts the groups that have local data. If this node bootstraps the cluster and is not
+/// initialized yet, it creates all groups. It serves no request until that is recorded, so an
+/// interrupted bootstrap resumes at the next start.
 async fn start_groups(groups: &Arc<Groups>, may_found: bool) -> Result<(), StartError> {
     groups.check_data_present()?;
     let identity = groups.store.identity();
     let founds = may_found && !identity.joined && !identity.has_history;
     let mut present = groups.stored_groups()?;
     if founds && present.is_empty() {
-        // A new cluster has no older node. So nothing is left to write down once it serves.
+        // A new cluster has no older nodes. Record the newest format now, so that no upgrade is
+        // needed while it serves.
         let credentials = groups.peers.credentials();
         let active = credentials
             .upgrade_protocol(credentials.newest_protocol())
@@ -231,23 +233,22 @@ fn raft_config(options: &NodeOptions) -> Config {
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: options.entries_kept,
         enable_pre_vote: Some(true),
-        // A leader that no quorum answers is silent and speaks by turns: those that still hear it
-        // would trust it for ever, and nobody else could be elected.
+        // A leader without a quorum alternates between silence and probing. Otherwise followers
+        // that still reach it would follow it for ever, and no other node could be elected.
         quorum_loss_probe_interval: Some(2 * (min + max)),
-        // Leaders are handed over by this crate alone, with their actors standing still: an
-        // election that passes over the lease must not find one that still decides.
+        // Only this crate transfers leadership, with the sequencer paused. An election that
+        // bypasses the lease must not happen while the old leader still decides.
         removed_leader_step_down: StepDownPolicy::Never,
         // A restored leader reuses its term and can overwrite what others committed without it.
         enable_leader_restore: Some(false),
-        // A follower on an older copy of its directory votes all the same. Left behind, it would
-        // look well and make no quorum.
+        // A follower restored from an older copy still votes. If the leader did not resend its lost
+        // entries, it would look healthy but never count towards a quorum.
         allow_log_reversion: Some(true),
         ..Config::default()
     }
 }
 
-/// Starts the actor of all shards in a task of its own, and starts the
-/// clockwork that has it look around.
+/// Spawns the sequencer's task, and the ticker that wakes it periodically.
 fn start_actor(
     context: &ActorContext,
     stop: &Arc<AtomicBool>,
@@ -259,7 +260,7 @@ fn start_actor(
     (group, task)
 }
 
-/// Has the actor answer whoever waits, and waits for its end.
+/// Stops the sequencer, which answers all waiting callers, and waits for its task.
 async fn stop_actor(stop: &AtomicBool, group: &ShardGroup, task: JoinHandle<()>) {
     stop.store(true, Ordering::Release);
     group.mailbox.wake();

@@ -1,4 +1,4 @@
-//! Opening a node's store at its start, and refusing one that the node must not run on.
+//! Opens a node's store at startup, and rejects a store that the node must not use.
 
 use std::io;
 
@@ -14,7 +14,7 @@ use crate::peer::protocol_of;
 use crate::peer_handler::INCOMING;
 use crate::runtime::{blocking, random_u64};
 
-/// Opens the store: of the cluster that the directory belongs to, a new one, or the one to join.
+/// Opens the existing store, or creates one for a new cluster or for the cluster to join.
 pub(super) async fn open_store(
     options: &NodeOptions,
     environment: &Environment,
@@ -33,7 +33,7 @@ pub(super) async fn open_store(
     }
     let identity = match (known, &options.start_mode) {
         (Some(known), _) if node_number(known.node_id) == options.node_id => known,
-        // Refused, unless the number is one that is its own id.
+        // The store rejects this identity, unless the configured number is the node's full id.
         (Some(known), _) => Identity {
             node_id: options.node_id,
             ..known
@@ -51,7 +51,7 @@ pub(super) async fn open_store(
     };
     let (dir, storage) = (options.data_dir.clone(), options.storage.clone());
     let open = move || {
-        // What a process that was killed had received in part goes.
+        // Delete partial snapshots that a killed process left behind.
         let clear = |_: &Store| drop(std::fs::remove_dir_all(dir.join(INCOMING)));
         Store::open(&dir, &identity, &storage).inspect(clear)
     };
@@ -65,8 +65,9 @@ pub(super) async fn open_store(
     Ok(store)
 }
 
-/// Refuses a directory to join with that is empty and has the node's bare number as its id: that of
-/// a voter may have been lost before ids were made, and the others would take this for it.
+/// Rejects an empty, joined directory whose id is just the node's number. Older versions created
+/// such ids. It may replace a voter's lost directory, and the other nodes would mistake it for that
+/// voter.
 fn check_id(store: &Store) -> Result<(), StartError> {
     let identity = store.identity();
     let node_id = identity.node_id;
@@ -84,7 +85,7 @@ fn check_id(store: &Store) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Joins the logs of a cluster that had several, or expects what others have of them.
+/// Merges the legacy logs, or prepares to backfill them from other nodes.
 pub(super) async fn migrate_old_logs(store: &Store) -> Result<(), StartError> {
     let store = store.clone();
     let joined = blocking(move || {
@@ -95,7 +96,8 @@ pub(super) async fn migrate_old_logs(store: &Store) -> Result<(), StartError> {
     joined.map_err(|error| StartError::Logs(error.to_string()))
 }
 
-/// What this node's disk knows of the cluster, as long as the node is where the cluster knows it.
+/// Reads the meta state from disk. Fails if it requires a newer binary, or lists this node in
+/// another data centre.
 pub(super) async fn known_state(
     store: &Store,
     options: &NodeOptions,

@@ -1,4 +1,4 @@
-//! A node whose wall clock is wrong keeps what it is to keep.
+//! Tests that a wrong wall clock does not shorten retention.
 
 use std::path::Path;
 use std::time::Duration;
@@ -154,7 +154,8 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
     };
     let before = flows(&node, "A").await;
 
-    // Long enough for snapshots to hold the first flows, and for a keeper that deletes them.
+    // Run long enough for snapshots to cover the first flows, and for the compactor to delete them
+    // if it would.
     clock.set_ahead_ms(100 * i64::try_from(DAY_MS).unwrap());
     create(&node, "B", 1).await;
     for round in 0..5 {
@@ -167,7 +168,7 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
     assert!(is_known().await, "the order was forgotten");
     assert!(flows(&node, "A").await.starts_with(&before));
 
-    // They go as soon as they are to be kept for less than has passed.
+    // They are deleted once retention is shorter than the time that has really passed.
     node.set_policy(kept_for(0));
     let until = deadline();
     let mut created = 0;

@@ -1,4 +1,4 @@
-//! Where nothing happens, in a shop or on a shard: old flows go all the same, and readers sleep.
+//! Tests of an idle cluster or shard: retention still deletes old flows, and readers sleep.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn keep_flows_for(node: &Node, flow_retention_ms: u64) {
     });
 }
 
-/// For the flows of a promotion's shard.
+/// A query for the flows of a promotion's shard.
 fn query(id: &str, after: u64) -> FlowQuery {
     FlowQuery {
         shard: shard_of(&promotion(id)),
@@ -30,7 +30,7 @@ fn query(id: &str, after: u64) -> FlowQuery {
     }
 }
 
-/// The id of a promotion that is not on the shard of this one.
+/// The id of a promotion on a different shard than `id`.
 fn of_another_shard(id: &str) -> String {
     let mut ids = (0..100).map(|number| format!("B{number}"));
     let other = ids.find(|other| query(other, 0).shard != query(id, 0).shard);
@@ -46,7 +46,7 @@ async fn last_flow(node: &Node, id: &str) -> Flow {
     all.last().expect("there are some").clone()
 }
 
-/// Waits until a node's log has no entry up to that of this flow.
+/// Waits until the node has deleted all entries up to this flow.
 async fn loses(node: &Node, flow: &Flow) {
     let log = node.store().log(GroupId(0)).expect("its log");
     until("the flow is deleted", async || {
@@ -132,7 +132,7 @@ async fn a_reader_that_waits_wakes_for_its_own_shard_alone() {
         wait: WAIT_TIMEOUT,
         ..query("A", last_flow(node, "A").await.cursor)
     };
-    // A reader asks whether to stop whenever it has looked in vain.
+    // The reader calls `stop` after every read that finds nothing.
     let looks = AtomicU32::new(0);
     let reader = node.flows(waiting, || {
         looks.fetch_add(1, Ordering::Relaxed) == u32::MAX

@@ -1,7 +1,8 @@
-//! Whether recovery is needed and can succeed: checked before anything is changed, and once more
-//! when the survivors stand still.
+//! Checks that a recovery is needed and can succeed. They run before anything is changed, and again
+//! after the survivors are fenced.
 //!
-//! Invariant: a check goes by what the nodes have answered; it asks nobody and changes nothing.
+//! Invariant: a check only evaluates responses that were already collected. It sends no requests
+//! and changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ use crate::node::messages::{GroupEnd, SurvivorState};
 use crate::peer::{Exclusion, removal_message, rpc};
 
 impl Node {
-    /// Makes sure that recovery is needed and can succeed.
+    /// Checks that a recovery is needed and can succeed. Returns the survivors.
     pub(super) fn check_recovery(
         &self,
         discovery: &Discovery,
@@ -88,7 +89,8 @@ impl Node {
                 (false, _) => {}
             }
         }
-        // Nodes of the past answer: those that live in it with them still hear them.
+        // Only silent nodes count. Nodes of an old incarnation do respond, and peers in that same
+        // incarnation still get their heartbeats.
         let is_silent =
             |id: &&u64| discovery.nodes.contains_key(*id) && discovery.answers[*id].is_err();
         for (id, state) in &survivors {
@@ -105,8 +107,8 @@ impl Node {
         Ok(survivors.into_keys().collect())
     }
 
-    /// Makes sure that those who are left are a part of the cluster that cannot go on
-    /// by itself, and have all of it.
+    /// Checks that the survivors cannot continue without a recovery, and that they have every
+    /// group.
     fn check_survivors(
         discovery: &Discovery,
         survivors: &BTreeMap<u64, &SurvivorState>,
@@ -121,7 +123,8 @@ impl Node {
                 Some(Exclusion::Removed) => {
                     return refused(format!("node {number} was removed from the cluster"));
                 }
-                // An attempt that did not end may have begun the next one on a survivor alone.
+                // An interrupted attempt may have started the next incarnation on only one
+                // survivor.
                 Some(Exclusion::SupersededBy(by)) if by > newest && !force => {
                     return refused(format!(
                         "node {number} knows of the newer incarnation {by} of the cluster, which excludes it: run the command on a node of that incarnation, or use --force if that is lost too"
@@ -137,13 +140,13 @@ impl Node {
             if let Some(fault) = &state.report.fault {
                 return refused(format!("node {number} cannot write: {fault}"));
             }
-            // One that survivors alone vote in was brought back by an attempt that did not end.
+            // A group whose voters are all survivors was restored by an interrupted attempt.
             let led =
                 state.report.groups.iter().find(|group| {
                     group.leader == Some(*id) && group.has_quorum && needs_lost(group)
                 });
             if let Some(led) = led {
-                // Each shard has a status of its own, and all are in one group.
+                // Each shard reports its own status, but all belong to the sales group.
                 let is_meta = led.group == name(META_GROUP);
                 return refused(format!(
                     "group {} has a quorum, led by node {number}: nothing is lost",
@@ -151,8 +154,8 @@ impl Node {
                 ));
             }
         }
-        // After an attempt that did not end the document still has the lost vote, or not all are in
-        // the same life of the cluster, or they stand still.
+        // After an interrupted attempt, the desired state still lists lost voters, the survivors
+        // are in different incarnations, or they are still fenced.
         let is_needed = survivors.values().any(|state| {
             let mut groups = state.report.groups.iter();
             state.is_fenced
@@ -173,7 +176,7 @@ impl Node {
             let ends = survivors.values().flat_map(|state| &state.ends);
             check_majorities(ends, is_lost).or_else(refused)?;
         }
-        // By what is on disk: after an attempt that did not end no group may run.
+        // Use the data on disk: after an interrupted attempt, the groups may not be running.
         let ends = survivors.values().flat_map(|state| &state.ends);
         let held: BTreeSet<u16> = ends.map(|end| end.group).collect();
         match GROUPS.into_iter().find(|group| !held.contains(&group.0)) {
@@ -183,9 +186,9 @@ impl Node {
     }
 }
 
-/// Makes sure that the lost are a majority of no group: what they committed would be nowhere else.
-/// Who votes, the longest log says: had others been made voters since, a majority had agreed, and
-/// whoever of them is left had that in its log.
+/// Checks that the lost nodes are not a majority of any group. Otherwise committed entries might
+/// exist only on them. The longest log determines the voters: a later membership change would have
+/// needed a majority, so a survivor of that majority would have it in its log.
 pub(super) fn check_majorities<'a>(
     ends: impl Iterator<Item = &'a GroupEnd>,
     is_lost: impl Fn(&u64) -> bool,
@@ -212,9 +215,9 @@ pub(super) fn check_majorities<'a>(
     Ok(())
 }
 
-/// Makes sure that those who stand still now are all who should, by what they have learnt since
-/// they were asked for their state; and, unless it was known before that recovery `gives_up` what
-/// was acknowledged, that it does not.
+/// Repeats the checks with what the survivors reported when they were fenced. Every node of the
+/// data centre must be fenced or declared lost. No acknowledged write may be lost, unless that was
+/// accepted before (`loses_commits`).
 pub(super) fn check_fenced(
     discovery: &Discovery,
     ends: &BTreeMap<u64, Vec<GroupEnd>>,

@@ -1,7 +1,8 @@
-//! The roll call that recovery begins with: who may be in the cluster, and what each answers.
+//! The first phase of a recovery: find all nodes that may be in the cluster, and collect their
+//! state.
 //!
-//! Invariant: every node is asked that a document of anybody who answers names, unless one says
-//! that it was removed.
+//! Invariant: every node that any responder's desired state lists is contacted, unless one of them
+//! lists it as removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -15,22 +16,22 @@ use crate::node::Node;
 use crate::node::messages::{RecoverRequest, SurvivorState};
 use crate::peer::rpc::{self, MessageKind};
 
-/// Who may be in the cluster, and what each answers.
+/// The nodes that may be in the cluster, and their responses.
 #[derive(Default)]
 pub(super) struct Discovery {
-    /// The newest document.
+    /// The newest desired state.
     pub(super) cluster: Cluster,
-    /// The nodes that any document names.
+    /// The nodes that any desired state lists.
     pub(super) nodes: BTreeMap<u64, NodeInfo>,
-    /// Those that one says were removed: they had nothing left then.
+    /// Nodes that any desired state lists as removed. They held no needed data at that point.
     pub(super) removed: BTreeSet<u64>,
     pub(super) answers: BTreeMap<u64, Result<SurvivorState, rpc::Error>>,
-    /// Those who answer, but not to this node, and why.
+    /// Nodes that are running but cannot communicate with this node, with the reason.
     pub(super) incompatible: BTreeMap<u64, String>,
 }
 
 impl Discovery {
-    /// The latest life of the cluster that anybody who answers lives in or has heard of.
+    /// The newest incarnation that any responder is in or knows of.
     pub(super) fn newest_incarnation(&self) -> u64 {
         let states = self.answers.values().flatten();
         states
@@ -39,21 +40,21 @@ impl Discovery {
             .unwrap_or(0)
     }
 
-    /// Whether the flows of these nodes belong to the same history. They do not where an attempt
-    /// that began another one did not come to all.
+    /// Whether these nodes have the same history id. They differ if an interrupted attempt started
+    /// a new history on only some of them.
     pub(super) fn share_history(&self, nodes: &BTreeSet<u64>) -> bool {
         let states = nodes.iter().filter_map(|id| self.answers[id].as_ref().ok());
         let histories: BTreeSet<&str> = states.map(|state| state.history.as_str()).collect();
         histories.len() <= 1
     }
 
-    /// Whether no node but those of data centre `dc` is there.
+    /// Whether no active node responds outside data centre `dc`.
     pub(super) fn only_dc_responds(&self, dc: &str) -> bool {
         let mut outside = self.nodes.iter().filter(|(_, info)| info.dc != dc);
         outside.all(|(id, _)| !is_present(&self.answers[id]))
     }
 
-    /// Takes in what a document says.
+    /// Merges in one node's copy of the desired state.
     pub(super) fn merge(&mut self, cluster: &Cluster) {
         let is_newest = cluster.revision >= self.cluster.revision;
         for (id, member) in &cluster.nodes {
@@ -70,9 +71,8 @@ impl Discovery {
 }
 
 impl Node {
-    /// Asks all nodes of the cluster for their state, beginning with this one: those
-    /// that it knows, and those that whoever answers knows. Who was away when a node
-    /// joined may not have heard of it.
+    /// Requests the state of every node, starting with this one and following the nodes that each
+    /// responder knows. A node that was offline when another joined may not know of it.
     pub(super) async fn discover_nodes(&self) -> Discovery {
         let (groups, own) = (self.groups(), self.node_id());
         let mut discovery = Discovery::default();
@@ -113,9 +113,9 @@ impl Node {
         }
     }
 
-    /// Why a node that answers does not talk with this one, if so: another protocol, TLS on one
-    /// side alone, or a certificate of another authority. Who is gone says nothing, and an empty
-    /// disk in its place is another node.
+    /// Why a running node cannot communicate with this one: a different protocol, TLS on only one
+    /// side, or a certificate from another CA. `None` if nothing responds, or if a different node
+    /// with an empty disk now has the address.
     async fn incompatibility(&self, node: u64, address: &str) -> Option<String> {
         let peers = &self.groups().peers;
         let response =
@@ -137,7 +137,7 @@ impl Node {
     }
 }
 
-/// Whether this is the answer of a node that lives, and not in the cluster's past.
+/// Whether the response comes from a running node that is not fenced out of the cluster.
 pub(super) fn is_present(answer: &Result<SurvivorState, rpc::Error>) -> bool {
     answer
         .as_ref()

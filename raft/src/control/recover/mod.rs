@@ -1,24 +1,30 @@
-//! Recovery after a data centre is lost for good: what is left of each group goes on alone.
+//! Disaster recovery after the permanent loss of a data centre. The surviving replicas of each
+//! group continue alone.
 //!
-//! Of four replicas two are left, which is no majority. But every commit had three, so at least one
-//! of the two has it, and of two logs the one with the greater last log id has every commit. (Were
-//! there five, and two are left, it may not be so, and recovery is refused unless it is forced.)
-//! One node leads the recovery, which is here: it has every survivor stop its groups and begin the
-//! cluster's next incarnation, learns where each group ends on each, and has the one with the
-//! longest log of each group write a membership of the survivors alone. Then the groups start
-//! again. Who is there is found out in `roll`, whether recovery may go on in `checks`, and how each
-//! group goes on in `plan`. What each survivor does is in `survivor`.
+//! Two of four replicas survive, which is not a majority. But every commit reached three replicas,
+//! so at least one survivor has it, and the log with the greater last log id has every commit. With
+//! five voters and two survivors that may not hold, so the recovery is refused unless it is forced.
 //!
-//! Invariants: nothing is changed before it is sure that no group has a quorum that needs the lost
-//! nodes, that nobody of the lost data centre answers, in whatever language, or is heard by a
-//! survivor, and that every survivor does (but those that are said to be lost). Survivors are all
-//! of the data centre that any of them has in its log of the document: whoever votes somewhere is
-//! named by a document that a majority had, one of them at least, though it may not have heard that
-//! it was committed. From the first `Fence` on, nodes of the past are heard by nobody who has taken
-//! part. A group goes on where its log ended when the plan was made: what a survivor is told to
-//! resume has stood still since the same attempt stopped it, or nothing is done. Where what was
-//! acknowledged may be given up, flows begin another history before anything is written: their
-//! cursors come again. Whatever dies in between, the same command run again ends it.
+//! One node coordinates the recovery, in this module:
+//! 1. It finds all nodes (`discovery`) and checks that the recovery may proceed (`checks`).
+//! 2. It fences every survivor, which stops its groups, starts the next incarnation, and reports
+//!    where each log ends (`survivor`).
+//! 3. For each group, the survivor with the longest log writes a membership that contains only
+//!    survivors (`plan`). Then the groups restart.
+//!
+//! Invariants:
+//! - Nothing is changed until three things are certain. No group has a quorum that depends on the
+//!   lost nodes. No node of the lost data centre responds, in any protocol, or is seen by a
+//!   survivor. Every survivor responds, except those declared lost.
+//! - The survivors are all nodes of the data centre that appear in any survivor's meta log. Every
+//!   voter appears in a desired state that a majority stored. So at least one survivor has that
+//!   entry, even if it does not know that it was committed.
+//! - After the first `Fence`, every node that took part rejects nodes of older incarnations.
+//! - A group resumes where its log ended when the plan was made. A survivor resumes only if it has
+//!   been fenced by the same attempt ever since.
+//! - If acknowledged writes may be lost, a new history starts before anything is written, because
+//!   cursors will be reused.
+//! - After any crash, running the same command again completes the recovery.
 
 mod checks;
 mod discovery;
@@ -46,44 +52,46 @@ use crate::peer::Lane;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::random_u64;
 
-/// How long a node is asked whether it lives.
+/// Timeout of the request that checks whether a node is alive.
 const ALIVE_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// How long one step may take on a survivor.
+/// Timeout of one step on a survivor.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long the recovered meta group may take to have a leader.
+/// Time for the recovered meta group to elect a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What recovery came to.
+/// The result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Recovered {
-    /// The cluster's life that began.
+    /// The new incarnation.
     pub incarnation: u64,
-    /// The nodes that go on.
+    /// The nodes that continue.
     pub survivors: Vec<u64>,
-    /// The nodes that are out of the cluster.
+    /// The nodes that were removed from the cluster.
     pub abandoned: Vec<u64>,
-    /// Shards that were brought back, and the meta group.
+    /// The number of recovered shards, plus one for the meta group.
     pub groups: usize,
 }
 
 /// Why recovery was refused, or where it stopped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
-    /// It is not needed or not possible; nothing was changed.
+    /// The recovery is not needed or not possible. Nothing was changed.
     #[error("{0}")]
     Refused(String),
-    /// It was begun and not ended; the same command goes on from there.
+    /// The recovery started but did not finish. Running the same command again resumes it.
     #[error("{0}; run the same command again to continue")]
     Interrupted(String),
 }
 
 impl Node {
-    /// Brings every group back on the nodes of data centre `dc`, the others being lost for good,
-    /// and those of its own with the numbers `lost` as well; by `force` also where that loses what
-    /// was acknowledged: where the lost nodes were a majority, or a later life of the cluster, that
-    /// these have heard of, is lost, too.
+    /// Recovers every group on the nodes of data centre `dc`. All other nodes, and the nodes of
+    /// `dc` whose numbers are in `lost`, are treated as permanently lost.
+    ///
+    /// With `force` it proceeds even if acknowledged writes may be lost. That is the case if the
+    /// lost nodes were a majority, or if the survivors know of a newer incarnation that is lost
+    /// too.
     pub async fn recover(
         &self,
         dc: &str,
@@ -92,7 +100,7 @@ impl Node {
     ) -> Result<Recovered, RecoverError> {
         let mut discovery = self.discover_nodes().await;
         let mut checked = self.check_recovery(&discovery, dc, lost, force);
-        // What survivors hear and lead may be of just before the others were lost.
+        // The survivors' liveness and leadership may date from just before the outage.
         if checked.is_err() && discovery.only_dc_responds(dc) {
             sleep(self.timing().liveness_timeout()).await;
             discovery = self.discover_nodes().await;
@@ -116,11 +124,11 @@ impl Node {
         }
         check_fenced(&discovery, &ends, dc, lost, loses_commits)
             .map_err(RecoverError::Interrupted)?;
-        // Should a leader of the past still run somewhere, one of them may have answered it just
-        // before, and trusts it for so long.
+        // An old leader may still be running and hold a lease from a survivor's last
+        // acknowledgement. Wait until that lease has expired.
         sleep(self.timing().liveness_timeout()).await;
         let plan = plan(&discovery, &ends)?;
-        // Whoever begins a group finds the others already up.
+        // Resume the nodes that write a membership last, so that they find the others running.
         let writes_membership = |node: &u64| {
             plan[node]
                 .iter()
@@ -142,7 +150,7 @@ impl Node {
             let (node_id, force) = (*node_id, true);
             let change = ClusterChange::Remove { node_id, force };
             let removed = self.record_recovery(change).await;
-            // The document that survived may never have known it.
+            // The surviving desired state may never have listed this node.
             if self.cluster().nodes.contains_key(&node_id) {
                 removed?;
             }
@@ -189,7 +197,7 @@ impl Node {
         rpc::decode_response(call.with_timeout(timeout).await)
     }
 
-    /// Once the meta group decides again: only the survivors are left.
+    /// Records the recovery in the desired state, retrying until the meta group has a leader.
     async fn record_recovery(&self, change: ClusterChange) -> Result<(), RecoverError> {
         let until = Instant::now() + LEADER_TIMEOUT;
         loop {

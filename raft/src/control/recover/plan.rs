@@ -1,6 +1,7 @@
-//! How each group goes on after recovery: who votes, who begins it, and in which term.
+//! Plans how each group resumes after a recovery: its voters, its term, and the node that writes
+//! the new membership.
 //!
-//! Invariant: the survivor with the longest log of a group begins it.
+//! Invariant: the survivor with the longest log of a group writes its membership.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,10 +12,11 @@ use crate::cluster::member::NodeInfo;
 use crate::log::group_id::{GROUPS, name};
 use crate::node::messages::{GroupEnd, ResumePlan};
 
-/// Added to the highest term seen: far above what nodes that cannot be asked may have reached.
+/// Added to the highest known term, to get far above any term that unreachable nodes may have
+/// reached.
 const TERMS_SKIPPED: u64 = 1000;
 
-/// How every group goes on, by node: the survivors that have it vote, the longest log begins.
+/// Returns each survivor's instructions for resuming its groups.
 pub(super) fn plan(
     discovery: &Discovery,
     ends: &BTreeMap<u64, Vec<GroupEnd>>,
@@ -35,9 +37,11 @@ pub(super) fn plan(
                 Some((*node, end))
             })
             .collect();
-        // Who only listened votes from now on only if it should have, or has the longest log.
+        // A learner becomes a voter only if the desired state says so, or if it has the longest
+        // log.
         let votes = |node: &u64| discovery.cluster.voters().contains(node);
-        // Of equal logs that of a voter goes on: who votes alone by its own log might lead, too.
+        // Among equal logs prefer a voter's. A node that is the sole voter in its own log could
+        // otherwise become a second leader.
         let longest = holders.iter().max_by_key(|(node, end)| {
             let has_voted = end.voters.iter().any(|voters| voters.contains(node));
             (end.last, has_voted, votes(node), Reverse(*node))

@@ -1,8 +1,8 @@
-//! Notices a cluster that lives twice. Recovery gives nodes up that nobody reaches. If those live
-//! and were recovered, too, both sides sell the same units, and neither calls the other any more.
-//! So every survivor goes on asking whoever was in the cluster with it.
+//! Split-brain detection. A recovery abandons unreachable nodes. If those are still running and
+//! were recovered too, both sides sell the same stock and never contact each other. So every
+//! survivor keeps probing its former peers.
 //!
-//! Invariant: whom recovery gave up is noted on a survivor's disk before its groups go on.
+//! Invariant: a survivor records the abandoned nodes on disk before its groups resume.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -22,14 +22,14 @@ use crate::node::messages::{RecoverRequest, SplitBrain, SurvivorState};
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::blocking;
 
-/// The file under the data directory that says whom recovery gave up, and where they listened.
+/// The file in the data directory that lists the abandoned nodes and their addresses.
 const ABANDONED_FILE: &str = "given-up";
 
-/// How often they are asked.
+/// How often the abandoned nodes are probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// A node of another life of this cluster, which sells the same units, if one was met.
+    /// The detected split brain, if any: a node of another incarnation that sells the same stock.
     pub fn split_brain(&self) -> Option<SplitBrain> {
         let detected = self.inner.split_brain.lock();
         detected.unwrap_or_else(PoisonError::into_inner).clone()
@@ -55,7 +55,7 @@ impl Node {
         *current = detected;
     }
 
-    /// Notes whom a recovery may give up: also nodes of this data centre.
+    /// Records all nodes that a recovery may abandon, including those of this data centre.
     pub(super) async fn record_abandoned(&self, cluster: &Cluster) -> io::Result<()> {
         let dir = self.store().dir().to_owned();
         let others = others(self.node_id(), cluster);
@@ -70,8 +70,7 @@ fn others(own: u64, cluster: &Cluster) -> Vec<(u64, String)> {
     others.collect()
 }
 
-/// Adds these to whom recoveries gave up: whole or not at all, whatever ends the process or the
-/// machine.
+/// Adds nodes to the file of abandoned nodes. The update is atomic and durable.
 fn append_abandoned(dir: &Path, others: Vec<(u64, String)>) -> io::Result<()> {
     let mut abandoned = read(dir).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the file `given-up`; split-brain detection no longer covers nodes abandoned by earlier recoveries");
@@ -86,7 +85,7 @@ fn append_abandoned(dir: &Path, others: Vec<(u64, String)>) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Whom recoveries gave up, with their addresses.
+/// Reads the abandoned nodes and their addresses.
 fn read(dir: &Path) -> io::Result<BTreeMap<u64, String>> {
     match fs::read(dir.join(ABANDONED_FILE)) {
         Ok(bytes) => codec::decode(&bytes).map_err(io::Error::other),
@@ -95,7 +94,7 @@ fn read(dir: &Path) -> io::Result<BTreeMap<u64, String>> {
     }
 }
 
-/// Asks whom recoveries gave up whether they sell, until the task is dropped.
+/// Probes the abandoned nodes for a split brain until the task is dropped.
 pub async fn run_split_brain_detector(node: Node) {
     loop {
         sleep(PROBE_INTERVAL).await;
@@ -108,7 +107,7 @@ pub async fn run_split_brain_detector(node: Node) {
             }
         };
         let (own, cluster) = (node.node_id(), node.cluster());
-        // Members may have other addresses since.
+        // Skip current members: their recorded addresses may be outdated.
         let is_gone = |(id, _): &(u64, String)| !cluster.nodes.contains_key(id);
         let mut detected = None;
         for (node_id, address) in abandoned.into_iter().filter(is_gone) {
@@ -129,8 +128,8 @@ pub async fn run_split_brain_detector(node: Node) {
     }
 }
 
-/// What a node that was given up says of itself. Either side may have gone on to a newer protocol
-/// since, so it is asked in the oldest, and as a stranger is: that raises nobody's protocol.
+/// Fetches an abandoned node's state. Either side may have upgraded its protocol since. So the
+/// request uses the oldest protocol and a one-off connection, which never triggers an upgrade.
 async fn state_of(node: &Node, id: u64, address: &str) -> Option<SurvivorState> {
     let (peers, request) = (
         node.groups().peers.with_oldest_protocol(),
@@ -141,8 +140,9 @@ async fn state_of(node: &Node, id: u64, address: &str) -> Option<SurvivorState> 
     rpc::decode_response(Ok(answer)).ok()
 }
 
-/// Whether each of two nodes, by its document, has given up the other. Who was only away, or was
-/// removed, still counts on the others. Their incarnations say nothing: each side counts its own.
+/// Whether each node's desired state lists the other as removed. A node that was only offline, or
+/// was removed normally, still lists its peers as members. Incarnations cannot be compared, because
+/// each side increments its own.
 fn abandoned_each_other(own: (u64, &Cluster), other: (u64, &Cluster)) -> bool {
     own.1.removed.contains(&other.0) && other.1.removed.contains(&own.0)
 }

@@ -1,8 +1,7 @@
-//! What each survivor of a lost data centre does in a recovery: it says what it has, stops its
-//! groups, and starts them again as it is told.
+//! A survivor's part in a recovery: it reports its state, stops its groups, and restarts them as
+//! the coordinator instructs.
 //!
-//! Invariant: from when it has said where its groups end until it is told how to go
-//! on, nothing is written to them.
+//! Invariant: nothing is written to its logs between reporting where they end and resuming.
 
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
@@ -25,7 +24,7 @@ use crate::node::messages::{Fenced, GroupEnd, ResumePlan, SurvivorState};
 use crate::peer::Exclusion;
 
 impl Node {
-    /// What this node knows, for whoever leads a recovery.
+    /// This node's state, for the coordinator of a recovery.
     pub(crate) async fn survivor_state(&self) -> Result<SurvivorState, String> {
         let cluster = self.desired_state_on_disk().await?;
         let recovery_fence = self.groups().recovery_fence.lock().await;
@@ -33,8 +32,8 @@ impl Node {
             Some(recovery_fence) => self.ends(&recovery_fence.voters)?,
             None => self.ends(&voters_of(&self.running()))?,
         };
-        // Until somebody says so again, a node that was started anew
-        // is not fenced, but it remembers.
+        // After a restart a node is not fenced until a peer rejects it again, but its disk records
+        // the newer incarnation.
         let identity = self.groups().store.identity();
         let outlived = identity.outlived_by.map(Exclusion::SupersededBy);
         Ok(SurvivorState {
@@ -54,8 +53,8 @@ impl Node {
         Ok(on_disk.cluster.as_ref().clone())
     }
 
-    /// Begins the cluster's next life here: every group stops, until this attempt has them go on,
-    /// and nodes of the past are no longer heard.
+    /// Starts the next incarnation on this node. All groups stop until this attempt resumes them,
+    /// and nodes of older incarnations are rejected.
     pub(crate) async fn fence(
         &self,
         incarnation: u64,
@@ -64,8 +63,7 @@ impl Node {
     ) -> Result<Fenced, String> {
         let groups = self.groups();
         let mut recovery_fence = groups.recovery_fence.lock().await;
-        // Whoever asks has stood still while another was faster, and
-        // knows nothing of what came then.
+        // The coordinator was overtaken by another recovery, and its information is outdated.
         let own = groups.store.identity().incarnation;
         if incarnation <= own {
             return Err(format!("incarnation {own} has started in the meantime"));
@@ -81,7 +79,8 @@ impl Node {
         );
         let running = self.running();
         groups.stop_all().await;
-        // Those that ran, by what they showed last; those that stood still before, as noted then.
+        // Running groups contribute their latest voters. Groups that an earlier attempt stopped
+        // keep the voters recorded then.
         let before = recovery_fence.take().map(|before| before.voters);
         let mut voters = before.unwrap_or_default();
         voters.extend(voters_of(&running));
@@ -93,7 +92,7 @@ impl Node {
         Ok(Fenced { cluster, ends })
     }
 
-    /// The groups that run here.
+    /// The groups that are running on this node.
     fn running(&self) -> Vec<(GroupId, GroupRaft)> {
         let groups = self.groups();
         let running = GROUPS
@@ -102,7 +101,7 @@ impl Node {
         running.collect()
     }
 
-    /// Where each group ends that this node holds, of which these vote.
+    /// The log end of each group stored on this node, together with its `voters`.
     fn ends(&self, voters: &Voters) -> Result<Vec<GroupEnd>, String> {
         let held = self
             .groups()
@@ -129,7 +128,7 @@ impl Node {
         })
     }
 
-    /// Starts the groups again as this attempt has decided.
+    /// Restarts the groups according to this attempt's plan.
     pub(crate) async fn resume(
         &self,
         attempt: u64,
@@ -137,7 +136,7 @@ impl Node {
     ) -> Result<(), String> {
         let groups = self.groups();
         let mut recovery_fence = groups.recovery_fence.lock().await;
-        // Logs may end elsewhere by now than where they were said to.
+        // Otherwise the logs may have changed since their ends were reported.
         if recovery_fence
             .take_if(|still| still.attempt == attempt)
             .is_none()
@@ -171,7 +170,7 @@ impl Node {
         Ok(())
     }
 
-    /// Ends a stopped group's log with a membership of the survivors, in a term above all others.
+    /// Appends a membership of the survivors to a stopped group's log, in a term above all others.
     async fn write_new_membership(&self, group: &ResumePlan) -> Result<(), String> {
         let id = GroupId(group.group);
         let to_error = |error: &dyn std::fmt::Display| format!("group {}: {error}", name(id));
@@ -222,7 +221,7 @@ impl Node {
     }
 }
 
-/// Who votes in these instances; where that is being changed, who did before and who will.
+/// The voters of each running group. During a joint consensus, both the old and the new set.
 fn voters_of(running: &[(GroupId, GroupRaft)]) -> Voters {
     let voters = |raft: &GroupRaft| {
         raft.with_metrics(|metrics| {

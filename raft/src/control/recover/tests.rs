@@ -1,4 +1,4 @@
-//! The roll call, the checks and the plan of a recovery, without a cluster.
+//! Unit tests of the discovery, the checks and the plan of a recovery.
 
 use super::checks::check_majorities;
 use super::discovery::Discovery;
@@ -8,8 +8,8 @@ use crate::cluster::member::{Duty, Member};
 use crate::node::messages::GroupEnd;
 use crate::testing::log_id;
 
-/// A document of this revision that names these nodes of data centre b, each by an address of that
-/// revision, and in which these are to vote.
+/// A desired state with these nodes in data centre b and these voters. Each address contains the
+/// revision.
 pub(super) fn document(revision: u64, nodes: &[u64], voters: &[u64], removed: &[u64]) -> Cluster {
     let member = |id: &u64| {
         let info = NodeInfo {
@@ -49,8 +49,8 @@ fn a_roll_has_whom_any_document_names_as_the_newest_does_but_nobody_who_was_remo
     assert_eq!(addresses(&discovery), ["node-4-6", "node-5-6"]);
 }
 
-/// Who begins the meta group and who votes in it from now on, of nodes 3, 4 and 5, of
-/// which the last two should have, and those of `voted` have by its log.
+/// Plans the meta group for nodes 3, 4 and 5, and returns the nodes that write the membership and
+/// the new voters. The desired state has nodes 4 and 5 as voters, and the log has `voted`.
 fn meta_group(ends: [Option<u64>; 3], voted: &[u64]) -> (Vec<u64>, Vec<u64>) {
     let mut discovery = Discovery::default();
     discovery.merge(&document(1, &[3, 4, 5], &[1, 2, 4, 5], &[]));
@@ -100,12 +100,12 @@ fn the_meta_group_goes_on_from_its_longest_log_whoever_was_to_vote() {
     );
 }
 
-/// Where the group of log 3 ends on one node, and who votes there by its log.
+/// The end of group 3's log on one node, with the voters according to that log.
 fn end_at(index: u64, voters: &[u64]) -> GroupEnd {
     end_amid_change(index, &[voters])
 }
 
-/// The same while voters are being changed.
+/// Like `end_at`, during a joint consensus.
 fn end_amid_change(index: u64, voters: &[&[u64]]) -> GroupEnd {
     GroupEnd {
         group: 3,

@@ -1,7 +1,7 @@
-//! Appends on their way to one follower: how many may be, how long their answers may take, and
-//! what an answer says.
+//! Pipelined appends to one follower: the in-flight limits, the timeouts, and the interpretation of
+//! responses.
 //!
-//! Invariant: answers are given in the order in which the appends were sent.
+//! Invariant: responses are returned in the order in which the appends were sent.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,15 +22,17 @@ use crate::log::types::TypeConfig;
 use crate::peer::rpc::{GroupMessage, MessageKind};
 use crate::peer::{Call, CallError, transfer_time};
 
-/// Appends on their way to one follower of one group. openraft's receiving side holds as many.
+/// Maximum appends in flight to one follower of one group. openraft's receiver buffers the same
+/// number.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
-/// Bytes of them, about: what is on its way has to arrive before what is sent anew after a failure.
+/// Approximate maximum bytes in flight. After a failure, these must arrive before any
+/// retransmission can.
 const APPEND_BYTES_IN_FLIGHT_MAX: usize = 1 << 20;
 
-/// How long word of a commit waits for entries that it can go with: where entries follow one
-/// another closely they take half the messages by that. What a follower shows, which is only what
-/// may be stale, is older by so much at most.
+/// How long a new commit index waits for entries that it can be sent with. Under load this halves
+/// the number of messages. It adds at most this delay to a follower's state, which serves only
+/// stale reads.
 const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
 impl Connection {
@@ -50,7 +52,7 @@ impl Connection {
     }
 }
 
-/// An append on its way.
+/// An append in flight.
 pub(super) struct SentAppend {
     at: Instant,
     to: u64,
@@ -60,14 +62,14 @@ pub(super) struct SentAppend {
 }
 
 impl SentAppend {
-    /// Its answer. Whoever gives one that names no higher vote took this node for the
-    /// leader when the append had come.
+    /// Waits for the response. Any response without a higher vote means that the follower accepted
+    /// this node as leader when the append arrived.
     pub(super) async fn response(
         self,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let response: AppendEntriesResponse<TypeConfig> = response(self.call.await)?;
-        // Whoever leads with a quorum behind it says so itself, and so do its followers. Alone, it
-        // may be a node that has lost its log, and must not depose the one that is followed.
+        // A real leader announces itself, and its followers report it too. If only the node itself
+        // claims to lead, it may have lost its log, and must not depose the real leader.
         if let AppendEntriesResponse::HigherVote(vote) = &response
             && vote.committed
             && vote.leader_id.node_id == self.to
@@ -83,7 +85,7 @@ impl SentAppend {
     }
 }
 
-/// One of a stream of appends, and the answer openraft wants for it.
+/// An append in a pipeline, with the log ids that openraft needs in its result.
 pub(super) struct StreamedAppend {
     pub(super) prev: Option<crate::log::types::LogId>,
     pub(super) last: Option<crate::log::types::LogId>,
@@ -94,7 +96,7 @@ impl StreamedAppend {
     async fn end(self) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let response = self.sent.response().await?;
         Ok(match response {
-            // What is in conflict with nothing before it says only that nothing matched.
+            // A conflict without a previous log id has no index to report.
             AppendEntriesResponse::Conflict if self.prev.is_none() => {
                 return Err(unreachable(&std::io::Error::other(
                     "a follower reported a conflict for entries without a predecessor",
@@ -107,13 +109,13 @@ impl StreamedAppend {
 
 type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-/// Appends on their way, in their order.
+/// The appends in flight, in order.
 pub(super) struct InFlight<'a> {
     responses: FuturesOrdered<BoxFuture<'a, AppendResult>>,
-    /// The bytes of each.
+    /// The size of each append.
     bytes: VecDeque<usize>,
     response_timeout: Duration,
-    /// By when the next answer is due.
+    /// The deadline of the next response.
     until: Instant,
 }
 
@@ -132,7 +134,7 @@ impl InFlight<'_> {
             && self.bytes.iter().sum::<usize>() < APPEND_BYTES_IN_FLIGHT_MAX
     }
 
-    /// The next answer is awaited from now on.
+    /// Starts the timeout of the next response.
     fn begin_waiting(&mut self) {
         let bytes = self.bytes.front().copied().unwrap_or(0);
         self.until = Instant::now() + self.response_timeout + transfer_time(bytes);
@@ -146,7 +148,7 @@ impl InFlight<'_> {
         self.responses.push_back(Box::pin(append.end()));
     }
 
-    /// The next answer; `None` if none is awaited.
+    /// The next response. `None` if no append is in flight.
     pub(super) async fn next(&mut self) -> Option<AppendResult> {
         let Ok(response) = timeout_at(self.until, self.responses.next()).await else {
             return Some(Err(rpc_error(&CallError::TimedOut)));
@@ -158,9 +160,9 @@ impl InFlight<'_> {
     }
 }
 
-/// The requests of `input`, but one without entries only if none follows it within
-/// [`COMMIT_WAIT`]: the next one tells of the same commits or of more, and openraft takes an
-/// answer for what came before as well.
+/// Drops a request without entries if another request follows within [`COMMIT_WAIT`]. The later
+/// request carries the same or a higher commit index, and openraft applies its response to earlier
+/// requests too.
 pub(super) fn coalesce_commits(
     input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {

@@ -1,4 +1,4 @@
-//! When word of a commit goes with entries, and when alone.
+//! Tests when a commit index is sent with entries, and when it is sent alone.
 
 use futures::channel::mpsc;
 use openraft::entry::RaftEntry;
@@ -8,7 +8,7 @@ use openraft::impls::leader_id_adv::LeaderId;
 use super::*;
 use crate::log::types::{Entry, LogId};
 
-/// A request after entry `prev`, with `entries` of them, that tells of the commit of `commit`.
+/// A request with `entries` entries after index `prev`, and the commit index `commit`.
 fn request(prev: u64, entries: u64, commit: u64) -> AppendEntriesRequest<TypeConfig> {
     let id = |index| {
         LogId::new(

@@ -1,9 +1,8 @@
-//! openraft's way to peers: its questions as messages of one group on the node's links.
-//! `appends` keeps track of entries on their way, and `snapshot` sends a snapshot.
+//! openraft's network adapter: it sends a group's RPCs over the node's peer links. `appends` tracks
+//! the entries in flight, and `snapshot` sends snapshots.
 //!
-//! Invariant: `stream_append` takes its first request before it can fail, because
-//! openraft's backoff waits inside the stream of requests; a node that is down would
-//! otherwise be asked without pause.
+//! Invariant: `stream_append` takes its first request before it can fail. openraft's backoff waits
+//! inside the request stream, so a node that is down would otherwise be retried in a busy loop.
 
 mod appends;
 mod snapshot;
@@ -39,21 +38,21 @@ use crate::peer::{Call, CallError, Lane, Peers};
 use crate::runtime::yield_to_others;
 use crate::snapshot::SnapshotFile;
 
-/// Bytes of an append after which others on this thread have their turn.
+/// After an append of this size, the task yields to others on its thread.
 const LARGE_APPEND_BYTES: usize = 256 << 10;
 
-/// How long an answer to appends may take after the one before it, beside the time that its append
-/// is on its way: more than a slow sync, and as long as a silent connection is kept.
+/// Timeout of an append's response, counted from the previous response and extended by the transfer
+/// time. It exceeds a slow sync, and equals the time after which a silent connection is closed.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pause before a follower that could not be reached is asked again. A link that is down
-/// answers at once, so this is all there is between two tries.
+/// Delay before retrying an unreachable follower. A link that is down fails at once, so this is the
+/// only delay between attempts.
 const BACKOFF: Duration = Duration::from_millis(50);
 
-/// The same before a snapshot is sent anew.
+/// Delay before retrying a snapshot transfer.
 const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Makes the connections of one group.
+/// The connection factory of one group.
 #[derive(Clone)]
 pub struct Network {
     pub group: GroupId,
@@ -99,7 +98,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// Every failure is `Unreachable`, for which openraft waits before it asks again.
+/// Wraps an error as `Unreachable`, which makes openraft back off before it retries.
 fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(&AnyError::error(error.to_string())))
 }
@@ -111,7 +110,7 @@ fn rpc_error(error: &CallError) -> RPCError<TypeConfig> {
     }
 }
 
-/// Reads an answer: what was asked for, or why the other side could not.
+/// Decodes a response, or the error that the peer returned.
 fn response<T: DeserializeOwned>(
     received: Result<Bytes, CallError>,
 ) -> Result<T, RPCError<TypeConfig>> {
@@ -171,7 +170,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        // A heartbeat is late after an interval; entries are not, as long as they come.
+        // A heartbeat times out after one interval. Appends may take longer as long as responses
+        // keep arriving.
         let response_timeout = match self.lane {
             Lane::Log => APPEND_TIMEOUT,
             _ => option.soft_ttl(),

@@ -1,7 +1,7 @@
-//! Sending a snapshot to a follower, piece by piece.
+//! Sends a snapshot to a follower in chunks.
 //!
-//! Invariant: a file that could not be read to its end, or was not installed, is checked, and set
-//! aside if it is bad.
+//! Invariant: if the file cannot be read completely or is not installed, it is verified, and
+//! quarantined if it is damaged.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -19,18 +19,17 @@ use crate::peer::rpc::MessageKind;
 use crate::runtime::{blocking, capacity};
 use crate::snapshot::SnapshotFile;
 
-/// KiB of a snapshot sent at once; the next are sent when they have arrived.
+/// Size of a chunk in KiB. The next chunk is sent after the previous one is acknowledged.
 const SNAPSHOT_CHUNK_KIB: usize = 1024;
 
-/// How long one piece of a snapshot may take.
+/// Timeout of one chunk.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the installation of a snapshot may take on the other side: it is read whole.
+/// Timeout of the installation, during which the follower reads the whole snapshot.
 const SNAPSHOT_INSTALL_TIMEOUT: Duration = Duration::from_mins(2);
 
 impl Connection {
-    /// Sends a snapshot's file piece by piece, each when the one before has
-    /// arrived, and has it installed.
+    /// Sends a snapshot file one chunk at a time, then requests its installation.
     pub(super) async fn send_snapshot(
         &self,
         vote: VoteOf<TypeConfig>,
@@ -88,7 +87,7 @@ impl Connection {
         );
         let installed = installed.await;
         if installed.is_err() {
-            // It may be the file that is wrong.
+            // The cause may be a damaged file.
             quarantine_if_damaged(snapshot.snapshot)
                 .await
                 .map_err(broken)?;

@@ -1,7 +1,7 @@
-//! What a node knows for its handshakes: who it is, which protocol it speaks, whom it lets in, and
-//! whether it is out of the cluster.
+//! A node's state for handshakes: its identity, its protocol, which peers it accepts, and whether
+//! it is excluded from the cluster.
 //!
-//! Invariant: the data directory has the number of a newer protocol before the node speaks it.
+//! Invariant: the data directory records a newer protocol before the node uses it.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -14,42 +14,42 @@ use super::{Exclusion, HandshakeRequest, HandshakeResponse, PROTOCOLS, PeerIdent
 use crate::peer::Lane;
 use crate::runtime::blocking;
 
-/// What a node shows in handshakes, and whom it lets in. Clones share it.
+/// A node's identity and its rules for accepting peers. Clones share the state.
 #[derive(Clone)]
 pub struct Credentials(Arc<Shared>);
 
 struct Shared {
     state: RwLock<CredentialsState>,
-    /// Has it written down which incarnation outlives this node.
+    /// Persists the incarnation that has superseded this node's.
     persist: Box<dyn Fn(u64) + Send + Sync>,
-    /// Where it is written down which protocol the node speaks.
+    /// The store that records the active protocol.
     store: Option<Store>,
 }
 
 struct CredentialsState {
     identity: PeerIdentity,
-    /// The protocols that the node knows.
+    /// The protocols that the node supports.
     protocols: RangeInclusive<u16>,
-    /// The one that it speaks to others.
+    /// The protocol that it currently uses.
     active: u16,
     /// The nodes of the cluster.
     members: Vec<u64>,
-    /// Nodes that were removed: never spoken with again.
+    /// Removed nodes, which are rejected for ever.
     removed: Vec<u64>,
-    /// Nodes that were in the cluster, or about to be, when this process began.
+    /// Nodes that were members, or about to be, when this process started.
     known: Vec<u64>,
-    /// Why this node is fenced, if it is, and in a peer's words.
+    /// Why this node is excluded, if it is, with the message from the peer.
     exclusion: Option<(Exclusion, String)>,
 }
 
 impl Credentials {
-    /// The credentials of a node.
+    /// Credentials that persist nothing.
     pub fn new(cluster_id: &str, incarnation: u64, node_id: u64) -> Self {
         Self::with_persistence(cluster_id, incarnation, node_id, Box::new(|_| {}), None)
     }
 
-    /// Those of the node that a store belongs to; there it is written down which incarnation
-    /// outlives it, and which protocol it speaks.
+    /// The credentials of the node that owns `store`. They persist a superseding incarnation and
+    /// the active protocol in that store.
     pub fn of(store: &Store) -> Self {
         let (identity, written) = (store.identity(), store.clone());
         let persist = move |by| {
@@ -105,12 +105,12 @@ impl Credentials {
         change(&mut state.unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Who the node is.
+    /// The node's identity.
     pub fn identity(&self) -> PeerIdentity {
         self.read(|state| state.identity.clone())
     }
 
-    /// Says which protocols the node knows; it speaks none before them.
+    /// Sets the supported protocols, and raises the active one to at least the oldest of them.
     pub fn set_protocols(&self, protocols: RangeInclusive<u16>) {
         self.write(|state| {
             state.active = state.active.max(*protocols.start());
@@ -118,18 +118,18 @@ impl Credentials {
         });
     }
 
-    /// The newest protocol that the node knows.
+    /// The newest protocol that the node supports.
     pub fn newest_protocol(&self) -> u16 {
         self.read(|state| *state.protocols.end())
     }
 
-    /// The protocol that it speaks to others.
+    /// The protocol that the node currently uses.
     pub fn active_protocol(&self) -> u16 {
         self.read(|state| state.active)
     }
 
-    /// From now on this is spoken to others, if it is a newer one and known. The data directory
-    /// says so first; where that cannot be written, the store takes no more writes.
+    /// Switches to `protocol`, or to the newest supported one, if that is newer than the active
+    /// one. The data directory records it first. If that fails, the store stops accepting writes.
     pub async fn upgrade_protocol(&self, protocol: u16) -> io::Result<()> {
         let protocol = protocol.min(self.newest_protocol());
         if protocol <= self.active_protocol() {
@@ -156,13 +156,13 @@ impl Credentials {
         Ok(())
     }
 
-    /// The same node, speaking the newest protocol that it knows.
+    /// A copy that uses only the newest supported protocol.
     #[must_use]
     pub fn with_newest_protocol(&self) -> Self {
         self.with_only_protocol(self.newest_protocol())
     }
 
-    /// The same node, speaking the oldest protocol that it knows.
+    /// A copy that uses only the oldest supported protocol.
     #[must_use]
     pub fn with_oldest_protocol(&self) -> Self {
         self.with_only_protocol(self.read(|state| *state.protocols.start()))
@@ -175,7 +175,7 @@ impl Credentials {
         same
     }
 
-    /// Begins the cluster's next life here.
+    /// Switches to a new incarnation and clears any exclusion.
     pub fn set_incarnation(&self, incarnation: u64) {
         self.write(|state| {
             state.identity.incarnation = incarnation;
@@ -183,7 +183,7 @@ impl Credentials {
         });
     }
 
-    /// Says which nodes are in the cluster, and which were removed.
+    /// Sets the members and the removed nodes.
     pub fn set_nodes(&self, members: Vec<u64>, removed: Vec<u64>) {
         self.write(|state| {
             state.members = members;
@@ -191,14 +191,14 @@ impl Credentials {
         });
     }
 
-    /// Says which nodes this node's disk knows, before anybody is let in. What the group of the
-    /// cluster's state has applied may lack the newest for a while.
+    /// Sets the nodes found on disk. Call it before accepting peers: the meta group's applied state
+    /// may lack the newest members for a while.
     pub fn set_known(&self, known: Vec<u64>) {
         self.write(|state| state.known = known);
     }
 
-    /// Whether a node is in the cluster, as far as is known here. Whoever is not has learned of the
-    /// cluster from others: this node may be on a copy from before it had them.
+    /// Whether this node knows `node` as a member. An unknown node has learned of the cluster
+    /// elsewhere, so this node may be running on a copy from before that node joined.
     pub fn is_member(&self, node: u64) -> bool {
         self.read(|state| {
             let known = state.members.iter().chain(&state.known);
@@ -206,19 +206,19 @@ impl Credentials {
         })
     }
 
-    /// Why this node is out of the cluster, if it is, in a peer's words.
+    /// The peer's message about why this node is excluded, if it is.
     pub fn fenced(&self) -> Option<String> {
         self.read(|state| Some(state.exclusion.as_ref()?.1.clone()))
     }
 
-    /// Why this node is out of the cluster, if it is.
+    /// Why this node is excluded from the cluster, if it is.
     pub fn exclusion(&self) -> Option<Exclusion> {
         self.read(|state| Some(state.exclusion.as_ref()?.0))
     }
 
     pub(super) fn set_exclusion(&self, exclusion: Exclusion, reason: &str) {
         let is_news = self.write(|state| {
-            // It may have begun that life meanwhile.
+            // This node may have entered that incarnation meanwhile.
             let is_own = matches!(exclusion, Exclusion::SupersededBy(by) if by <= state.identity.incarnation);
             let known = state.exclusion.as_ref().map(|(known, _)| *known);
             let is_news = !is_own && Some(exclusion) > known;
@@ -238,7 +238,7 @@ impl Credentials {
         }
     }
 
-    /// The answer to a hello of a node that `knows` this protocol at most.
+    /// The response to a handshake from a node whose newest protocol is `knows`.
     pub(super) fn respond_to(&self, request: &HandshakeRequest, knows: u16) -> HandshakeResponse {
         self.read(|state| {
             let own = &state.identity;
@@ -308,7 +308,8 @@ impl Credentials {
     }
 }
 
-/// That a node was removed, in words that hold where one of the `members` has its number.
+/// The message for a removed node. It is worded differently if one of `members` has taken its
+/// number.
 pub(crate) fn removal_message<'a>(node: u64, members: impl IntoIterator<Item = &'a u64>) -> String {
     let number = node_number(node);
     let succeeds = |other: &u64| *other != node && node_number(*other) == number;
@@ -319,7 +320,7 @@ pub(crate) fn removal_message<'a>(node: u64, members: impl IntoIterator<Item = &
     }
 }
 
-/// The protocol that a node had come to speak, by its data directory.
+/// The active protocol according to a node's data directory.
 pub(crate) fn protocol_of(store: &Store) -> u16 {
     let format = u16::try_from(store.format()).unwrap_or(u16::MAX);
     format.max(protocol::OLDEST)

@@ -1,15 +1,14 @@
-//! The handshake: who speaks, to whom, of which life of which cluster, and for what.
-//! What a node shows in it, and whom it lets in, is in `credentials`.
+//! The handshake, which establishes the two nodes' ids, the cluster, its incarnation, the protocol
+//! and the lane. `credentials` decides which peers are accepted.
 //!
-//! Invariant: no message passes between nodes of different clusters, of different
-//! incarnations of one cluster (but those of recovery itself), or of protocols that do not
-//! know each other. So a node of an abandoned past, cut off when the others were recovered
-//! without it, is heard by nobody.
+//! Invariant: no message passes between different clusters, incompatible protocols or different
+//! incarnations, except recovery messages between incarnations. So a node that was cut off and
+//! abandoned by a recovery is rejected by all recovered nodes.
 //!
-//! Two nodes agree on the newest protocol that one of them knows the cluster to speak, and the data
-//! directories of both say so before anything else passes. For that the number of a handshake's
-//! message is a protocol: in a hello the newest that the node knows, in a welcome the one agreed
-//! on. Programs of protocol 12 send 0 there, and do not look at it.
+//! Two nodes agree on the newer of their active protocols, and both data directories record it
+//! before any other message passes. The id field of a handshake message carries a protocol: in the
+//! request the newest that the sender supports, in the response the agreed one. Binaries of
+//! protocol 12 send 0 there and ignore the field.
 
 mod credentials;
 
@@ -27,75 +26,75 @@ use super::{Lane, Stream};
 pub use credentials::Credentials;
 pub(crate) use credentials::{protocol_of, removal_message};
 
-/// The protocols between nodes that this program speaks.
+/// The peer protocols that this binary supports.
 pub const PROTOCOLS: RangeInclusive<u16> = protocol::OLDEST..=protocol::NEWEST;
 
-// A data directory has the number of the newest protocol that it may hold something of.
+// A data directory's format version is the newest protocol whose data it may contain.
 const _: () = assert!(FORMAT_VERSION == protocol::NEWEST as u64);
 
 /// First bytes of every handshake.
 const MAGIC: [u8; 5] = *b"QIANG";
 
-/// Bytes of a handshake at most: names are short.
+/// Maximum bytes of a handshake. The names in it are short.
 pub(super) const HANDSHAKE_BYTES_MAX: usize = 4096;
 
-/// Who a node is to its peers.
+/// The identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerIdentity {
-    /// The cluster; empty for a node that asks to learn it.
+    /// The cluster's id. Empty for a joining node that does not know it yet.
     pub cluster_id: String,
-    /// Which life of the cluster.
+    /// The cluster's incarnation.
     pub incarnation: u64,
     /// The node's id.
     pub node_id: u64,
 }
 
-/// What the dialling side says first.
+/// The first message of the connecting side.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandshakeRequest {
     magic: [u8; 5],
-    /// The protocol that it speaks; once it is welcome, that of the connection.
+    /// Its active protocol. After the handshake is accepted, the protocol of the connection.
     pub protocol: u16,
-    /// Who it is.
+    /// Its identity.
     pub identity: PeerIdentity,
-    /// Whom it wants; `None` for whoever is there.
+    /// The id of the node that it expects. `None` accepts any node.
     pub to: Option<u64>,
-    /// What for.
+    /// The purpose of the connection.
     pub lane: Lane,
 }
 
-/// What the accepting side says to that.
+/// The response of the accepting side.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HandshakeResponse {
-    /// Go on.
+    /// The connection is accepted by this node.
     Accepted(PeerIdentity),
-    /// Not with you, for this reason.
+    /// The connection is rejected.
     Rejected {
-        /// Why, for people.
+        /// A message for operators.
         reason: String,
-        /// If this is for good, why.
+        /// Set if the connecting node is permanently excluded.
         exclusion: Option<Exclusion>,
     },
 }
 
-/// Why a node is out of the cluster for good.
+/// Why a node is permanently excluded from the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Exclusion {
-    /// The cluster lives on in this incarnation, in which the node has no part.
+    /// The cluster continues in this incarnation, without the node.
     SupersededBy(u64),
     /// It was removed.
     Removed,
 }
 
 impl HandshakeRequest {
-    /// Whether a node of a cluster calls one that it knows. Others only ask who is there, and may
-    /// do so in a protocol that nobody speaks yet.
+    /// Whether a cluster member connects to a node that it knows. Other connections are probes,
+    /// which may use a protocol that is not active yet.
     pub(super) fn is_member_connection(&self) -> bool {
         self.to.is_some() && !self.identity.cluster_id.is_empty()
     }
 }
 
-/// Introduces this node to whom it has dialled: who that is, and the protocol of the connection.
+/// Performs the connecting side's handshake. Returns the peer's identity and the agreed protocol.
 pub async fn send_handshake(
     stream: &mut dyn Stream,
     credentials: &Credentials,
@@ -126,8 +125,8 @@ pub async fn send_handshake(
     }
 }
 
-/// Takes the introduction of whoever has dialled; `None` if it hung up without a
-/// word, as a probe of the port does.
+/// Performs the accepting side's handshake. Returns `None` if the peer closes without sending
+/// anything, as a port probe does.
 pub async fn receive_handshake(
     stream: &mut dyn Stream,
     credentials: &Credentials,
@@ -145,7 +144,7 @@ pub async fn receive_handshake(
     let answer = credentials.respond_to(&request, knows);
     if request.is_member_connection() && matches!(answer, HandshakeResponse::Accepted(_)) {
         credentials.upgrade_protocol(request.protocol).await?;
-        // Where a later one has come to be spoken meanwhile, the connection is over at once.
+        // If a newer protocol became active meanwhile, the connection is closed at once.
         request.protocol = credentials.active_protocol().min(knows);
     }
     let own = credentials.identity();
@@ -188,7 +187,7 @@ async fn send(
     stream.flush().await
 }
 
-/// What the other side says, and the protocol beside it.
+/// Receives a handshake message and the protocol in its id field.
 async fn receive<T: serde::de::DeserializeOwned>(
     mut stream: &mut dyn Stream,
 ) -> io::Result<Option<(T, u16)>> {
