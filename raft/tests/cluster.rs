@@ -89,7 +89,7 @@ impl Cluster {
         };
         cluster.start(1, StartMode::Bootstrap).await;
         let by = cluster.addresses[&1].clone();
-        until("the first node founds the cluster", async || {
+        until("the first node bootstraps the cluster", async || {
             let revision = cluster.nodes[&1].cluster().revision;
             (revision > 0)
                 .then_some(())
@@ -276,7 +276,7 @@ async fn grabs_that_wait_for_a_new_leader_are_decided_in_their_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_node_tells_the_states_of_all_promotions() {
+async fn every_node_returns_the_states_of_all_promotions() {
     // One node more than there are voters.
     let cluster = Cluster::of(5).await;
     let mut expected = BTreeMap::new();
@@ -288,7 +288,7 @@ async fn any_node_tells_the_states_of_all_promotions() {
     assert!(cluster.grab(1, "o-1", "P7").await.is_ok());
     expected.insert(promotion("P7"), PromotionState::SoldOut);
     for node in cluster.nodes.values() {
-        until("every state is told", async || {
+        until("every node returns all states", async || {
             let states = BTreeMap::from_iter(node.promotion_states().await.unwrap_or_default());
             let told = format!("node {}: {states:?}", node.node_id());
             (states == expected).then_some(()).ok_or(told)
@@ -304,7 +304,7 @@ async fn any_node_tells_the_states_of_all_promotions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_that_comes_back_unseats_no_leader() {
+async fn a_restarted_follower_does_not_depose_the_leader() {
     // A loaded machine may stall for as long as a normal election timeout.
     let mut cluster = Cluster::electing_after(2_000, 4).await;
     let terms = |cluster: &Cluster| {
@@ -329,7 +329,7 @@ async fn a_follower_that_comes_back_unseats_no_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_data_centre_is_recovered_from_and_fenced() {
+async fn the_cluster_recovers_from_a_lost_data_centre_and_fences_it() {
     let mut cluster = Cluster::of(4).await;
     cluster.create(1, "A", 100).await;
     for number in 0..30 {
@@ -341,7 +341,7 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
     let early = cluster.nodes[&3]
         .recover("b", &[], false)
         .await
-        .expect_err("a quorum lives");
+        .expect_err("a quorum is alive");
     assert!(early.to_string().contains("answers"), "{early}");
     let history = cluster.nodes[&3].history();
     cluster.stop(1).await;
@@ -391,10 +391,10 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
         cluster.start(id, StartMode::Existing).await;
     }
     until(
-        "recovery is refused for what a node has heard of",
+        "recovery is refused because a node knows a newer incarnation",
         async || {
             let refused = cluster.nodes[&2].recover("a", &[], false).await;
-            let refused = refused.expect_err("the cluster lives on").to_string();
+            let refused = refused.expect_err("a newer incarnation exists").to_string();
             let names_it = refused.contains("incarnation 2");
             names_it.then_some(()).ok_or(refused)
         },
@@ -402,11 +402,11 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
     .await;
     let forced = cluster.nodes[&2].recover("a", &[], true).await;
     let begun = forced.map(|recovered| recovered.incarnation);
-    assert_eq!(begun, Ok(3), "above the life that was heard of");
+    assert_eq!(begun, Ok(3), "above the newest known incarnation");
     let of_what_is_left = cluster.nodes[&1].history();
     assert_ne!(
         of_what_is_left, history,
-        "the later life's flows are given up"
+        "the flows of the newer incarnation are abandoned"
     );
     cluster.has_history(&[2], &of_what_is_left);
     for id in [1, 2] {
@@ -425,7 +425,7 @@ async fn a_lost_data_centre_is_recovered_from_and_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_lost_its_disk_elects_nobody_whoever_lets_it_in() {
+async fn a_node_that_lost_its_disk_does_not_vote_whichever_node_it_joins_through() {
     let mut cluster = Cluster::of(3).await;
     cluster.create(1, "A", 100).await;
     cluster.stop(3).await;
@@ -453,7 +453,7 @@ async fn who_has_lost_its_disk_elects_nobody_whoever_lets_it_in() {
         let again = cluster.grab(3, &format!("o-{number}"), "A").await;
         assert!(again.expect("a replay").replayed);
     }
-    until("the former node 2 is taken for gone", async || {
+    until("the old node 2 counts as gone", async || {
         let added = cluster.nodes[&3].add_node(2, &cluster.addresses[&2], dc(2), false);
         added.await.map_err(|answer| format!("{answer:?}"))
     })
@@ -467,7 +467,7 @@ async fn who_has_lost_its_disk_elects_nobody_whoever_lets_it_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_are_upgraded_one_after_another_and_speak_a_newer_protocol_once_all_know_it() {
+async fn a_rolling_upgrade_activates_the_newer_protocol_once_all_nodes_support_it() {
     let (older, newer) = (*PROTOCOLS.start()..=*PROTOCOLS.start(), PROTOCOLS);
     let newest = *newer.end();
     let mut cluster = Cluster::knowing(older.clone(), 400, 3).await;
@@ -512,7 +512,7 @@ async fn nodes_are_upgraded_one_after_another_and_speak_a_newer_protocol_once_al
     let by = cluster.addresses[&1].clone();
     cluster.start(4, StartMode::Join(by)).await;
     let added = cluster.nodes[&1].add_node(4, &cluster.addresses[&4], dc(4), false);
-    let refused = format!("{:?}", added.await.expect_err("it is an older program"));
+    let refused = format!("{:?}", added.await.expect_err("it is an older binary"));
     assert!(refused.contains("speaks protocol"), "{refused}");
     cluster.protocols = newer;
     cluster.start(3, StartMode::Existing).await;
@@ -530,7 +530,7 @@ async fn a_node_does_not_start_in_another_data_centre() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recovery_that_ended_while_all_stood_still_is_gone_on_with() {
+async fn a_recovery_interrupted_after_the_fence_can_be_resumed() {
     // The groups stay fenced for about one election timeout.
     let mut cluster = Cluster::electing_after(2_000, 4).await;
     cluster.create(1, "A", 100).await;
@@ -539,7 +539,7 @@ async fn a_recovery_that_ended_while_all_stood_still_is_gone_on_with() {
     cluster.stop(2).await;
     let first = cluster.nodes[&3].clone();
     let first = tokio::spawn(async move { first.recover("b", &[], false).await });
-    until("both that are left stand still", async || {
+    until("both survivors are fenced", async || {
         let reports = [3, 4].map(|id| cluster.nodes[&id].report());
         let mut groups = reports.iter().flat_map(|report| &report.groups);
         let hosted = groups.find(|group| group.hosted);
@@ -576,15 +576,18 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
     }
     cluster.start(3, StartMode::Existing).await;
     assert!(cluster.nodes[&3].cluster().find(7).is_err());
-    until("recovery is refused for want of node 7", async || {
-        let refused = cluster.nodes[&3].recover("b", &[], false).await;
-        let refused = refused.expect_err("it is needed").to_string();
-        let names_it = refused.contains("node 7 of data centre \"b\" does not answer");
-        names_it.then_some(()).ok_or(refused)
-    })
+    until(
+        "recovery is refused because node 7 is missing",
+        async || {
+            let refused = cluster.nodes[&3].recover("b", &[], false).await;
+            let refused = refused.expect_err("it is needed").to_string();
+            let names_it = refused.contains("node 7 of data centre \"b\" does not answer");
+            names_it.then_some(()).ok_or(refused)
+        },
+    )
     .await;
     cluster.start(7, StartMode::Existing).await;
-    let recovered = until("recovery is taken up", async || {
+    let recovered = until("the recovery is accepted", async || {
         let recovered = cluster.nodes[&3].recover("b", &[], false).await;
         recovered.map_err(|error| error.to_string())
     })
@@ -600,7 +603,7 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_to_be_added_while_the_cluster_recovers_is_not_added_to_its_next_life() {
+async fn a_node_being_added_during_a_recovery_does_not_join_the_next_incarnation() {
     let mut cluster = Cluster::of(4).await;
     let by = cluster.addresses[&1].clone();
     cluster.start(7, StartMode::Join(by)).await;
@@ -609,12 +612,12 @@ async fn who_waits_to_be_added_while_the_cluster_recovers_is_not_added_to_its_ne
     }
     let node = &cluster.nodes[&3];
     let adding = node.add_node(7, &cluster.addresses[&7], dc(7), false);
-    let recovering = until("recovery is taken up", async || {
+    let recovering = until("the recovery is accepted", async || {
         let recovered = node.recover("b", &[], false).await;
         recovered.map_err(|error| error.to_string())
     });
     let (added, recovered) = tokio::join!(adding, recovering);
-    until("node 3 has the document of the recovery", async || {
+    until("node 3 has the desired state of the recovery", async || {
         let lost = node.cluster().find(1).ok();
         lost.map_or(Ok(()), |lost| Err(format!("it still has {lost}")))
     })
@@ -630,7 +633,7 @@ async fn who_waits_to_be_added_while_the_cluster_recovers_is_not_added_to_its_ne
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_node_of_all_goes_on_alone_by_force() {
+async fn the_last_node_can_be_recovered_alone_with_force() {
     let mut cluster = Cluster::of(4).await;
     cluster.create(1, "A", 100).await;
     for number in 0..20 {
@@ -647,9 +650,9 @@ async fn the_last_node_of_all_goes_on_alone_by_force() {
     let unnamed = cluster.nodes[&3].recover("b", &[], true).await;
     assert!(
         unnamed.is_err(),
-        "force alone gives up no node that may come back"
+        "force alone does not abandon a node that may return"
     );
-    let recovered = until("recovery is taken up", async || {
+    let recovered = until("the recovery is accepted", async || {
         let recovered = cluster.nodes[&3].recover("b", &[1, 2, 4], true).await;
         recovered.map_err(|error| error.to_string())
     })
@@ -676,7 +679,7 @@ async fn the_last_node_of_all_goes_on_alone_by_force() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_to_be_added_founds_no_cluster_of_its_own() {
+async fn a_node_that_waits_to_be_added_does_not_bootstrap_its_own_cluster() {
     let mut cluster = Cluster::of(1).await;
     let by = cluster.addresses[&1].clone();
     cluster.start(2, StartMode::Join(by)).await;
@@ -700,12 +703,15 @@ async fn a_data_centre_that_comes_back_at_other_addresses_is_found_again() {
     for id in [1, 2] {
         cluster.start(id, StartMode::Existing).await;
     }
-    until("everybody knows where everybody is", async || {
+    until("all nodes know the new addresses", async || {
         for node in cluster.nodes.values() {
             for (id, member) in node.cluster().nodes {
                 let id = node_number(id);
                 if member.info.peer_address != cluster.addresses[&id] {
-                    return Err(format!("node {} looks elsewhere for {id}", node.node_id()));
+                    return Err(format!(
+                        "node {} has an outdated address for {id}",
+                        node.node_id()
+                    ));
                 }
             }
         }
@@ -720,7 +726,7 @@ async fn a_data_centre_that_comes_back_at_other_addresses_is_found_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_was_removed_while_it_was_away_recovers_nothing() {
+async fn a_node_that_was_removed_while_offline_cannot_run_a_recovery() {
     let mut cluster = Cluster::of(4).await;
     cluster.create(1, "A", 100).await;
     let by = cluster.addresses[&1].clone();
@@ -747,7 +753,7 @@ async fn who_was_removed_while_it_was_away_recovers_nothing() {
     let refused = cluster.nodes[&3].recover("b", &[], false).await;
     let refused = refused.expect_err("it is out").to_string();
     assert!(refused.contains("node 3 was removed"), "{refused}");
-    let recovered = until("recovery is taken up", async || {
+    let recovered = until("the recovery is accepted", async || {
         let recovered = cluster.nodes[&4].recover("b", &[], false).await;
         recovered.map_err(|error| error.to_string())
     })
@@ -784,14 +790,17 @@ async fn grabs_that_b_lacks() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_only_a_witness_has_is_not_lost_with_a_data_centre() {
+async fn entries_that_only_the_witness_has_survive_the_loss_of_a_data_centre() {
     let mut cluster = grabs_that_b_lacks().await;
-    let refused = until("recovery is refused for want of a majority", async || {
-        let refused = cluster.nodes[&3].recover("b", &[], false).await;
-        let refused = refused.expect_err("a majority is lost").to_string();
-        let is_why = refused.contains("nodes 1, 2, 9, a majority");
-        is_why.then_some(refused.clone()).ok_or(refused)
-    })
+    let refused = until(
+        "recovery is refused because a majority is lost",
+        async || {
+            let refused = cluster.nodes[&3].recover("b", &[], false).await;
+            let refused = refused.expect_err("a majority is lost").to_string();
+            let is_why = refused.contains("nodes 1, 2, 9, a majority");
+            is_why.then_some(refused.clone()).ok_or(refused)
+        },
+    )
     .await;
     assert!(refused.contains("--force"), "{refused}");
     // The witness leads until the others have its entries.
@@ -812,10 +821,10 @@ async fn what_only_a_witness_has_is_not_lost_with_a_data_centre() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_what_a_lost_majority_has_it_goes_on_by_force_alone() {
+async fn a_forced_recovery_continues_without_the_entries_of_a_lost_majority() {
     let mut cluster = grabs_that_b_lacks().await;
     let history = cluster.nodes[&3].history();
-    let recovered = until("recovery is taken up", async || {
+    let recovered = until("the recovery is accepted", async || {
         let recovered = cluster.nodes[&4].recover("b", &[], true).await;
         recovered.map_err(|error| error.to_string())
     })
@@ -835,7 +844,7 @@ async fn without_what_a_lost_majority_has_it_goes_on_by_force_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_data_centre_that_only_listened_is_nothing_to_recover_from() {
+async fn losing_a_data_centre_with_only_learners_needs_no_recovery() {
     let mut cluster = Cluster::of(2).await;
     let by = cluster.addresses[&1].clone();
     cluster.start(3, StartMode::Join(by)).await;
@@ -857,11 +866,11 @@ async fn a_lost_data_centre_that_only_listened_is_nothing_to_recover_from() {
     cluster
         .grab(1, "o-1", "A")
         .await
-        .expect("every group goes on");
+        .expect("every group still works");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on() {
+async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
     let mut cluster = Cluster::of(4).await;
     cluster.create(1, "A", 100_000).await;
     let shard = shard_of(&promotion("A"));
@@ -879,7 +888,7 @@ async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on
             orders.push(order);
         }
         for node in cluster.nodes.values() {
-            until("entries give way to a snapshot", async || {
+            until("a snapshot replaces the entries", async || {
                 let floor = log(node).floor().map(|(floor, _)| floor);
                 let is_past = floor.is_some_and(|floor| floor > had);
                 is_past.then_some(()).ok_or_else(|| format!("{floor:?}"))
@@ -955,7 +964,10 @@ async fn flows_are_whole_at_every_node_though_each_was_away_while_others_went_on
     cluster.stop(1).await;
     let page = cluster.nodes[&2].flows(query(1, 5, None), || true).await;
     let unasked = matches!(&page, Err(FlowError::NodeUnreachable { node: 1, .. }));
-    assert!(unasked, "they are not said to be deleted: {page:?}");
+    assert!(
+        unasked,
+        "the flows must not be reported as deleted: {page:?}"
+    );
     let page = cluster.nodes[&2].flows(query(0, 5, None), || true).await;
     let left: Vec<Flow> = all.into_iter().filter(|flow| flow.index >= 5).collect();
     assert_eq!(page.expect("what is left"), left[..5]);
@@ -989,7 +1001,7 @@ fn has_all(log: &GroupLog, from: u64) -> Result<(), String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn flows_outlive_every_node_that_was_there_when_they_were_made() {
+async fn flows_survive_the_replacement_of_every_node() {
     let mut cluster = Cluster::of(4).await;
     cluster.create(1, "A", 100_000).await;
     let shard = shard_of(&promotion("A"));
@@ -999,7 +1011,7 @@ async fn flows_outlive_every_node_that_was_there_when_they_were_made() {
         let order = format!("o-{number}");
         cluster.grab(1, &order, "A").await.expect("a grab");
     }
-    until("entries give way to a snapshot", async || {
+    until("a snapshot replaces the entries", async || {
         let floor = cluster.nodes[&1]
             .store()
             .log(group)

@@ -9,7 +9,7 @@ use crate::log::group_id::GROUPS;
 
 /// The distribution of shards in an old backup with one log per shard.
 fn sixteen_logs() -> Sharing {
-    Sharing::over(16).expect("an even share")
+    Sharing::over(16).expect("a valid number of logs")
 }
 
 fn header() -> Header {
@@ -44,27 +44,29 @@ fn state(group: u16) -> Vec<u8> {
 }
 
 fn whole() -> Vec<u8> {
-    let mut writer = Writer::begin(Vec::new(), &header()).expect("memory takes it");
+    let mut writer = Writer::begin(Vec::new(), &header()).expect("writing to memory succeeds");
     for group in groups_of(sixteen_logs()) {
-        writer.write_all(&state(group.0)).expect("memory takes it");
-        writer.end_group().expect("memory takes it");
+        writer
+            .write_all(&state(group.0))
+            .expect("writing to memory succeeds");
+        writer.end_group().expect("writing to memory succeeds");
     }
-    writer.finish().expect("memory takes it")
+    writer.finish().expect("writing to memory succeeds")
 }
 
 fn refused(bytes: &[u8]) -> BackupError {
-    verify(bytes, |_, _| ()).expect_err("it is not what was written")
+    verify(bytes, |_, _| ()).expect_err("the damage is detected")
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn a_backup_round_trips() {
     let bytes = whole();
     let mut reader = Reader::begin(&bytes[..]).expect("a backup");
     assert_eq!(*reader.header(), header());
     let mut read = 0;
-    while let Some(cut) = reader.next_group().expect("a whole backup") {
+    while let Some(cut) = reader.next_group().expect("an intact backup") {
         let mut found = Vec::new();
-        reader.read_to_end(&mut found).expect("a whole group");
+        reader.read_to_end(&mut found).expect("an intact group");
         assert!(found == state(cut.group), "group {}", cut.group);
         assert_eq!(
             reader.skip_group().expect("it was read"),
@@ -76,18 +78,18 @@ fn what_was_written_is_read() {
 }
 
 #[test]
-fn a_group_that_is_not_read_is_checked_all_the_same() {
+fn a_skipped_group_is_still_verified() {
     let bytes = whole();
     let mut sizes = Vec::new();
     let found = verify(&bytes[..], |bytes, groups| sizes.push((bytes, groups)));
-    assert_eq!(found.expect("a whole backup"), header());
+    assert_eq!(found.expect("an intact backup"), header());
     let expected =
         groups_of(sixteen_logs()).map(|group| (state(group.0).len() as u64, header().cuts.len()));
     assert_eq!(sizes, expected.collect::<Vec<_>>());
 }
 
 #[test]
-fn a_file_cut_anywhere_is_refused_as_cut() {
+fn a_file_truncated_anywhere_is_reported_as_truncated() {
     let bytes = whole();
     let ends = (0..bytes.len())
         .step_by(1000)
@@ -147,7 +149,7 @@ fn frames_in_another_order_are_noticed() {
 }
 
 #[test]
-fn what_follows_the_end_is_refused() {
+fn data_after_the_end_frame_is_refused() {
     let mut bytes = whole();
     bytes.push(0);
     assert!(refused(&bytes).to_string().contains("after its end"));
@@ -169,13 +171,13 @@ fn another_file_and_a_newer_version_are_told_apart_from_damage() {
 fn a_header_without_some_group_is_refused() {
     let mut partial = header();
     partial.cuts.remove(3);
-    let writer = Writer::begin(Vec::new(), &partial).expect("memory takes it");
-    let bytes = writer.finish().expect("memory takes it");
+    let writer = Writer::begin(Vec::new(), &partial).expect("writing to memory succeeds");
+    let bytes = writer.finish().expect("writing to memory succeeds");
     assert!(refused(&bytes).to_string().contains("every group"));
 }
 
 #[test]
-fn the_backup_of_a_cluster_that_was_upgraded_further_is_refused_as_that() {
+fn a_backup_with_a_newer_protocol_is_refused_for_that_reason() {
     let later = MetaState {
         protocol: protocol::NEWEST + 1,
         ..MetaState::default()

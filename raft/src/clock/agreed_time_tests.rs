@@ -42,7 +42,7 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_is_overruled_by_more_than_half_of_all_and_by_no_fewer() {
+async fn only_a_majority_of_clocks_overrules_the_local_clock() {
     let cases: [(i64, &[i64], i64); 8] = [
         (20_000, &[0, 0, 0], 0),
         (-20_000, &[0, 0], 0),
@@ -63,12 +63,16 @@ async fn a_clock_is_overruled_by_more_than_half_of_all_and_by_no_fewer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_jump_is_not_followed_for_a_moment_and_is_once_it_has_lasted() {
+async fn a_clock_jump_is_accepted_only_after_it_has_persisted() {
     for jump in [4 * DAY_MS, -4 * DAY_MS] {
         let fixture = Fixture::new(0);
         for _ in 0..3 {
             fixture.wall.set_ahead_ms(jump);
-            assert_eq!(fixture.ahead_ms(), 0, "not even until the next beat");
+            assert_eq!(
+                fixture.ahead_ms(),
+                0,
+                "the jump is ignored even before the next comparison"
+            );
             fixture.advance(9).await;
             assert_eq!(
                 (fixture.ahead_ms(), fixture.time.offsets_ms()[&1]),
@@ -87,7 +91,7 @@ async fn a_jump_is_not_followed_for_a_moment_and_is_once_it_has_lasted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_jump_has_to_last_by_itself() {
+async fn a_second_jump_restarts_the_waiting_period() {
     let fixture = Fixture::new(0);
     for jump in [2_000, 4 * DAY_MS, -DAY_MS] {
         fixture.wall.set_ahead_ms(jump);
@@ -97,7 +101,7 @@ async fn a_second_jump_has_to_last_by_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_half_of_the_clocks_say_that_it_is_earlier_that_is_in_doubt() {
+async fn the_time_is_uncertain_if_half_of_the_clocks_are_behind() {
     let cases: [(&[i64], u64); 4] = [
         (&[-9_000], 9_000),
         (&[9_000], 0),
@@ -112,7 +116,7 @@ async fn where_half_of_the_clocks_say_that_it_is_earlier_that_is_in_doubt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_jump_that_most_clocks_make_is_followed_at_once_and_for_good() {
+async fn a_jump_that_a_majority_confirms_is_accepted_at_once_and_permanently() {
     let fixture = Fixture::new(0);
     fixture.wall.set_ahead_ms(3_000);
     fixture.record_clocks(&[3_000, 3_000]);
@@ -122,7 +126,7 @@ async fn a_jump_that_most_clocks_make_is_followed_at_once_and_for_good() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_answer_accuses_no_clock_that_may_be_right() {
+async fn a_slow_response_does_not_count_as_clock_skew() {
     let fixture = Fixture::new(0);
     let (requested_at, reported) = (Instant::now(), fixture.right.now());
     tokio::time::advance(Duration::from_secs(4)).await;
@@ -147,7 +151,7 @@ async fn a_wrong_clock_stays_overruled_while_others_are_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_nodes_do_not_outvote_two_that_answer_nor_do_those_that_have_left() {
+async fn silent_and_removed_nodes_do_not_outvote_two_fresh_readings() {
     let fixture = Fixture::new(0);
     fixture.record_clocks(&[DAY_MS; 5]);
     fixture.advance(11).await;

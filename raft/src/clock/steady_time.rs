@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_clock_that_is_ahead_makes_nothing_older_however_long_it_is() {
+    async fn a_wall_clock_that_is_ahead_never_advances_steady_time() {
         let dir = tempfile::tempdir().unwrap();
         let mut updater = SteadyTimeUpdater::new(dir.path(), UnixMs(BEGAN));
         let days = |days: u64| i64::try_from(days * DAY).unwrap();
@@ -195,8 +195,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_clock_that_is_behind_for_a_moment_sets_nothing_back_and_one_that_stays_so_is_right()
-    {
+    async fn a_wall_clock_that_is_behind_is_accepted_only_after_a_day() {
         let dir = tempfile::tempdir().unwrap();
         let mut updater = SteadyTimeUpdater::new(dir.path(), UnixMs(BEGAN));
         let year = i64::try_from(365 * DAY).unwrap();
@@ -213,7 +212,7 @@ mod tests {
         assert_eq!(updater.time.now(), UnixMs(BEGAN - 365 * DAY));
     }
     #[tokio::test(start_paused = true)]
-    async fn a_clock_that_was_not_set_at_the_first_start_is_no_beginning() {
+    async fn a_clock_that_is_unset_at_the_first_start_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let mut updater = SteadyTimeUpdater::new(dir.path(), UnixMs(1_000));
         updater.update(UnixMs(3_000)).await;

@@ -55,7 +55,7 @@ fn nothing_is_changed_before_the_cluster_is_founded() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_and_named() {
+fn invalid_changes_are_refused_with_a_reason() {
     let cluster = four();
     let refused = |change: ClusterChange| {
         cluster
@@ -137,7 +137,7 @@ fn add_made(number: u64) -> ClusterChange {
 }
 
 #[test]
-fn who_comes_back_without_its_data_takes_the_place_of_who_it_was() {
+fn a_node_that_returns_without_its_data_replaces_its_old_id() {
     let cluster = four();
     let refused = cluster.decide(&add_made(4), &all(&cluster));
     assert_eq!(
@@ -198,7 +198,7 @@ fn a_learner_does_not_vote_until_it_is_added_to_serve() {
 }
 
 #[test]
-fn a_node_takes_other_addresses_along_but_does_not_move_to_another_data_centre() {
+fn a_node_can_change_its_addresses_but_not_its_data_centre() {
     let cluster = four();
     let readdress = |info| ClusterChange::Readdress { node_id: 3, info };
     let elsewhere = cluster.decide(&readdress(info(3, "a")), &all(&cluster));
@@ -226,13 +226,13 @@ fn the_last_node_with_data_stays_though_a_witness_is_there() {
 }
 
 #[test]
-fn a_node_that_listens_takes_the_place_of_a_voter_of_its_data_centre_that_is_lost() {
+fn a_learner_replaces_a_lost_voter_of_the_same_data_centre() {
     let mut cluster = four();
     for (number, dc) in [(5, "a"), (6, "b"), (7, "b")] {
         let next = cluster.decide(&add(number, dc), &all(&cluster));
         cluster = next.expect("a node");
     }
-    assert_eq!(cluster.voters(), [1, 2, 3, 4], "the others listen");
+    assert_eq!(cluster.voters(), [1, 2, 3, 4], "the others are learners");
     let replace = |lost: u64, alive: &[u64]| {
         let change = ClusterChange::Replace { node_id: lost };
         let next = cluster.decide(&change, &alive.iter().copied().collect());
@@ -256,7 +256,7 @@ fn a_node_that_listens_takes_the_place_of_a_voter_of_its_data_centre_that_is_los
 }
 
 #[test]
-fn nobody_votes_in_the_place_of_a_node_that_leaves_who_is_not_there() {
+fn an_unreachable_node_does_not_take_over_the_vote_of_a_leaving_node() {
     let mut cluster = four();
     for number in [5, 6] {
         let next = cluster.decide(&add(number, "b"), &all(&cluster));
@@ -271,7 +271,7 @@ fn nobody_votes_in_the_place_of_a_node_that_leaves_who_is_not_there() {
 }
 
 #[test]
-fn who_leads_does_not_change_when_another_voter_is_replaced() {
+fn the_leader_does_not_change_when_another_voter_is_replaced() {
     let cluster = four();
     let cluster = cluster.decide(&add(5, "b"), &all(&cluster));
     let lead = ClusterChange::Lead { node_id: 3 };

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_somebody_else_was_added_with_is_not_given_again() {
+    fn a_reservation_is_dropped_when_another_node_joins_with_its_number() {
         let mut number_reservations = NumberReservations::default();
         assert_eq!(number_reservations.number_for("a", &cluster_of(&[1]), 1), 2);
         assert_eq!(
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_of_too_many_is_forgotten() {
+    fn the_oldest_reservation_is_evicted_at_the_limit() {
         let (mut number_reservations, cluster) = (NumberReservations::default(), cluster_of(&[1]));
         for address in 0..=NODES_MAX {
             number_reservations.number_for(&address.to_string(), &cluster, 1);

@@ -32,7 +32,7 @@ fn fresh(nodes: &BTreeMap<u64, Member>) -> Placement {
 }
 
 #[test]
-fn three_vote_in_one_data_centre_two_in_each_of_two_and_witnesses_besides() {
+fn one_data_centre_has_three_voters_and_two_have_two_each_plus_witnesses() {
     assert_eq!(fresh(&serving(&["a"])), place(&[1], Some(1)));
     assert_eq!(fresh(&serving(&["a"; 5])), place(&[1, 2, 3], Some(1)));
     let two = serving(&["a", "a", "a", "b", "b", "b"]);
@@ -42,7 +42,7 @@ fn three_vote_in_one_data_centre_two_in_each_of_two_and_witnesses_besides() {
 }
 
 #[test]
-fn who_votes_goes_on_voting_when_others_come() {
+fn voters_keep_their_votes_when_nodes_are_added() {
     let alone = fresh(&serving(&["a", "a", "a"]));
     let both = plan(&serving(&["a", "a", "a", "b", "b", "b"]), &alone, "a");
     assert_eq!(both, place(&[1, 2, 4, 5], Some(1)));
@@ -57,7 +57,7 @@ fn who_votes_goes_on_voting_when_others_come() {
 }
 
 #[test]
-fn who_drains_keeps_its_vote_and_leads_only_where_all_do() {
+fn a_draining_node_keeps_its_vote_and_leads_only_if_all_are_draining() {
     let mut nodes = serving(&["a", "a", "a", "b", "b"]);
     let before = fresh(&nodes);
     let drain = |nodes: &mut BTreeMap<u64, Member>, id| {
@@ -103,7 +103,10 @@ fn the_last_node_keeps_its_vote_though_it_is_told_to_leave() {
 fn a_quorum_is_a_majority_of_the_voters() {
     let placement = place(&[1, 2, 3, 4], None);
     assert!(placement.has_quorum(&[1, 2, 3].into()));
-    assert!(!placement.has_quorum(&[1, 2, 5].into()), "half is none");
+    assert!(
+        !placement.has_quorum(&[1, 2, 5].into()),
+        "half is not a majority"
+    );
     assert!(!Placement::default().has_quorum(&[1].into()));
 }
 
@@ -121,7 +124,7 @@ struct FormerLog {
 }
 
 #[test]
-fn a_placement_is_read_and_written_as_it_was_when_there_were_several_logs() {
+fn a_placement_keeps_the_stored_format_for_several_logs() {
     let log = || FormerLog {
         voters: vec![1, 2, 3],
         leader: Some(2),
@@ -151,7 +154,7 @@ fn nodes() -> impl Strategy<Value = BTreeMap<u64, Member>> {
 
 proptest! {
     #[test]
-    fn a_plan_is_whole_and_a_plan_of_it_the_same(before in nodes(), nodes in nodes()) {
+    fn every_plan_is_valid_and_planning_is_idempotent(before in nodes(), nodes in nodes()) {
         let present = fresh(&before);
         let planned = plan(&nodes, &present, "b");
         prop_assert_eq!(&plan(&nodes, &planned, "b"), &planned);

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_gone_once_somebody_has_long_listened_and_nobody_has_heard_it() {
+    fn a_node_is_gone_once_no_observer_has_seen_it_for_long() {
         let left = |reports: &[(u64, Option<u64>)]| {
             let watch = |(observed_for, last_seen): &(u64, Option<u64>)| LivenessReport {
                 observed_for: Duration::from_secs(*observed_for),
@@ -66,16 +66,16 @@ mod tests {
             };
             remaining_wait(reports.iter().map(watch)).map(|left| left.as_secs())
         };
-        assert_eq!(left(&[(900, Some(1))]), Some(9), "it is started anew");
+        assert_eq!(left(&[(900, Some(1))]), Some(9), "it is restarting");
         assert_eq!(
             left(&[(900, Some(60)), (900, Some(3))]),
             Some(7),
-            "one hears it"
+            "one node has seen it recently"
         );
         assert_eq!(
             left(&[(4, None), (2, None)]),
             Some(6),
-            "all were started anew"
+            "all observers have restarted"
         );
         assert_eq!(left(&[(900, Some(10)), (2, None)]), None);
         assert_eq!(left(&[(900, None)]), None);

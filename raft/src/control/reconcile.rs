@@ -355,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_does_not_take_over_is_tried_ever_more_rarely_and_another_at_once() {
+    fn failed_transfers_back_off_and_a_new_target_is_tried_at_once() {
         let mut reconciler = ReconcilerState::default();
         let begun = Instant::now();
         let mut tries = |wanted, seconds: std::ops::Range<u64>| {
@@ -369,11 +369,15 @@ mod tests {
             "every second, then every other one, and so on"
         );
         assert_eq!(tries((2, 8), 1000..1001), 1, "the operator wants another");
-        assert_eq!(tries((1, 9), 1001..1002), 1, "or the same anew");
+        assert_eq!(
+            tries((1, 9), 1001..1002),
+            1,
+            "or the same one in a new revision"
+        );
     }
 
     #[test]
-    fn who_took_over_each_time_gets_the_leadership_back_within_seconds() {
+    fn successful_transfers_are_repeated_within_seconds() {
         let mut reconciler = ReconcilerState::default();
         let begun = Instant::now();
         for second in (0..900).step_by(9) {

@@ -56,7 +56,7 @@ impl TestLog {
         };
         let batch = Batch::encode_decided(tag, Tag::default(), &records);
         let entry = Entry::new_normal(log_id(index), Payload(Bytes::from(batch)));
-        let written = Box::new(|written: Result<(), _>| written.expect("it is taken"));
+        let written = Box::new(|written: Result<(), _>| written.expect("the write succeeds"));
         self.reader
             .log
             .append(index, vec![encode_entry(&entry)], written);
@@ -74,7 +74,7 @@ impl TestLog {
     /// Simulates a snapshot that replaces all entries up to `index`.
     fn skip_to(&self, index: u64) {
         let purged = self.reader.log.purge(index, encode_log_id(&log_id(index)));
-        purged.expect("it is taken");
+        purged.expect("the write succeeds");
         self.applied(index);
     }
 
@@ -91,7 +91,7 @@ fn cursor(index: u64, position: u64) -> u64 {
 }
 
 #[test]
-fn a_reader_goes_on_within_an_entry_and_behind_it() {
+fn a_read_resumes_within_an_entry_and_after_it() {
     let test_log = TestLog::new();
     test_log.append(1, 2, 0);
     test_log.append(2, 1, 0);
@@ -112,7 +112,7 @@ fn a_reader_goes_on_within_an_entry_and_behind_it() {
 }
 
 #[test]
-fn what_ends_at_a_gap_says_so_and_what_begins_in_one_is_not_here() {
+fn a_read_reports_a_gap_that_it_ends_at_or_starts_in() {
     let test_log = TestLog::new();
     test_log.append(1, 1, 0);
     test_log.append(2, 1, 0);
@@ -133,7 +133,7 @@ fn what_ends_at_a_gap_says_so_and_what_begins_in_one_is_not_here() {
 }
 
 #[test]
-fn what_a_log_has_and_has_not_applied_yet_it_may_have() {
+fn entries_that_are_not_applied_yet_count_as_possibly_available() {
     let test_log = TestLog::new();
     test_log.append(1, 1, 0);
     test_log.append(2, 1, 0);
@@ -155,7 +155,7 @@ fn what_a_log_has_and_has_not_applied_yet_it_may_have() {
 }
 
 #[test]
-fn where_a_log_begins_too_late_it_says_where_it_begins() {
+fn a_read_before_the_start_of_the_log_reports_the_oldest_cursor() {
     let test_log = TestLog::new();
     test_log.skip_to(7);
     let forgotten = |after| test_log.reader.read(after, 10, |_| true);
@@ -177,12 +177,12 @@ fn where_a_log_begins_too_late_it_says_where_it_begins() {
 }
 
 #[test]
-fn where_retention_has_passed_the_end_of_old_logs_it_says_where_the_flows_begin() {
+fn the_oldest_cursor_is_reported_after_retention_has_passed_the_legacy_logs() {
     let mut test_log = TestLog::new();
     let log = test_log.store.log(GroupId(1)).expect("a new log");
     // No-op entries have no timestamp, so retention never deletes them.
     let blanks = [1, 2].map(|index| encode_entry(&Entry::new_blank(log_id(index))));
-    let written = Box::new(|written: Result<(), _>| written.expect("it is taken"));
+    let written = Box::new(|written: Result<(), _>| written.expect("the write succeeds"));
     log.append(1, blanks.to_vec(), written);
     test_log.reader.old = Some(LegacyShardLog {
         log,
@@ -203,7 +203,7 @@ fn where_retention_has_passed_the_end_of_old_logs_it_says_where_the_flows_begin(
 }
 
 #[test]
-fn large_records_are_given_out_in_pages_that_fit_a_message() {
+fn large_records_are_returned_in_pages_that_fit_a_message() {
     let test_log = TestLog::new();
     // Each entry is slightly more than 1/8 MiB.
     for index in 1..=12 {
@@ -216,7 +216,7 @@ fn large_records_are_given_out_in_pages_that_fit_a_message() {
 }
 
 #[test]
-fn of_two_failures_the_one_that_tells_more_is_told() {
+fn combining_two_errors_keeps_the_more_informative_one() {
     let forgotten = |oldest| FlowError::Forgotten { oldest };
     let damaged = || FlowError::Storage("damaged".to_owned());
     assert_eq!(forgotten(2).or(forgotten(1)), forgotten(1));
@@ -241,7 +241,7 @@ fn later(ms: u64) -> UnixMs {
 }
 
 #[test]
-fn nothing_is_old_that_anything_young_comes_before_whatever_clocks_said() {
+fn no_entry_expires_after_an_unexpired_one_despite_wrong_clocks() {
     let end_of = |times: &[u64]| {
         let test_log = TestLog::new();
         for (index, at) in (1..).zip(times) {
@@ -261,7 +261,7 @@ fn nothing_is_old_that_anything_young_comes_before_whatever_clocks_said() {
 }
 
 #[test]
-fn what_says_nothing_is_passed_over_for_good() {
+fn entries_dated_in_the_future_are_scanned_only_once() {
     let test_log = TestLog::new();
     let (ahead, entries) = (later(900), 12);
     for index in 1..=entries {
@@ -273,13 +273,13 @@ fn what_says_nothing_is_passed_over_for_good() {
     let mut scan = || old.scan(&test_log.reader.log, later(100), later(200), entries + 2);
     while scan().is_none() {
         scans += 1;
-        assert!(scans < 10, "it goes on");
+        assert!(scans < 10, "the scan makes progress");
     }
-    assert!(scans > 0, "it takes more than one look");
+    assert!(scans > 0, "it takes more than one scan");
 }
 
 #[test]
-fn what_a_clock_that_is_a_little_ahead_has_dated_grows_old_too() {
+fn an_entry_dated_slightly_in_the_future_expires_eventually() {
     let test_log = TestLog::new();
     test_log.append_at(1, later(201), 1, 0);
     let (mut old, log) = (ExpiryScan::default(), &test_log.reader.log);
@@ -289,7 +289,7 @@ fn what_a_clock_that_is_a_little_ahead_has_dated_grows_old_too() {
 }
 
 #[test]
-fn a_look_that_ends_before_a_gap_goes_on_where_it_ended() {
+fn a_scan_that_stops_before_a_gap_resumes_where_it_stopped() {
     let test_log = TestLog::new();
     test_log.append_at(1, later(50), 1, 0);
     test_log.append_at(2, later(50), 1, 0);

@@ -130,7 +130,7 @@ mod tests {
     const GOLDEN: &str = include_str!("deleted_flows_v1.golden");
 
     #[test]
-    fn the_file_is_read_as_it_was_written_or_not_at_all() {
+    fn the_file_round_trips_and_a_damaged_one_is_rejected() {
         let mut known = DeletedFlows::default();
         known.reset_unless_history("93f7");
         known.end = 900;

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_forced_recovery_the_node_that_does_not_hear_is_the_one_to_replace() {
+    fn after_a_forced_recovery_the_advice_is_to_replace_the_rejecting_node() {
         assert!(advice(3, 4, false).ends_with("replace node 3"));
         let recovered = advice(3, 4, true);
         assert!(recovered.contains("replace this node, 4."), "{recovered}");

@@ -25,7 +25,7 @@ const A_WHILE: Duration = Duration::from_millis(200);
 /// Starts the group, led by this node alone, with an entry in its log.
 async fn lead(groups: &Groups) -> GroupLog {
     let started = groups.start(GROUP).await;
-    started.expect("a group of nothing starts");
+    started.expect("an empty group starts");
     let led = groups.lead_as_sole_voter(GROUP, true).await;
     led.expect("it leads itself");
     let raft = groups.raft(GROUP).expect("it runs");
@@ -37,7 +37,7 @@ async fn lead(groups: &Groups) -> GroupLog {
 }
 
 #[tokio::test]
-async fn a_group_has_said_everything_when_it_is_to_begin_anew() {
+async fn a_stopped_group_delivers_all_events_before_the_reset() {
     let (_dir, groups) = groups();
     lead(&groups).await;
     let group = groups.shards.clone();
@@ -70,18 +70,18 @@ async fn a_group_has_said_everything_when_it_is_to_begin_anew() {
     }
     assert!(
         events >= ENTRIES,
-        "{events} of {ENTRIES}, and the first ones"
+        "{events} events were delivered for {ENTRIES} entries"
     );
     stopping.await.expect("it does not panic");
     sleep(A_WHILE).await;
     assert!(
         group.mailbox.take_log().is_none(),
-        "nothing of its former life comes after its end"
+        "no event of the stopped instance follows the reset"
     );
 }
 
 #[tokio::test]
-async fn what_a_former_program_deleted_when_the_group_left_still_counts() {
+async fn the_tombstone_of_an_older_version_still_restricts_votes() {
     let (_dir, groups) = groups();
     let (log, last) = (groups.store.log(GROUP).expect("its log"), log_id(7));
     log.save_tombstone(encode_log_id(&last));
@@ -93,7 +93,7 @@ async fn what_a_former_program_deleted_when_the_group_left_still_counts() {
 }
 
 #[tokio::test]
-async fn a_group_that_comes_does_not_go_on_from_a_snapshot_that_a_crash_has_left() {
+async fn a_new_group_does_not_resume_from_an_orphaned_snapshot() {
     let (_dir, groups) = groups();
     // The process crashed before the log recorded the snapshot, in which this node is the sole
     // voter.
@@ -104,32 +104,38 @@ async fn a_group_that_comes_does_not_go_on_from_a_snapshot_that_a_crash_has_left
     let snapshots = groups.store.snapshots(GROUP);
     let meta = qiang_engine::codec::encode(&(at, membership));
     let left = snapshots.create(7, &meta).expect("a snapshot");
-    left.finish().expect("it is whole");
+    left.finish().expect("it is complete");
 
     let raft = groups.get_or_start(GROUP).await.expect("it begins");
     let voters = raft.with_metrics(|metrics| metrics.membership_config.voter_ids().count());
-    assert_eq!(voters, 0, "its leader will say who votes");
+    assert_eq!(voters, 0, "the membership will come from the leader");
     assert_eq!(snapshots.list().expect("it is read"), []);
 }
 
 #[tokio::test]
-async fn what_an_instance_has_promised_binds_the_next_one() {
+async fn a_restarted_group_respects_the_lease_of_the_previous_instance() {
     let (_dir, groups) = groups();
     let trust = Timing::default().liveness_timeout();
-    assert!(groups.lease_may_be_active(GROUP), "by the process before");
+    assert!(
+        groups.lease_may_be_active(GROUP),
+        "from the previous process"
+    );
     lead(&groups).await;
     sleep(trust).await;
     assert!(!groups.lease_may_be_active(GROUP));
     groups.stop_all().await;
     groups.reopen().await;
     groups.start(GROUP).await.expect("it starts again");
-    assert!(groups.lease_may_be_active(GROUP), "by the instance before");
+    assert!(
+        groups.lease_may_be_active(GROUP),
+        "from the previous instance"
+    );
     sleep(trust).await;
     assert!(!groups.lease_may_be_active(GROUP));
 }
 
 #[tokio::test]
-async fn a_node_that_votes_alone_stops_for_what_others_have_committed_and_for_nothing_else() {
+async fn a_sole_voter_stops_for_unknown_commits_but_not_for_a_deposed_leader() {
     let (_dir, groups) = groups();
     let log = LogStore::new(lead(&groups).await);
     let committed = loop {
@@ -155,7 +161,7 @@ async fn a_node_that_votes_alone_stops_for_what_others_have_committed_and_for_no
     let first = log.id_at(0).expect("it is read");
     for known in [None, first] {
         let checked = groups.check_append(GROUP, &says(known));
-        checked.expect("Raft itself tells it that it is deposed");
+        checked.expect("Raft itself rejects a deposed leader");
         assert_eq!(groups.store.fault(), None);
     }
     let more = LogId::new(deposed, committed.index + 5);
@@ -164,7 +170,7 @@ async fn a_node_that_votes_alone_stops_for_what_others_have_committed_and_for_no
 }
 
 #[tokio::test]
-async fn a_node_that_votes_alone_elects_nobody_else_and_stops_where_others_lead() {
+async fn a_sole_voter_refuses_votes_and_stops_if_another_node_leads() {
     let (_dir, groups) = groups();
     let log = LogStore::new(lead(&groups).await);
     let own = log.last().expect("it is read").expect("it has begun");
@@ -197,7 +203,7 @@ async fn a_node_that_votes_alone_elects_nobody_else_and_stops_where_others_lead(
 }
 
 #[tokio::test]
-async fn a_node_that_votes_alone_stops_for_a_candidate_that_has_more() {
+async fn a_sole_voter_stops_for_a_candidate_with_a_longer_log() {
     let (_dir, groups) = groups();
     let log = LogStore::new(lead(&groups).await);
     let own = loop {
@@ -223,7 +229,7 @@ async fn a_node_that_votes_alone_stops_for_a_candidate_that_has_more() {
 }
 
 #[tokio::test]
-async fn a_leader_is_heard_that_asks_for_an_entry_which_is_damaged_here() {
+async fn a_leader_is_accepted_if_the_local_entry_that_it_probes_is_damaged() {
     let (_dir, groups) = groups();
     let log = groups.store.log(GROUP).expect("its log");
     log.append(0, vec![Bytes::from_static(b"?"); 9], Box::new(|_| {}));
@@ -240,11 +246,11 @@ async fn a_leader_is_heard_that_asks_for_an_entry_which_is_damaged_here() {
         leader_commit: None,
     };
     let checked = groups.check_append(GROUP, &append);
-    checked.expect("what cannot be read proves nothing");
+    checked.expect("an unreadable entry is no evidence of divergence");
 }
 
 #[tokio::test]
-async fn groups_are_durable_before_it_is_written_down_that_they_are_here() {
+async fn groups_are_durable_before_the_node_is_marked_as_initialized() {
     const BYTES: usize = 1 << 20;
     let (_dir, groups) = groups();
     let log = groups.store.log(GROUP).expect("its log");
@@ -252,12 +258,12 @@ async fn groups_are_durable_before_it_is_written_down_that_they_are_here() {
     for index in 0..64 {
         let durable = durable.clone();
         let done = move |written: Result<(), _>| {
-            written.expect("there is room");
+            written.expect("the disk has space");
             durable.fetch_add(1, Ordering::SeqCst);
         };
         log.append(index, vec![vec![7; BYTES].into()], Box::new(done));
     }
     let remembered = groups.mark_initialized().await;
-    remembered.expect("it is written down");
+    remembered.expect("it is persisted");
     assert_eq!(durable.load(Ordering::SeqCst), 64);
 }

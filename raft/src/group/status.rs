@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_group_is_changing_until_one_set_of_voters_is_committed() {
-        assert!(changing(&[&[1], &[1, 2, 3, 4]], 5, 4), "under way");
+        assert!(changing(&[&[1], &[1, 2, 3, 4]], 5, 4), "in progress");
         assert!(changing(&[&[1], &[1, 2, 3, 4]], 5, 5), "both are needed");
         assert!(changing(&[&[1, 2, 3, 4]], 6, 5), "not committed");
         assert!(!changing(&[&[1, 2, 3, 4]], 6, 6));

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_vouches_from_when_its_question_was_sent_however_late_it_comes() {
+    fn an_acknowledgement_counts_from_the_send_time_of_its_request() {
         let follower_acks = FollowerAcks::default();
         let (sent, just) = (Instant::now(), Duration::from_millis(1));
         follower_acks.record(2, sent);
@@ -95,6 +95,6 @@ mod tests {
         follower_acks.record(2, sent + just);
         follower_acks.record(2, sent);
         let later = has_quorum_since(&follower_acks, &[&[1, 2, 3]], sent + LEASE);
-        assert!(later, "the last that was sent counts");
+        assert!(later, "the latest send time counts");
     }
 }

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_trusts_no_longer_than_the_least_patient_node_as_that_is_set_now() {
+    fn the_lease_is_the_shortest_that_any_node_currently_reports() {
         let timing = Timing {
             election_ms_min: 400,
         };

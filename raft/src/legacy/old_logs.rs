@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn wherever_the_joining_of_logs_is_cut_off_it_comes_to_the_same() {
+    fn an_interrupted_merge_of_logs_gives_the_same_result() {
         let all = joined_after(Cut::AtOnce);
         assert_eq!(all.len(), usize::from(SHARDS));
         for cut in [
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_in_which_nothing_has_begun_is_not_taken_for_a_cluster_of_one_node() {
+    fn a_directory_with_empty_logs_is_not_mistaken_for_a_single_node_cluster() {
         let dir = tempfile::tempdir().unwrap();
         let identity = Identity {
             joined: true,

@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_hangs_keeps_nobody_but_raft_waiting() {
+    fn a_hanging_disk_blocks_only_raft() {
         let dir = tempfile::tempdir().expect("a directory");
         let options = Options {
             queue_operations_max: 2,

@@ -23,7 +23,7 @@ fn slice(batch: &Arc<CommandBatch>, slice_len: usize) -> Vec<CommandSlice> {
 }
 
 #[tokio::test]
-async fn commands_are_decided_in_their_order_and_answered_in_any() {
+async fn commands_are_decided_in_order_and_answered_in_any_order() {
     let batch = CommandBatch::new(gets(5));
     let parts = slice(&batch, 2);
     let lengths: Vec<usize> = parts.iter().map(CommandSlice::len).collect();
@@ -56,7 +56,7 @@ async fn commands_are_decided_in_their_order_and_answered_in_any() {
 }
 
 #[tokio::test]
-async fn what_was_not_decided_is_answered_nevertheless() {
+async fn undecided_commands_still_get_a_result() {
     let batch = CommandBatch::new(gets(6));
     let mut parts = slice(&batch, 3);
     parts.pop().expect("two").refuse(&Refusal::Overloaded);
@@ -78,7 +78,7 @@ async fn what_was_not_decided_is_answered_nevertheless() {
 }
 
 #[tokio::test]
-async fn who_waits_no_longer_than_a_deadline_is_told_what_there_is() {
+async fn a_caller_gets_the_partial_results_at_its_deadline() {
     let batch = CommandBatch::new(gets(2));
     let mut parts = slice(&batch, 1);
     let late = parts.pop().expect("two");
@@ -89,7 +89,7 @@ async fn who_waits_no_longer_than_a_deadline_is_told_what_there_is() {
 }
 
 #[tokio::test]
-async fn a_taker_is_given_all_answers_once() {
+async fn the_callback_receives_all_results_once() {
     let (tell, told) = oneshot::channel();
     let batch = CommandBatch::with_callback(PerCommand::from_vec(gets(3)), |_, outcomes| {
         tell.send(outcomes).expect("the test listens");

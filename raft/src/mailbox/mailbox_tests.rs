@@ -37,7 +37,7 @@ fn refuse_all(mailbox: &Mailbox) -> usize {
 }
 
 #[tokio::test]
-async fn what_comes_together_on_a_thread_calls_the_actor_once() {
+async fn commands_that_arrive_together_wake_the_sequencer_once() {
     let mailbox = Mailbox::new();
     let callers = ["A", "B", "C"].map(|id| spawn(execute(mailbox.clone(), id)));
     mailbox.wakeup().await;
@@ -47,7 +47,7 @@ async fn what_comes_together_on_a_thread_calls_the_actor_once() {
         assert_eq!(outcomes[0], Err(Refusal::Unavailable));
     }
     let again = tokio::time::timeout(Duration::from_millis(20), mailbox.wakeup());
-    assert!(again.await.is_err(), "nothing more came");
+    assert!(again.await.is_err(), "there is no second wake-up");
     // A later command triggers a new wake-up.
     let later = spawn(execute(mailbox.clone(), "D"));
     mailbox.wakeup().await;
@@ -56,7 +56,7 @@ async fn what_comes_together_on_a_thread_calls_the_actor_once() {
 }
 
 #[tokio::test]
-async fn a_caller_that_gives_up_has_called_nevertheless() {
+async fn a_cancelled_caller_still_wakes_the_sequencer() {
     let mailbox = Mailbox::new();
     let mut asking = Box::pin(execute(mailbox.clone(), "A"));
     poll_fn(|context| {
@@ -74,7 +74,7 @@ async fn a_caller_that_gives_up_has_called_nevertheless() {
 }
 
 #[test]
-fn threads_do_not_wait_for_the_calls_of_others() {
+fn a_thread_does_not_wait_for_the_wake_up_of_another() {
     let mailbox = Mailbox::new();
     let runtime = |work: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
         std::thread::spawn(|| {
@@ -110,7 +110,7 @@ fn threads_do_not_wait_for_the_calls_of_others() {
         let wakeup = tokio::time::timeout(SOON, quick.wakeup()).await;
         assert!(
             wakeup.is_ok(),
-            "the call of the thread that is held up was awaited"
+            "waited for the wake-up of the stalled thread"
         );
         assert_eq!(refuse_all(&quick), 2);
         asking.await.expect("a task");
@@ -122,7 +122,7 @@ fn threads_do_not_wait_for_the_calls_of_others() {
 }
 
 #[tokio::test]
-async fn who_takes_answers_without_waiting_has_called_too() {
+async fn submitting_with_a_callback_wakes_the_sequencer() {
     let mailbox = Mailbox::new();
     let (tell, told) = tokio::sync::oneshot::channel();
     let batch = CommandBatch::with_callback(
@@ -142,7 +142,7 @@ async fn who_takes_answers_without_waiting_has_called_too() {
 }
 
 #[tokio::test]
-async fn what_finds_no_room_is_refused_at_once_and_the_rest_waits() {
+async fn commands_beyond_the_limit_are_refused_at_once_and_the_rest_is_queued() {
     let mailbox = Mailbox::new();
     let crowd = CommandBatch::new(vec![get("A"); MAILBOX_COMMANDS_MAX + PREFETCH_MAX]);
     mailbox.put(Place(0), &crowd);
@@ -164,7 +164,7 @@ async fn what_finds_no_room_is_refused_at_once_and_the_rest_waits() {
 }
 
 #[tokio::test]
-async fn a_crowd_keeps_nobody_out_who_gives_something_back() {
+async fn a_full_mailbox_still_accepts_urgent_commands_and_order_lookups() {
     let mailbox = Mailbox::new();
     let submit = |command: Command, count| {
         let batch = CommandBatch::new(vec![command; count]);

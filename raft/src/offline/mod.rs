@@ -444,9 +444,9 @@ mod tests {
     }
 
     #[test]
-    fn flows_are_whole_if_none_are_forgotten_of_the_old_log_and_of_the_one_behind_it() {
+    fn flows_are_complete_only_if_both_the_legacy_and_the_current_log_are() {
         assert_eq!(whole_shards(0), 16);
-        assert_eq!(whole_shards(3), 8, "the other log is whole");
+        assert_eq!(whole_shards(3), 8, "the other log is complete");
         assert_eq!(whole_shards(4), 0);
     }
 }

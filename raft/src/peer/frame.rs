@@ -190,13 +190,13 @@ mod tests {
             messages.push(message);
         })
         .await
-        .expect("whole frames")
+        .expect("intact frames")
         {}
         messages
     }
 
     #[tokio::test]
-    async fn what_waits_goes_in_few_frames_and_in_order() {
+    async fn queued_messages_are_packed_into_few_frames_in_order() {
         let mut outbox = Outbox::default();
         assert!(outbox.is_empty() && outbox.take().is_none());
         let large = vec![7; FRAME_BYTES_FULL / 2];
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_as_long_as_a_frame_may_be_goes_alone() {
+    fn a_message_of_maximum_size_gets_its_own_frame() {
         let mut outbox = Outbox::default();
         let longest = vec![7; FRAME_BYTES_MAX - MESSAGE_HEAD_BYTES];
         assert!(fits(&longest));

@@ -27,14 +27,14 @@ struct HoldingHandler {
 
 impl Handler for HoldingHandler {
     fn handle(&self, _: Incoming, _: u8, payload: Bytes, to: Responder) {
-        self.kept.lock().expect("whole").push((payload, to));
+        self.kept.lock().expect("not poisoned").push((payload, to));
         self.came.notify_one();
     }
 }
 
 impl HoldingHandler {
     fn count(&self) -> usize {
-        self.kept.lock().expect("whole").len()
+        self.kept.lock().expect("not poisoned").len()
     }
 
     /// Waits for `count` requests and takes them.
@@ -42,7 +42,11 @@ impl HoldingHandler {
         while self.count() < count {
             self.came.notified().await;
         }
-        self.kept.lock().expect("whole").drain(..count).collect()
+        self.kept
+            .lock()
+            .expect("not poisoned")
+            .drain(..count)
+            .collect()
     }
 }
 
@@ -59,7 +63,7 @@ struct Dialer {
 impl Dialer {
     /// Closes every connection.
     fn close(&self) {
-        let serving = std::mem::take(&mut *self.serving.lock().expect("whole"));
+        let serving = std::mem::take(&mut *self.serving.lock().expect("not poisoned"));
         serving.iter().for_each(AbortHandle::abort);
     }
 }
@@ -81,7 +85,7 @@ impl Dial for Dialer {
         }
         let served = serve(Box::new(there), self.credentials.clone(), self.node.clone());
         let serving = tokio::spawn(served).abort_handle();
-        self.serving.lock().expect("whole").push(serving);
+        self.serving.lock().expect("not poisoned").push(serving);
         Box::pin(async { Ok(Box::new(here) as Box<dyn Stream>) })
     }
 }
@@ -119,7 +123,7 @@ fn is_not_sent(answer: &Result<Bytes, CallError>) -> bool {
 }
 
 #[tokio::test]
-async fn questions_come_in_order_and_answers_as_they_are_ready() {
+async fn requests_arrive_in_order_and_responses_as_they_are_ready() {
     let (peers, dialer) = links();
     let calls: Vec<Call> = (0..100u8).map(|n| ask(&peers, &[n])).collect();
     let mut kept = dialer.node.take(100).await;
@@ -137,7 +141,7 @@ async fn questions_come_in_order_and_answers_as_they_are_ready() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_not_there_at_once_comes_later() {
+async fn a_deferred_response_is_delivered() {
     let (peers, dialer) = links();
     let call = ask(&peers, b"now or later");
     let (_, to) = dialer.node.take(1).await.pop().expect("one");
@@ -151,7 +155,7 @@ async fn an_answer_that_is_not_there_at_once_comes_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_a_node_that_is_away_learns_at_once_that_nothing_was_sent() {
+async fn a_request_to_an_unreachable_node_fails_at_once_as_not_sent() {
     let (peers, dialer) = links();
     dialer.is_away.store(true, Ordering::Relaxed);
     let calls = [ask(&peers, b"a"), ask(&peers, b"b")];
@@ -178,7 +182,7 @@ async fn who_asks_a_node_that_is_away_learns_at_once_that_nothing_was_sent() {
 }
 
 #[tokio::test]
-async fn what_was_sent_is_broken_with_its_connection_and_the_next_one_goes_on() {
+async fn sent_requests_fail_with_their_connection_and_the_link_reconnects() {
     let (peers, dialer) = links();
     let sent = ask(&peers, b"sent");
     let kept = dialer.node.take(1).await;
@@ -202,7 +206,7 @@ async fn what_was_sent_is_broken_with_its_connection_and_the_next_one_goes_on() 
 }
 
 #[tokio::test]
-async fn what_waits_for_a_connection_is_not_asked_in_the_next_incarnation() {
+async fn queued_requests_are_not_sent_in_the_next_incarnation() {
     let (peers, dialer) = links();
     let [past, recovery] = [Lane::Control, Lane::Recovery].map(|lane| peers.call(2, lane, 7, b"q"));
     dialer.credentials.set_incarnation(2);
@@ -216,7 +220,7 @@ async fn what_waits_for_a_connection_is_not_asked_in_the_next_incarnation() {
 }
 
 #[tokio::test]
-async fn who_was_let_in_just_before_the_next_incarnation_is_not_heard() {
+async fn a_peer_accepted_just_before_the_next_incarnation_is_not_served() {
     let (node, credentials) = (
         Arc::new(HoldingHandler::default()),
         Credentials::new("c", 1, 2),
@@ -234,13 +238,17 @@ async fn who_was_let_in_just_before_the_next_incarnation_is_not_heard() {
     });
     let past = Credentials::new("c", 1, 1);
     let introduced = send_handshake(&mut here, &past, Some(2), Lane::Control).await;
-    introduced.expect("it is let in");
+    introduced.expect("the handshake is accepted");
     let mut frame = FrameWriter::default();
     frame.push(1, 7, b"q");
     here.write_all(&frame.finish()).await.expect("it is sent");
     let ended = timeout(SOON, serving).await;
-    assert_eq!(node.count(), 0, "a question of the past was heard");
-    assert!(ended.is_ok(), "its connection stays");
+    assert_eq!(
+        node.count(),
+        0,
+        "a request of the old incarnation was handled"
+    );
+    assert!(ended.is_ok(), "the connection stayed open");
 }
 
 #[tokio::test]
@@ -261,7 +269,11 @@ async fn a_connection_ends_with_its_incarnation_unless_it_serves_recovery() {
         Err(CallError::Broken)
     );
     assert!(is_not_sent(&ask(Lane::Forward).await));
-    assert_eq!(dialer.node.count(), 0, "a question of the past was heard");
+    assert_eq!(
+        dialer.node.count(),
+        0,
+        "a request of the old incarnation was handled"
+    );
     let call = ask(Lane::Recovery);
     answer_all(dialer.node.take(1).await, b"yes");
     assert_eq!(
@@ -271,7 +283,7 @@ async fn a_connection_ends_with_its_incarnation_unless_it_serves_recovery() {
 }
 
 #[tokio::test]
-async fn who_answers_may_hang_up_instead() {
+async fn a_handler_can_close_the_connection_instead_of_responding() {
     let (peers, dialer) = links();
     let call = ask(&peers, b"what nobody may ask");
     dialer.node.take(1).await.pop().expect("one").1.close();
@@ -279,7 +291,7 @@ async fn who_answers_may_hang_up_instead() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_takes_nothing_any_more_is_given_up_however_much_is_said() {
+async fn a_frozen_peer_times_out_even_while_requests_keep_coming() {
     for bytes in [10, 4 << 20] {
         let (peers, dialer) = links();
         dialer.is_frozen.store(true, Ordering::Relaxed);
@@ -299,7 +311,7 @@ async fn who_takes_nothing_any_more_is_given_up_however_much_is_said() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_question_is_waited_for_as_long_as_it_takes_over_a_slow_link() {
+async fn a_large_request_gets_extra_time_for_a_slow_link() {
     let (peers, dialer) = links();
     let payload = vec![7; 512 << 10];
     let large = ask(&peers, &payload);
@@ -316,7 +328,7 @@ async fn a_large_question_is_waited_for_as_long_as_it_takes_over_a_slow_link() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_is_silent_while_answers_are_awaited_is_given_up() {
+async fn a_connection_that_is_silent_with_outstanding_requests_is_closed() {
     let (peers, dialer) = links();
     let since = Instant::now();
     let call = ask(&peers, b"hello?");
@@ -330,7 +342,7 @@ async fn a_connection_that_is_silent_while_answers_are_awaited_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_crowd_of_questions_is_read_as_far_as_there_is_room_and_the_rest_later() {
+async fn reading_pauses_at_the_in_flight_limit_and_resumes_later() {
     /// Enough for the in-flight limit, one more frame, and some that must wait.
     const CROWD: usize = 15_000;
     let (peers, dialer) = links();
@@ -339,7 +351,7 @@ async fn a_crowd_of_questions_is_read_as_far_as_there_is_room_and_the_rest_later
     let mut kept = dialer.node.take(8_192).await;
     sleep(Duration::from_millis(50)).await;
     let more = dialer.node.count();
-    assert!(more < 4_000, "{more} further ones are under way");
+    assert!(more < 4_000, "{more} further requests are in flight");
     kept.extend(dialer.node.take(more).await);
     answer_all(kept, b"yes");
     let rest = dialer.node.take(CROWD - 8_192 - more).await;
@@ -353,7 +365,7 @@ async fn a_crowd_of_questions_is_read_as_far_as_there_is_room_and_the_rest_later
 }
 
 #[tokio::test]
-async fn what_finds_no_room_in_the_queue_or_in_a_frame_is_not_sent() {
+async fn a_request_that_exceeds_the_queue_or_the_frame_size_is_not_sent() {
     let (peers, _dialer) = links();
     // Nothing is sent during this loop, because the runtime has one thread.
     let calls: Vec<Call> = (0..=QUEUE_MAX).map(|_| ask(&peers, b"q")).collect();
@@ -364,7 +376,7 @@ async fn what_finds_no_room_in_the_queue_or_in_a_frame_is_not_sent() {
 }
 
 #[tokio::test]
-async fn links_that_are_closed_tell_everybody() {
+async fn closing_the_links_fails_all_requests() {
     let (peers, dialer) = links();
     let sent = ask(&peers, b"sent");
     let _kept = dialer.node.take(1).await;
@@ -375,7 +387,7 @@ async fn links_that_are_closed_tell_everybody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_may_take_long_is_waited_for_while_somebody_works_at_it() {
+async fn keepalives_keep_a_slow_request_from_timing_out() {
     let (peers, dialer) = links();
     let call = peers.call(2, Lane::Bulk, 7, b"take in a snapshot");
     let (_, to) = dialer.node.take(1).await.pop().expect("one");
@@ -388,7 +400,7 @@ async fn an_answer_that_may_take_long_is_waited_for_while_somebody_works_at_it()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_nobody_uses_any_more_is_let_go() {
+async fn an_idle_connection_is_closed() {
     let (here, there) = duplex(1 << 20);
     let credentials = Credentials::new("c", 1, 2);
     let served = tokio::spawn(serve(
@@ -399,16 +411,13 @@ async fn a_connection_that_nobody_uses_any_more_is_let_go() {
     let mut stream: Box<dyn Stream> = Box::new(here);
     let own = Credentials::new("c", 1, 1);
     let response = send_handshake(stream.as_mut(), &own, Some(2), Lane::Log).await;
-    response.expect("it is let in");
+    response.expect("the handshake is accepted");
     sleep(Duration::from_mins(30)).await;
-    assert!(
-        served.is_finished(),
-        "whoever dialled is gone without a word"
-    );
+    assert!(served.is_finished(), "the idle connection is still open");
 }
 
 #[tokio::test]
-async fn halves_that_speak_different_protocols_can_still_ask_each_other_how_they_are() {
+async fn both_sides_of_a_split_brain_can_probe_each_other_across_protocols() {
     for newer in 0..2 {
         let both = [Credentials::new("c", 2, 1), Credentials::new("c", 3, 2)];
         let active = both[newer].upgrade_protocol(protocol::NEWEST).await;
@@ -422,12 +431,14 @@ async fn halves_that_speak_different_protocols_can_still_ask_each_other_how_they
         );
         let asked = behind.call_address("node-2:7500", kind, b"", SOON);
         let answered = async { answer_all(dialer.node.take(1).await, b"") };
-        tokio::join!(asked, answered).0.expect("it is heard");
+        tokio::join!(asked, answered)
+            .0
+            .expect("the probe is accepted");
     }
 }
 
 #[tokio::test]
-async fn a_newer_protocol_is_written_down_on_both_sides_before_anything_passes() {
+async fn both_sides_persist_a_newer_protocol_before_any_message_passes() {
     for first in 0..2 {
         let stores = [empty_store(), empty_store()];
         let [own, other] = stores.each_ref().map(|(_, store)| Credentials::of(store));
@@ -441,12 +452,16 @@ async fn a_newer_protocol_is_written_down_on_both_sides_before_anything_passes()
         tokio::join!(asked, answered)
             .0
             .expect("it knows the newest");
-        assert_eq!(formats(), [FIRST_START_FORMAT; 2], "it was only asked");
+        assert_eq!(
+            formats(),
+            [FIRST_START_FORMAT; 2],
+            "a probe upgrades nothing"
+        );
 
         let active = [&own, &other][first]
             .upgrade_protocol(protocol::NEWEST)
             .await;
-        active.expect("it is written down");
+        active.expect("it is persisted");
         let _call = peers.call(1, Lane::Log, 1, b"newer");
         dialer.node.take(1).await;
         assert_eq!(formats(), [FORMAT_VERSION; 2]);
@@ -458,7 +473,7 @@ async fn a_newer_protocol_is_written_down_on_both_sides_before_anything_passes()
 
 /// This happens if a node is rolled back just after it reported support for the newer protocol.
 #[tokio::test(start_paused = true)]
-async fn nothing_newer_passes_a_connection_with_an_older_program_in_either_direction() {
+async fn no_newer_message_is_exchanged_with_an_older_binary_in_either_direction() {
     for older in 0..2 {
         let sides = [1, 2].map(|node| Credentials::new("c", 1, node));
         sides[older].set_protocols(protocol::OLDEST..=protocol::OLDEST);

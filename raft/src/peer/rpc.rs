@@ -117,7 +117,7 @@ mod tests {
     use crate::peer::FRAME_BYTES_MAX;
 
     #[test]
-    fn an_answer_that_no_frame_holds_is_refused_and_not_sent() {
+    fn a_response_that_exceeds_the_frame_size_becomes_an_error() {
         let long = "x".repeat(FRAME_BYTES_MAX);
         let encoded = encode_response(&Ok(long));
         assert!(fits(&encoded));

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_directory_without_an_id_of_its_own_takes_no_part() {
+    fn an_empty_joined_directory_without_a_generated_id_is_rejected() {
         let check = |node_id, joined| {
             let dir = tempfile::tempdir().expect("a directory");
             let identity = Identity {
@@ -146,6 +146,6 @@ mod tests {
         assert!(refused.to_string().contains("for node 3"), "{refused}");
         let made = new_node_id(3, 7).expect("a small number");
         assert!(check(made, true).is_ok());
-        assert!(check(1, false).is_ok(), "it founds its cluster");
+        assert!(check(1, false).is_ok(), "it bootstraps its cluster");
     }
 }

@@ -59,7 +59,7 @@ async fn loses(node: &Node, flow: &Flow) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn time_alone_deletes_flows_on_every_node_also_on_one_that_was_away() {
+async fn an_idle_cluster_deletes_expired_flows_even_on_a_node_that_was_offline() {
     let mut cluster = Cluster::of(4).await;
     cluster.create(1, "A", 10).await;
     cluster.grab(1, "o-1", "A").await.expect("granted");
@@ -74,7 +74,7 @@ async fn time_alone_deletes_flows_on_every_node_also_on_one_that_was_away() {
     for node in cluster.nodes.values() {
         loses(node, &last).await;
         let snapshots = node.store().snapshots(GroupId(0)).list().expect("a list");
-        assert_eq!(snapshots.len(), 2, "one is to fall back to");
+        assert_eq!(snapshots.len(), 2, "one snapshot is kept as a fallback");
     }
     cluster.start(4, StartMode::Existing).await;
     keep_flows_for(&cluster.nodes[&4], 1_000);
@@ -93,7 +93,7 @@ async fn time_alone_deletes_flows_on_every_node_also_on_one_that_was_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_reader_of_a_quiet_shard_goes_on_after_what_others_had_is_deleted() {
+async fn the_cursor_of_an_idle_shard_stays_valid_after_retention() {
     let mut cluster = Cluster::of(1).await;
     cluster.create(1, "A", 10).await;
     let other = &of_another_shard("A");
@@ -122,7 +122,7 @@ async fn the_reader_of_a_quiet_shard_goes_on_after_what_others_had_is_deleted() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_that_waits_wakes_for_its_own_shard_alone() {
+async fn a_waiting_reader_wakes_only_for_its_own_shard() {
     let cluster = Cluster::of(1).await;
     cluster.create(1, "A", 10).await;
     let other = &of_another_shard("A");

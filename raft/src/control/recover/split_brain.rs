@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_lives_twice_where_each_side_gave_up_the_other_in_whatever_data_centre() {
+    fn a_split_brain_is_detected_if_each_side_abandoned_the_other() {
         let together = document(5, &[3, 4], &[], &[]);
         assert_eq!(others(3, &together), [(4, "node-4-5".to_owned())]);
         let (three, four) = (document(6, &[3], &[], &[4]), document(9, &[4], &[], &[3]));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_notes_whom_it_gives_up_beside_those_before_or_a_file_that_cannot_be_read() {
+    fn abandoned_nodes_are_appended_and_an_unreadable_file_is_replaced() {
         let dir = tempfile::tempdir().expect("a directory");
         let record = |id: u64| append_abandoned(dir.path(), vec![(id, format!("node-{id}"))]);
         let noted = || -> Vec<u64> {

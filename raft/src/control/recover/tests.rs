@@ -36,7 +36,7 @@ fn addresses(discovery: &Discovery) -> Vec<&str> {
 }
 
 #[test]
-fn a_roll_has_whom_any_document_names_as_the_newest_does_but_nobody_who_was_removed() {
+fn discovery_lists_all_known_nodes_at_their_newest_addresses_except_removed_ones() {
     let mut discovery = Discovery::default();
     discovery.merge(&document(3, &[3, 4], &[], &[]));
     discovery.merge(&document(5, &[4, 5], &[], &[2]));
@@ -78,11 +78,11 @@ fn meta_group(ends: [Option<u64>; 3], voted: &[u64]) -> (Vec<u64>, Vec<u64>) {
 }
 
 #[test]
-fn the_meta_group_goes_on_from_its_longest_log_whoever_was_to_vote() {
+fn the_meta_group_resumes_from_its_longest_log_even_on_a_learner() {
     assert_eq!(
         meta_group([Some(9), Some(8), Some(7)], &[]),
         (vec![3], vec![3, 4, 5]),
-        "who was to vote had not caught up"
+        "the desired voters had not caught up"
     );
     assert_eq!(
         meta_group([Some(9), Some(8), Some(9)], &[]),
@@ -91,12 +91,12 @@ fn the_meta_group_goes_on_from_its_longest_log_whoever_was_to_vote() {
     assert_eq!(
         meta_group([Some(9), Some(8), Some(9)], &[3]),
         (vec![3], vec![3, 4, 5]),
-        "by its own log it votes alone, and would lead beside another"
+        "it is the sole voter in its own log, and would become a second leader"
     );
     assert_eq!(
         meta_group([Some(9), None, None], &[]),
         (vec![3], vec![3, 4, 5]),
-        "they hold it, and nothing yet"
+        "the others have the group with an empty log"
     );
 }
 
@@ -116,26 +116,31 @@ fn end_amid_change(index: u64, voters: &[&[u64]]) -> GroupEnd {
 }
 
 #[test]
-fn a_majority_is_lost_where_the_longest_log_says_so() {
+fn the_longest_log_decides_whether_a_majority_is_lost() {
     let check = |ends: &[GroupEnd]| check_majorities(ends.iter(), |id| [1, 2, 5].contains(id));
     assert_eq!(check(&[end_at(7, &[1, 2, 3, 4])]), Ok(()), "half of it");
     assert_eq!(
         check(&[end_at(7, &[1, 2, 3]), end_at(8, &[1, 2, 3, 4])]),
         Ok(())
     );
-    assert_eq!(check(&[end_at(7, &[])]), Ok(()), "it was looked at before");
+    assert_eq!(
+        check(&[end_at(7, &[])]),
+        Ok(()),
+        "unknown voters are not checked"
+    );
     let with_witness = end_at(8, &[1, 2, 3, 4, 5]);
     let why = check(&[end_at(7, &[1, 2, 3, 4]), with_witness]).expect_err("three of five");
     for part in ["nodes 1, 2, 5,", "group 3", "--force"] {
         assert!(why.contains(part), "{why}");
     }
     let amid = end_amid_change(8, &[&[1, 2, 3, 4], &[1, 2, 4]]);
-    let why = check(&[amid]).expect_err("the two may have gone on as soon as node 3 was out");
+    let why =
+        check(&[amid]).expect_err("nodes 1 and 2 may have committed alone once node 3 was removed");
     assert!(why.contains("nodes 1, 2,"), "{why}");
 }
 
 #[test]
-fn who_joined_before_all_stood_still_takes_part_the_next_time() {
+fn a_node_that_joined_before_the_fence_interrupts_the_attempt() {
     let mut discovery = Discovery::default();
     discovery.merge(&document(1, &[3, 4], &[], &[]));
     let ends = [3, 4].map(|id| (id, vec![end_at(7, &[1, 2, 3, 4])]));

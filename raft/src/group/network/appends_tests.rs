@@ -41,7 +41,7 @@ fn committed(request: &AppendEntriesRequest<TypeConfig>) -> (usize, u64) {
 }
 
 #[tokio::test]
-async fn word_of_a_commit_goes_with_the_entries_that_follow_it_closely() {
+async fn a_commit_index_is_sent_with_the_entries_that_closely_follow_it() {
     let (input, requests) = mpsc::unbounded();
     let mut sent = Box::pin(coalesce_commits(requests));
     for request in [
@@ -57,7 +57,7 @@ async fn word_of_a_commit_goes_with_the_entries_that_follow_it_closely() {
 }
 
 #[tokio::test]
-async fn word_of_a_commit_goes_alone_when_nothing_follows() {
+async fn a_commit_index_is_sent_alone_when_no_entries_follow() {
     let (input, requests) = mpsc::unbounded();
     let mut sent = Box::pin(coalesce_commits(requests));
     input.unbounded_send(request(2, 0, 1)).expect("open");

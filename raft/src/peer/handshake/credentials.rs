@@ -336,15 +336,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_outlives_a_node_is_written_down_once_and_only_if_it_is_not_its_own_life() {
+    fn a_superseding_incarnation_is_persisted_once_and_only_if_it_is_newer() {
         let written = Arc::new(Mutex::new(Vec::new()));
         let write = written.clone();
         let persist = move |by| write.lock().expect("one thread").push(by);
         let node = Credentials::with_persistence("sale", 2, 1, Box::new(persist), None);
-        node.set_exclusion(Exclusion::SupersededBy(2), "its own life");
+        node.set_exclusion(Exclusion::SupersededBy(2), "its own incarnation");
         assert_eq!(node.exclusion(), None);
         for by in [4, 4, 3] {
-            node.set_exclusion(Exclusion::SupersededBy(by), "a later life");
+            node.set_exclusion(Exclusion::SupersededBy(by), "a later incarnation");
         }
         assert_eq!(node.exclusion(), Some(Exclusion::SupersededBy(4)));
         node.set_exclusion(Exclusion::Removed, "removed");
@@ -353,14 +353,14 @@ mod tests {
         node.set_incarnation(4);
         node.set_exclusion(
             Exclusion::SupersededBy(4),
-            "late word of the life it has begun",
+            "a late notice of its current incarnation",
         );
         assert_eq!(node.fenced(), None);
         assert_eq!(*written.lock().expect("one thread"), [4]);
     }
 
     #[test]
-    fn who_has_another_data_directory_is_not_the_node_that_is_called() {
+    fn a_handshake_for_another_id_with_the_same_number_is_rejected() {
         let node = Credentials::new("sale", 1, new_node_id(2, 1).unwrap());
         let calls = |to| HandshakeRequest {
             magic: MAGIC,
