@@ -1,9 +1,12 @@
-//! What the disk path costs: `cargo bench -p storage [-- --dir DIRECTORY]`.
+//! Benchmarks of the write path: `cargo bench -p storage [-- --dir DIRECTORY]`.
 //!
-//! Prints tables: entries per sync and syncs per second as the number of appends on their way
-//! grows, beside a bare file that is overwritten and synced; and bytes written per entry of 100
-//! bytes, merges included, for several ways of merging. The directory must be on the disk in
-//! question; the working directory's disk is the default.
+//! It prints these tables:
+//! - The sync rate of a plain file that is overwritten in place, as a baseline.
+//! - The time to create and to reopen a store.
+//! - Entries per sync and syncs per second, for a growing number of appends in flight.
+//! - Bytes written per 100-byte entry, including compaction, for several compaction styles.
+//!
+//! The directory must be on the disk to be measured. The default is the working directory.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -20,8 +23,8 @@ const ENTRY_BYTES: usize = 100;
 const MIB: u64 = 1 << 20;
 
 fn main() {
-    // `cargo bench` adds `--bench`; `cargo test --benches` would not, and has
-    // no use for minutes of measuring.
+    // `cargo bench` passes `--bench`. `cargo test --benches` does not, and should not spend minutes
+    // measuring.
     let arguments: Vec<String> = std::env::args().collect();
     if !arguments.iter().any(|argument| argument == "--bench") {
         return;
@@ -49,7 +52,7 @@ fn open(dir: &Path, options: &Options) -> Store {
     Store::open(dir, &identity, options).expect("an empty directory on a disk with space")
 }
 
-/// A bare file overwritten in place and synced: what the disk allows at most, one writer.
+/// Overwrites and syncs a plain file. This is the disk's upper bound for a single writer.
 fn probe_file(base: &Path) {
     println!("bare file, overwritten in place, fdatasync after each write");
     println!(
@@ -97,7 +100,7 @@ fn warm(file: &File, bytes: u64) {
     file.sync_all().expect("an open file");
 }
 
-/// What creating and opening cost a node's start.
+/// Measures how long creating and opening a store take.
 fn open_times(base: &Path) {
     let dir = scratch(base);
     println!("\nopening with default options, ms");
@@ -120,7 +123,7 @@ fn open_times(base: &Path) {
     }
 }
 
-/// Every group keeps a number of appends of one entry on their way.
+/// Measures appends of one entry each, with a fixed number in flight over all groups.
 fn append_tables(base: &Path) {
     let cold = Options {
         wal_warm_bytes: 0,
@@ -142,7 +145,7 @@ fn append_tables(base: &Path) {
         println!("\n{GROUPS} groups, entries of {ENTRY_BYTES} bytes, {name}");
         println!(
             "{:>12} {:>11} {:>9} {:>13} {:>9} {:>9} {:>9}",
-            "on their way", "entries/s", "syncs/s", "entries/sync", "p50 us", "p99 us", "max us"
+            "in flight", "entries/s", "syncs/s", "entries/sync", "p50 us", "p99 us", "max us"
         );
         for pending in [1_u64, 2, 16, 64, 512, 4096] {
             let dir = scratch(base);
@@ -185,8 +188,8 @@ fn append_for(store: &Store, pending_max: u64, duration: Duration) -> (Stats, Du
                 result.expect("a healthy disk");
                 let mut count = pending.0.lock().expect("no panics");
                 *count -= 1;
-                // The producer is woken once half of its window is free, as an
-                // actor is woken once for many.
+                // Wake the producer when half of its window is free. Like the actor, it is woken
+                // once for many completions.
                 if *count <= pending_max / 2 {
                     pending.1.notify_one();
                 }
@@ -205,11 +208,11 @@ fn append_for(store: &Store, pending_max: u64, duration: Duration) -> (Stats, Du
     (store.stats(), begun.elapsed())
 }
 
-/// Bytes that this process gave to the disk, per byte of entries.
+/// Measures the bytes that this process writes per entry.
 fn write_amplification(base: &Path) {
     const ENTRIES: u64 = 12_000_000;
     println!(
-        "\n{ENTRIES} entries of {ENTRY_BYTES} bytes over {GROUPS} groups, half of them forgotten on the way"
+        "\n{ENTRIES} entries of {ENTRY_BYTES} bytes over {GROUPS} groups, half of them deleted by retention during the run"
     );
     println!(
         "{:>34} {:>12} {:>12} {:>12} {:>10}",
@@ -220,13 +223,13 @@ fn write_amplification(base: &Path) {
         report_style(base, style, ENTRIES);
     }
     println!(
-        "bytes/entry counts write-ahead file, table files and merges; an entry itself has {ENTRY_BYTES}, key and checksum 14 more."
+        "bytes/entry counts the WAL, table files and compaction. An entry has {ENTRY_BYTES} bytes, plus 14 for key and checksum."
     );
 }
 
-/// Entries of one append: what a turn of a busy actor proposes.
+/// Entries per append, like one batch of a busy actor.
 const PER_APPEND: u64 = 20;
-/// Retention follows the log's end at this distance, in entries per group.
+/// The number of entries per group that retention keeps.
 const KEPT: u64 = 375_000;
 
 fn report_store(base: &Path, entries: u64) {
@@ -297,11 +300,11 @@ enum Style {
     None,
 }
 
-/// Retention runs whenever so many entries per group have become too old.
+/// Retention runs each time this many entries per group have expired.
 const BITE: u64 = KEPT / 5;
 
-/// The same entries through bare RocksDB, all groups in one column family, with one way of merging,
-/// unsynced: only bytes count here.
+/// Writes the same entries to plain RocksDB, with all groups in one column family and the given
+/// compaction style. Writes are not synced, because only bytes are measured.
 fn report_style(base: &Path, style: Style, entries: u64) {
     let dir = scratch(base);
     let (name, options) = style_options(style);
@@ -364,14 +367,14 @@ fn style_options(style: Style) -> (&'static str, rocksdb::Options) {
     options.set_level_zero_slowdown_writes_trigger(1000);
     options.set_level_zero_stop_writes_trigger(1000);
     let name = match style {
-        Style::Leveled => "one family, leveled merges",
+        Style::Leveled => "one family, leveled compaction",
         Style::Universal => {
             options.set_compaction_style(DBCompactionStyle::Universal);
-            "one family, universal merges"
+            "one family, universal compaction"
         }
         Style::None => {
             options.set_disable_auto_compactions(true);
-            "one family, no merges (keeps all)"
+            "one family, no compaction"
         }
     };
     (name, options)
@@ -392,7 +395,7 @@ fn entry(index: u64) -> Vec<u8> {
     value
 }
 
-/// Waits until flushes and merges have written nothing for a second.
+/// Waits until flushes and compactions have written nothing for a second.
 fn settle_merges(dir: &Path) {
     let mut before = (written_bytes(), disk_bytes(dir));
     loop {
@@ -405,13 +408,13 @@ fn settle_merges(dir: &Path) {
     }
 }
 
-/// Bytes this process has handed to the file system (Linux).
+/// The bytes that this process has written so far (Linux only).
 fn written_bytes() -> u64 {
-    let text = std::fs::read_to_string("/proc/self/io").expect("Linux tells");
+    let text = std::fs::read_to_string("/proc/self/io").expect("/proc/self/io has wchar");
     let line = text
         .lines()
         .find_map(|line| line.strip_prefix("wchar: "))
-        .expect("Linux tells");
+        .expect("/proc/self/io has wchar");
     line.parse().expect("a number")
 }
 

@@ -1,9 +1,10 @@
-//! Puts operations into batches and writes them: what the writer's thread
-//! and a simulation have in common.
+//! Collects operations into batches and writes them. The writer thread and the simulation share
+//! this code.
 //!
-//! Invariants: a group's operations are written in the order in which they were handed
-//! over; a committed index is never written ahead of its entries; after the first
-//! failure nothing more is written.
+//! Invariants:
+//! - A group's operations are written in the order in which they were submitted.
+//! - A committed index is never written before its entries.
+//! - Nothing is written after the first failure.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,17 +18,17 @@ use crate::record::{Kind, index_and_marker, log_key, meta_key, seal_into};
 use crate::store::Core;
 use crate::{GroupId, WriteError};
 
-/// Operations in one batch; bounds the callbacks that follow one sync.
+/// The maximum number of operations in a batch. It limits the callbacks that run after one sync.
 const BATCH_OPERATIONS_MAX: usize = 4096;
 
 pub(crate) struct Batcher {
     core: Arc<Core>,
     sync: bool,
     batch_bytes_max: usize,
-    /// Scratch for one stored value.
+    /// A reusable buffer for one value with its checksum.
     sealed: Vec<u8>,
-    /// Whether the write before was not synced: at most one in a row, so that a damaged file can
-    /// be told from one cut by a crash.
+    /// Whether the previous write was unsynced. At most one write in a row is unsynced, so that the
+    /// WAL check can distinguish corruption from a crash.
     unsynced: bool,
 }
 
@@ -37,21 +38,21 @@ pub(crate) struct Gathered {
     pub(crate) content: Content,
 }
 
-/// What a batch came to, for the statistics.
+/// A summary of a batch, for the statistics.
 #[derive(Default, Clone, Copy)]
 pub(crate) struct Content {
     pub(crate) entries: u64,
     pub(crate) bytes: u64,
-    /// Whether somebody waits for it to be durable.
+    /// Whether a caller waits for the batch to be durable.
     pub(crate) awaited: bool,
 }
 
 /// How a batch was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wrote {
-    /// There was nothing in it.
+    /// The batch was empty.
     Nothing,
-    /// Nobody waits for it, or the store does not sync.
+    /// Written without a sync, because no caller waits for it or syncing is disabled.
     Unsynced,
     Synced,
 }
@@ -67,8 +68,8 @@ impl Batcher {
         }
     }
 
-    /// Puts `first` and what `next` gives after it into a batch and into `taken`, until there is
-    /// nothing more or the batch is full.
+    /// Builds a batch from `first` and the operations that `next` returns, until there are no more
+    /// or the batch is full. The operations are moved to `taken`.
     pub(crate) fn gather(
         &mut self,
         taken: &mut Vec<Operation>,
@@ -142,8 +143,8 @@ impl Batcher {
         }
     }
 
-    /// Adds the committed indexes saved since the last time, but none that is ahead of
-    /// the entries written: those wait.
+    /// Adds the committed indexes that were saved since the last call. An index whose entry has not
+    /// been written yet is left for a later batch.
     pub(crate) fn add_lazy(&mut self, gathered: &mut Gathered) {
         let core = self.core.clone();
         let mut saved = core.lazy.swap(0, Ordering::SeqCst);
@@ -166,7 +167,7 @@ impl Batcher {
         }
     }
 
-    /// Stores entries from `first` on; how many bytes they have.
+    /// Adds entries starting at index `first`, and returns their total size in bytes.
     fn put_entries(
         &mut self,
         batch: &mut Batch,

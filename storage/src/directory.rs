@@ -1,16 +1,18 @@
-//! The data directory: whose it is, who holds it, and what lies where in it.
+//! The data directory: its identity, its lock and its layout.
 //!
 //! ```text
 //! lock                locked (flock) while a process uses the directory
-//! identity.json       format version, cluster, node, incarnation: the directory is complete
-//! identity.json.new   the same during creation: nothing was ever acknowledged from here
-//! identity.json.next  the same with a new incarnation, until it takes the place of the old
-//! synced              how far the synced log has come
-//! db/                 RocksDB, and OWNER, whose it is
+//! identity.json       format version, cluster, node and incarnation; marks the directory complete
+//! identity.json.new   the identity during creation; nothing has been acknowledged yet
+//! identity.json.next  an updated identity, until it is renamed over the old one
+//! synced              the sync watermark: the last change known to be durable
+//! db/                 RocksDB, and the file OWNER, which names the node
 //! snapshots/<group>/<index>.snapshot
 //! ```
-//! Invariant: the lock is taken before anything is read that another process could be writing, a
-//! directory that is refused is left as it was, and its incarnation and format never go down.
+//! Invariants:
+//! - The lock is taken before reading anything that another process could be writing.
+//! - A directory that is refused is left unchanged.
+//! - The incarnation and the format version never decrease.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -30,25 +32,25 @@ use crate::{Identity, IncarnationError, OldLogs, OpenError, snapshot};
 
 const LOCK: &str = "lock";
 const IDENTITY_NEW: &str = "identity.json.new";
-/// Not the name used during creation: left behind beside a lost identity, it must not pass for a
-/// creation that may be begun again.
+/// This differs from the name used during creation. If `identity.json` is lost, a leftover file
+/// must not look like an unfinished creation, which would be restarted and delete the database.
 const IDENTITY_NEXT: &str = "identity.json.next";
 const DATABASE: &str = "db";
-/// A file that is there if the database is.
+/// A file that every RocksDB database has.
 const DATABASE_CURRENT: &str = "CURRENT";
 const SNAPSHOTS: &str = "snapshots";
 
-/// How long a lock is tried for: a node that was just killed, or a child that it was just
-/// starting, may still be on its way out.
+/// How long to retry the lock. A node that was just killed, or a child that it was starting, may
+/// still be exiting.
 const LOCK_PATIENCE: Duration = Duration::from_millis(300);
 const LOCK_RETRY: Duration = Duration::from_millis(5);
 
 impl Identity {
-    /// Whose data the directory holds; `None` if it is absent, empty, or
-    /// its creation was never finished.
+    /// Reads the identity of a data directory. Returns `None` if the directory is missing or empty,
+    /// or if its creation did not finish.
     ///
     /// # Errors
-    /// If it is not a data directory, or its identity cannot be read.
+    /// The path is not a data directory, or its identity cannot be read.
     pub fn read(root: &Path) -> Result<Option<Self>, OpenError> {
         match fs::metadata(root) {
             Ok(found) if !found.is_dir() => Err(not_a_directory(root)),
@@ -57,35 +59,36 @@ impl Identity {
                 _ => Ok(None),
             },
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(OpenError::from_io("looking at", root, &error)),
+            Err(error) => Err(OpenError::from_io("inspecting", root, &error)),
         }
     }
 }
 
-/// A data directory held by this process until it is dropped.
+/// A data directory that this process keeps locked until the value is dropped.
 pub(crate) struct Directory {
     root: PathBuf,
-    /// What is on disk. Held while a new incarnation is written, so that
-    /// two at once cannot take it back.
+    /// The identity on disk. The mutex is held during an update, so that concurrent updates cannot
+    /// overwrite each other.
     identity: Mutex<Identity>,
-    /// The same for readers, who must not wait for a disk that hangs.
+    /// A copy of the identity for readers, which must not block on a stalled disk.
     shown: Mutex<Identity>,
-    /// The version that it was found in; `None` while it is being created.
+    /// The format version found when opening. `None` while the directory is being created.
     format: Option<u64>,
-    /// The version that it was durably raised to since, if any. Changed under `identity`'s lock.
+    /// The version that the format was durably raised to since opening, or 0. It changes only under
+    /// the `identity` mutex.
     raised_to: AtomicU64,
     #[cfg_attr(
         not(feature = "simulation"),
-        expect(dead_code, reason = "held, not looked at")
+        expect(dead_code, reason = "only held to keep the directory locked")
     )]
     lock: File,
 }
 
 impl Directory {
-    /// Takes the directory for `identity`, beginning its creation if there is none. A new one
-    /// exists for good only after [`Directory::finish_creation`].
+    /// Locks the directory for `identity`, and starts creating it if it does not exist. A new
+    /// directory becomes permanent only with [`Directory::finish_creation`].
     ///
-    /// `has_database` says whether the database of a complete directory is there.
+    /// `has_database` checks whether a complete directory still has its database.
     pub(crate) fn take(
         root: &Path,
         identity: &Identity,
@@ -98,11 +101,11 @@ impl Directory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 fs::create_dir_all(root).map_err(|error| io("creating", root, &error))?;
             }
-            Err(error) => return Err(io("looking at", root, &error)),
+            Err(error) => return Err(io("inspecting", root, &error)),
         }
         let known = recognise(root)?;
         let lock = lock(root, known == Found::Empty)?;
-        // Another process may have created the directory between the first look and the lock.
+        // Another process may have created the directory between the first check and the lock.
         let known = recognise(root)?;
         let (found, format) = if known == Found::Complete {
             let (found, format) = identity::read(root)?;
@@ -129,7 +132,7 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Takes an existing directory, whosever it is and whether its database is there or not.
+    /// Locks an existing directory. It may belong to any node, and its database may be missing.
     pub(crate) fn take_existing(root: &Path) -> Result<Self, OpenError> {
         match fs::metadata(root) {
             Ok(found) if !found.is_dir() => return Err(not_a_directory(root)),
@@ -139,7 +142,7 @@ impl Directory {
                     dir: root.to_path_buf(),
                 });
             }
-            Err(error) => return Err(OpenError::from_io("looking at", root, &error)),
+            Err(error) => return Err(OpenError::from_io("inspecting", root, &error)),
         }
         if recognise(root)? != Found::Complete {
             return Err(OpenError::Missing {
@@ -148,7 +151,7 @@ impl Directory {
         }
         let lock = lock(root, false)?;
         if let Err(error) = give_to_owner(root) {
-            tracing::warn!(dir = %root.display(), %error, "the directory's owner may not be able to use all that is in it");
+            tracing::warn!(dir = %root.display(), %error, "cannot change the owner of root's files; the directory's owner may be unable to access them");
         }
         let (identity, format) = identity::read(root)?;
         Ok(Self {
@@ -172,9 +175,8 @@ impl Directory {
             .clone()
     }
 
-    /// Writes the identity anew with `incarnation` and, where it is another, `history`, durable on
-    /// return. The same incarnation again is written again: an earlier attempt may have failed
-    /// after its rename.
+    /// Durably stores `incarnation`, and `history` if it is given. An unchanged incarnation is
+    /// written again, because an earlier attempt may have failed after its rename.
     pub(crate) fn set_incarnation(
         &self,
         incarnation: u64,
@@ -197,8 +199,8 @@ impl Directory {
         self.replace(&mut identity, next)
     }
 
-    /// Writes down, durable on return, that the cluster lives on in this incarnation without the
-    /// node; nothing if it is known, or the node's own.
+    /// Durably records that the cluster has moved on to `incarnation` without this node. Does
+    /// nothing unless that is later than both the node's own and the recorded incarnation.
     pub(crate) fn set_outlived_by(&self, incarnation: u64) -> Result<(), IncarnationError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if incarnation <= identity.incarnation || Some(incarnation) <= identity.outlived_by {
@@ -211,8 +213,7 @@ impl Directory {
         self.replace(&mut identity, next)
     }
 
-    /// Writes down, durable on return, that the shards share one log from now on, and how the logs
-    /// ended that they shared before.
+    /// Durably records that all shards now share one log, and where the former logs ended.
     pub(crate) fn set_old_logs(&self, old_logs: OldLogs) -> Result<(), IncarnationError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         let next = Identity {
@@ -223,7 +224,7 @@ impl Directory {
         self.replace(&mut identity, next)
     }
 
-    /// Writes down, durable on return, that groups were begun here for good.
+    /// Durably records that Raft groups have been initialized in this directory.
     pub(crate) fn set_has_history(&self) -> Result<(), IncarnationError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if identity.has_history {
@@ -236,13 +237,13 @@ impl Directory {
         self.replace(&mut identity, next)
     }
 
-    /// The version that its identity is written with.
+    /// The format version that is written to the identity file.
     pub(crate) fn format(&self) -> u64 {
         let found = self.format.unwrap_or(0).max(FIRST_START_FORMAT);
         found.max(self.raised_to.load(Ordering::Acquire))
     }
 
-    /// Writes the identity anew with a later version, durable on return; nothing if it is none.
+    /// Durably raises the format version. Does nothing if `format` is not higher.
     pub(crate) fn raise_format(&self, format: u64) -> Result<(), IncarnationError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if format <= self.format() {
@@ -268,7 +269,7 @@ impl Directory {
             let unfinished = self.root.join(IDENTITY_NEXT);
             identity::write(&unfinished, &next, format)?;
             fs::rename(&unfinished, self.root.join(IDENTITY))?;
-            // From here on this is what an open finds, unless the power fails before the last step.
+            // From here on, opening finds the new identity, unless the power fails before the sync.
             *identity = next;
             let synced = sync_directory(&self.root);
             *self.shown.lock().unwrap_or_else(PoisonError::into_inner) = identity.clone();
@@ -280,23 +281,24 @@ impl Directory {
         })
     }
 
-    /// Whether this open creates the directory.
+    /// Whether the directory is being created by this open.
     pub(crate) fn is_new(&self) -> bool {
         self.format.is_none()
     }
 
-    /// Whether its parts say whose they are, and how far the log had come. A directory of an older
-    /// version learns to when it is first opened for use.
+    /// Whether the directory has owner tags and a sync watermark. A directory in an older format
+    /// gets them when it is first opened for writing.
     pub(crate) fn is_checked(&self) -> bool {
         self.format.is_some_and(|format| format >= CHECKED_FORMAT)
     }
 
-    /// Whose its parts must be.
+    /// The owner that the database and the snapshots must name.
     pub(crate) fn owner(&self) -> Owner {
         Owner::of(&self.identity())
     }
 
-    /// The last change that the database must have; `None` where nobody has noted one.
+    /// The sync watermark: the last change that the database must contain. `None` if the format has
+    /// no watermark.
     pub(crate) fn synced(&self) -> Result<Option<u64>, OpenError> {
         if !self.is_checked() {
             return Ok(None);
@@ -312,8 +314,9 @@ impl Directory {
         self.root.join(SNAPSHOTS)
     }
 
-    /// Declares a new directory complete, once its database exists on disk with everything up to
-    /// `change`, and has one of an older version say what it did not.
+    /// Prepares the directory for writing, once its database is durable up to `change`. It writes
+    /// the sync watermark, then finishes the creation of a new directory or upgrades an older
+    /// format.
     pub(crate) fn complete(&self, change: u64) -> Result<Synced, OpenError> {
         let identity = self.identity();
         let synced = Synced::begin(&self.root, &identity, change)?;
@@ -341,7 +344,7 @@ impl Directory {
     }
 
     fn finish_creation(&self, identity: &Path) -> io::Result<()> {
-        // The directory's own name must survive too; a parent that may not be read is not ours.
+        // Make the directory's own entry durable too. Skip a parent that this user may not read.
         let parent = self
             .root
             .parent()
@@ -360,7 +363,7 @@ impl Directory {
         let begin = || -> io::Result<()> {
             identity::write(&path, identity, FIRST_START_FORMAT)?;
             sync_directory(&self.root)?;
-            // What an interrupted creation left: it was never opened for use.
+            // Delete the database of an interrupted creation. It was never used.
             match fs::remove_dir_all(self.database()) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
                 _ => Ok(()),
@@ -369,8 +372,8 @@ impl Directory {
         begin().map_err(|error| OpenError::from_io("writing", &path, &error))
     }
 
-    /// A complete directory without its database has lost its votes: starting it empty
-    /// could break the cluster's promises.
+    /// Checks that the database exists. A complete directory without one has lost its Raft votes,
+    /// and starting it empty could violate Raft's safety guarantees.
     pub(crate) fn check_database(
         &self,
         has_database: impl FnOnce(&Path) -> io::Result<bool>,
@@ -379,23 +382,23 @@ impl Directory {
         match has_database(&current) {
             Ok(true) => Ok(()),
             Ok(false) => Err(OpenError::NoDatabase { file: current }),
-            Err(error) => Err(OpenError::from_io("looking at", &current, &error)),
+            Err(error) => Err(OpenError::from_io("inspecting", &current, &error)),
         }
     }
 
-    /// Frees the directory for another process before this one drops it.
+    /// Unlocks the directory before this value is dropped.
     #[cfg(feature = "simulation")]
     pub(crate) fn release(&self) -> io::Result<()> {
         Ok(flock(&self.lock, FlockOperation::Unlock)?)
     }
 }
 
-/// Whether the file is there that every database has.
+/// Whether RocksDB's `CURRENT` file exists.
 pub(crate) fn has_database(current: &Path) -> io::Result<bool> {
     fs::exists(current)
 }
 
-/// Makes a rename or a new name in `dir` survive a power failure.
+/// Syncs a directory, so that renames and new files in it survive a power failure.
 pub(crate) fn sync_directory(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
@@ -407,8 +410,8 @@ enum Found {
     Complete,
 }
 
-/// What a directory holds, judged by names alone; a stranger's directory is refused
-/// before anything is written into it.
+/// Classifies a directory by its file names. An unrelated directory is refused before anything is
+/// written to it.
 fn recognise(root: &Path) -> Result<Found, OpenError> {
     let mut stranger = None;
     let mut half_created = false;
@@ -443,7 +446,7 @@ fn lock(root: &Path, create: bool) -> Result<File, OpenError> {
         .open(&path);
     let file = match opened {
         Ok(file) => file,
-        // Reading offline from a write-protected copy: a lock needs no right to write.
+        // Offline tools may read a read-only copy. `flock` does not need write access.
         Err(error) if !create && error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
             File::open(&path).map_err(|_| OpenError::from_io("locking", &path, &error))?
         }

@@ -1,5 +1,5 @@
-//! Every way an operation of this crate can fail. Invariant: each message says what was being done,
-//! to which file or key, what was wrong and what to do next.
+//! The errors of this crate. Each message names the operation, the file or key, the problem, and
+//! what to do next.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,57 +7,57 @@ use std::sync::Arc;
 
 use crate::GroupId;
 
-/// Why a data directory was not opened. Whatever the reason, nothing in the directory was changed.
+/// Why a data directory could not be opened. The directory is unchanged in every case.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process holds the directory's lock.
-    #[error("data directory {} is in use by another process: stop that node, or give this one a directory of its own", dir.display())]
+    #[error("data directory {} is in use by another process: stop that process, or give this node its own directory", dir.display())]
     InUse {
         /// The data directory.
         dir: PathBuf,
     },
     /// The directory belongs to another cluster.
     #[error(
-        "data directory {} belongs to cluster {found:?}, not to {expected:?}: correct the data directory",
+        "data directory {} belongs to cluster {found:?}, not to {expected:?}: check the data directory setting",
         dir.display()
     )]
     OtherCluster {
         /// The data directory.
         dir: PathBuf,
-        /// The cluster it was created for.
+        /// The cluster id in the directory.
         found: String,
-        /// The cluster it was opened for.
+        /// The cluster id that the caller expected.
         expected: String,
     },
     /// The directory belongs to another node of the same cluster.
     #[error(
-        "data directory {} belongs to node {found}, not to node {expected}: correct the data directory or the node id in the configuration",
+        "data directory {} belongs to node {found}, not to node {expected}: check the data directory and the node id in the settings",
         dir.display()
     )]
     OtherNode {
         /// The data directory.
         dir: PathBuf,
-        /// The node it was created for.
+        /// The node number in the directory.
         found: u64,
-        /// The node it was opened for.
+        /// The node number that the caller expected.
         expected: u64,
     },
-    /// A part of the directory was put there from that of another node.
+    /// A snapshot or the database was copied from another node's directory.
     #[error(
-        "{} belongs to {found}, not to {expected}: nothing was changed; take it out of this directory, and if something of this node's own was in its place, put that back",
+        "{} belongs to {found}, not to {expected}: nothing was changed. Remove it from this directory, and restore this node's original if it was replaced",
         file.display()
     )]
     Foreign {
-        /// The snapshot, or the database's directory.
+        /// The snapshot file, or the database's directory.
         file: PathBuf,
-        /// Whose it is.
+        /// The node that owns the file.
         found: String,
-        /// Whose the directory is.
+        /// The node that owns the data directory.
         expected: String,
     },
-    /// The directory was written by a newer version of the product.
+    /// The directory was written by a newer version of qiang.
     #[error(
-        "{} says that the data directory has format version {found}, this program reads versions up to {supported}: run the newer program that wrote it",
+        "{}: the data directory has format version {found}, but this binary reads only versions up to {supported}: run the newer binary that wrote it",
         dir.join(crate::identity::IDENTITY).display()
     )]
     NewerFormat {
@@ -65,73 +65,73 @@ pub enum OpenError {
         dir: PathBuf,
         /// The directory's format version.
         found: u64,
-        /// The newest version that this program reads.
+        /// The newest format version that this binary reads.
         supported: u64,
     },
-    /// The directory or a file in it may not be written.
-    #[error("{} cannot be written ({cause}): give this user the right to write it, or mount it writable", path.display())]
+    /// The directory or a file in it is not writable.
+    #[error("{} cannot be written ({cause}): give this user write permission, or mount the file system read-write", path.display())]
     NotWritable {
-        /// What could not be written.
+        /// The path that could not be written.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         cause: String,
     },
     /// The disk is full.
-    #[error("no space left for {} ({cause}): make space and start again; nothing acknowledged is lost", path.display())]
+    #[error("no space left for {} ({cause}): free some space and restart the node; no acknowledged data is lost", path.display())]
     NoSpace {
-        /// What could not be written.
+        /// The path that could not be written.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         cause: String,
     },
-    /// A file is damaged or gone.
+    /// A file is damaged or missing.
     #[error(
-        "{} is damaged: {detail}; nothing was changed. If the cluster has other nodes, replace this one: start it with --join in an empty directory, then `qiang raft add-node` it. If not, restore a backup; without one, `qiang flows export --salvage` and `qiang flows rebuild` give what is whole. See \"A damaged disk\" in docs/operations.md",
+        "{} is damaged: {detail}; nothing was changed. If the cluster has other nodes, replace this node: start it with --join in an empty directory, then run `qiang raft add-node`. Otherwise restore a backup. If there is no backup, `qiang flows export --salvage` and `qiang flows rebuild` recover the intact data. See \"A damaged disk\" in docs/operations/disaster-recovery.md",
         file.display()
     )]
     Corrupt {
-        /// The damaged file, or the directory that misses one.
+        /// The damaged file, or the directory in which a file is missing.
         file: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         detail: String,
     },
-    /// The database is gone, and with it the node's whole log.
+    /// The database is missing, and with it the node's whole log.
     #[error(
-        "{} is missing: the node's database is gone, and with it all flows; nothing was changed. If the cluster has other nodes, replace this one: start it with --join in an empty directory, then `qiang raft add-node` it. If not, restore a backup; without one, `qiang flows rebuild --data-dir` tells what the newest snapshot holds. See \"A damaged disk\" in docs/operations.md",
+        "{} is missing: the node's database is gone, and with it all flows; nothing was changed. If the cluster has other nodes, replace this node: start it with --join in an empty directory, then run `qiang raft add-node`. Otherwise restore a backup. If there is no backup, `qiang flows rebuild --data-dir` shows the state in the newest snapshot. See \"A damaged disk\" in docs/operations/disaster-recovery.md",
         file.display()
     )]
     NoDatabase {
-        /// The file that every database has.
+        /// The path of RocksDB's missing `CURRENT` file.
         file: PathBuf,
     },
-    /// The path is something else than a data directory.
-    #[error("{} is not a data directory: {detail}; give an empty or absent directory, or one that this program made", dir.display())]
+    /// The path is not a data directory.
+    #[error("{} is not a data directory: {detail}; use an empty or new directory, or one that qiang created", dir.display())]
     NotADataDirectory {
         /// The path given.
         dir: PathBuf,
-        /// Why it is not one.
+        /// Why it is not a data directory.
         detail: String,
     },
-    /// Opened offline, but there is nothing.
-    #[error("there is no data directory at {}: correct the path", dir.display())]
+    /// An offline open found no data directory.
+    #[error("there is no data directory at {}: check the path", dir.display())]
     Missing {
         /// The path given.
         dir: PathBuf,
     },
-    /// Any other failure of the system.
-    #[error("{action} {}: {cause}: see to the disk or the file system and start again", path.display())]
+    /// Any other I/O error.
+    #[error("{action} {} failed: {cause}; check the disk and the file system, then restart the node", path.display())]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         action: &'static str,
-        /// To which file.
+        /// The file that it failed on.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         cause: String,
     },
 }
 
 impl OpenError {
-    /// What is wrong, without what to do: for whoever is doing it.
+    /// Describes the problem without the repair advice, for the salvage tool's report.
     pub(crate) fn finding(&self) -> String {
         match self {
             Self::Corrupt { file, detail } => format!("{} is damaged: {detail}", file.display()),
@@ -143,7 +143,7 @@ impl OpenError {
         }
     }
 
-    /// Gives a failed system call on `path` its right name.
+    /// Classifies a failed system call on `path`.
     pub(crate) fn from_io(action: &'static str, path: &Path, error: &io::Error) -> Self {
         let path = path.to_path_buf();
         let cause = error.to_string();
@@ -166,7 +166,7 @@ impl OpenError {
         }
     }
 
-    /// Gives a failure inside RocksDB its right name. RocksDB reports system errors only as text.
+    /// Classifies a RocksDB error. RocksDB reports system errors only as text.
     pub(crate) fn from_rocksdb(action: &'static str, path: &Path, error: &rocksdb::Error) -> Self {
         let cause = error.to_string();
         let path = path.to_path_buf();
@@ -191,46 +191,46 @@ impl OpenError {
     }
 }
 
-/// Why a directory's incarnation, or something else of its identity, was not set.
+/// Why the identity file was not updated.
 #[derive(Debug, thiserror::Error)]
 pub enum IncarnationError {
-    /// The directory has lived on already; what it holds may be known
-    /// only to the newer incarnation.
+    /// The directory already has a later incarnation. Its data may be valid only in that
+    /// incarnation.
     #[error(
-        "data directory {} is of incarnation {found}, it does not go back to {given}: nothing was changed; see which nodes belong to the cluster as it is now",
+        "data directory {} has incarnation {found} and cannot go back to {given}: nothing was changed; check which nodes belong to the current cluster",
         dir.display()
     )]
     Backwards {
         /// The data directory.
         dir: PathBuf,
-        /// The incarnation it has.
+        /// The directory's incarnation.
         found: u64,
-        /// The incarnation given.
+        /// The requested incarnation.
         given: u64,
     },
-    /// The store was opened offline, for reading.
-    #[error("data directory {} was opened offline, for reading: nothing was changed", dir.display())]
+    /// The store was opened offline, read-only.
+    #[error("data directory {} was opened offline and is read-only: nothing was changed", dir.display())]
     ReadOnly {
         /// The data directory.
         dir: PathBuf,
     },
     /// The file could not be replaced.
-    #[error("writing {}: {source}; the old content or the new one is found at the next open: see to the disk and try again", path.display())]
+    #[error("writing {} failed: {source}; the file has either its old or its new content: check the disk and retry", path.display())]
     Io {
-        /// The file of the identity.
+        /// The identity file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
-/// Why something that should be on disk was not read.
+/// Why stored data could not be read.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
-    /// A stored value does not match its checksum, or cannot be read. The group must stop:
-    /// skipping it would lose a flow.
+    /// An entry fails its checksum or cannot be read. The group must stop, because skipping the
+    /// entry would lose a flow.
     #[error(
-        "group {group} entry {index} (key {key}) in {} is corrupt: {detail}; it is never skipped: replace this node, or restore a backup",
+        "group {group} entry {index} (key {key}) in {} is corrupt: {detail}; the entry cannot be skipped: replace this node, or restore a backup",
         file.display()
     )]
     Corrupt {
@@ -238,51 +238,50 @@ pub enum ReadError {
         group: GroupId,
         /// The entry's index.
         index: u64,
-        /// The entry's key, in hex, as a RocksDB tool takes it.
+        /// The entry's key in hex, as RocksDB's tools accept it.
         key: String,
-        /// Where it is: the database's directory; `detail` names the file where RocksDB knows it.
+        /// The database's directory. `detail` names the exact file if RocksDB reports it.
         file: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         detail: String,
     },
-    /// A small piece of state (floor, vote, …) does not match its checksum, or contradicts the log.
+    /// A metadata value, such as the floor or the vote, fails its checksum or contradicts the log.
     #[error("the {what} of group {group} (key {key}) in {} is corrupt: {detail}; replace this node, or restore a backup", file.display())]
     CorruptState {
         /// The group.
         group: GroupId,
-        /// Which piece of state.
+        /// The name of the metadata value.
         what: &'static str,
         /// Its key, in hex.
         key: String,
         /// The database's directory.
         file: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         detail: String,
     },
-    /// The group's number is beyond what a store holds.
+    /// The group number is out of range.
     #[error("group {group} does not exist: groups are numbered from 0 to {max}")]
     NoSuchGroup {
-        /// The group asked for.
+        /// The requested group.
         group: GroupId,
-        /// The greatest group number.
+        /// The highest valid group number.
         max: u16,
     },
     /// The database could not be read at all.
-    #[error("reading {} failed: {detail}; see to the disk and start again", file.display())]
+    #[error("reading {} failed: {detail}; check the disk and restart the node", file.display())]
     Io {
         /// The database's directory.
         file: PathBuf,
-        /// What RocksDB said.
+        /// RocksDB's error.
         detail: String,
     },
 }
 
-/// Why something was not written. Cloned to everyone whose write was in the failed batch.
+/// Why a write failed. Every operation in a failed batch receives a clone.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum WriteError {
-    /// A write failed, this one or an earlier one; the store writes no
-    /// more until it is opened again.
-    #[error("the store takes no more writes: {reason}; see to the disk and restart this node")]
+    /// This write or an earlier one failed. The store rejects all writes until it is reopened.
+    #[error("the store no longer accepts writes: {reason}; check the disk and restart this node")]
     Faulted {
         /// The first failure.
         reason: Arc<str>,
@@ -290,52 +289,52 @@ pub enum WriteError {
     /// The store was closed.
     #[error("the store is closed: nothing was written")]
     Closed,
-    /// The store was opened offline, for reading.
-    #[error("the data directory was opened offline, for reading: nothing was written")]
+    /// The store was opened offline, read-only.
+    #[error("the data directory was opened offline and is read-only: nothing was written")]
     ReadOnly,
-    /// An append would leave a hole or overwrite.
+    /// An append would leave a hole or overwrite entries.
     #[error(
-        "group {group}: append starts at index {given}, the log goes on at {expected}: nothing was written"
+        "group {group}: append starts at index {given}, but the log's next index is {expected}: nothing was written"
     )]
     NotConsecutive {
         /// The group.
         group: GroupId,
-        /// The index the log goes on at.
+        /// The next index of the log.
         expected: u64,
-        /// The index given.
+        /// The first index of the append.
         given: u64,
     },
-    /// A truncation below the floor, or a retention above it.
+    /// A truncation below the floor, or a deletion by retention above it.
     #[error("group {group}: {action} {index} crosses the floor {floor}: nothing was changed")]
     AcrossFloor {
         /// The group.
         group: GroupId,
-        /// What was asked.
+        /// The requested operation.
         action: &'static str,
-        /// The index given.
+        /// The requested index.
         index: u64,
         /// The floor: the last purged index, or "none".
         floor: String,
     },
 }
 
-/// Why a snapshot file was not written or not trusted.
+/// Why a snapshot file could not be written or was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The file is damaged, cut, or not a snapshot.
-    #[error("snapshot {} is not usable: {detail}; delete it, an older one or the log takes its place", path.display())]
+    /// The file is damaged or truncated, or is not a snapshot.
+    #[error("snapshot {} is not usable: {detail}; delete it, and the node will use an older snapshot or the log", path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         detail: String,
     },
-    /// The file belongs to another group or index than asked for.
-    #[error("snapshot {} is of group {found_group} at index {found_index}, not of group {group}: it was not taken", path.display())]
+    /// The file belongs to another group.
+    #[error("snapshot {} belongs to group {found_group} (index {found_index}), not to group {group}: it was rejected", path.display())]
     Other {
         /// The file.
         path: PathBuf,
-        /// The group of the directory it was given to.
+        /// The expected group.
         group: GroupId,
         /// The group in the file's header.
         found_group: GroupId,
@@ -343,30 +342,29 @@ pub enum SnapshotError {
         found_index: u64,
     },
     /// The file belongs to another node.
-    #[error("snapshot {} belongs to {found}, not to {expected}: it was not taken", path.display())]
+    #[error("snapshot {} belongs to {found}, not to {expected}: it was rejected", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,
-        /// Whose it is.
+        /// The node that owns the file.
         found: String,
-        /// Whose the directory is.
+        /// The node that owns the data directory.
         expected: String,
     },
-    /// The system failed.
-    #[error("{action} snapshot {}: {source}", path.display())]
+    /// An I/O error.
+    #[error("{action} snapshot {} failed: {source}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
 impl SnapshotError {
-    /// Names the file of a failed system call, telling damage found while
-    /// reading from failures of the system.
+    /// Adds the path to an I/O error, and classifies invalid or truncated data as corruption.
     pub(crate) fn from_io(action: &'static str, path: &Path, source: io::Error) -> Self {
         let path = path.to_path_buf();
         match source.kind() {

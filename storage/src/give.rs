@@ -1,7 +1,8 @@
-//! What root does in a directory must not keep its owner from using it.
+//! Restores file ownership after root has worked in a data directory, so that the directory's owner
+//! can still use it.
 //!
-//! Invariant: nothing outside the directory changes hands, whatever its owner puts there meanwhile:
-//! no symbolic link is followed, and a file with a second name stays root's.
+//! Invariant: ownership never changes outside the directory, whatever its owner puts there
+//! concurrently. Symbolic links are not followed, and files with several hard links are skipped.
 
 use std::fs::File;
 use std::io;
@@ -11,10 +12,11 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, chownat, openat, statat};
 
-/// Gives what root has made in a directory to the directory's owner, who could not use it.
+/// Recursively changes root-owned files in a directory to the directory's owner. Does nothing
+/// unless the process runs as root.
 ///
 /// # Errors
-/// If the system refuses, or `root` cannot be read.
+/// A `chown` failed, or `root` cannot be read.
 pub fn give_to_owner(root: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());

@@ -1,9 +1,8 @@
-//! What is known of one group in memory: where its log begins, where Raft's view of it
-//! begins, where it ends, and its votes.
+//! The in-memory state of one group's log: its bounds, its floor, its vote and its newest entries.
 //!
-//! Invariant: `LogState` is what the log *will* be once everything handed to the writer is
-//! written; operations reach the writer in the order in which they changed the state, because
-//! both happen under `Group::order`.
+//! Invariant: [`LogState`] describes the log as it *will* be once all submitted operations are
+//! written. An operation changes the state and enters the writer's queue under `Group::order`, so
+//! the writer sees operations in the same order.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,41 +13,41 @@ use bytes::Bytes;
 use crate::GroupId;
 use crate::tail::Tail;
 
-/// One group, shared by its callers and the writer.
+/// The state of one group, shared by callers and the writer.
 pub(crate) struct Group {
     pub(crate) id: GroupId,
-    /// Held while an operation changes the state and enters the queue. The writer never takes it,
-    /// so waiting for a full queue under it cannot block the writer.
+    /// Held while an operation changes the state and enters the queue. The writer never takes this
+    /// lock, so a caller can safely hold it while blocked on a full queue.
     pub(crate) order: Mutex<()>,
-    /// Held for moments only, by callers and writer.
+    /// Held only briefly, by callers and by the writer.
     state: Mutex<LogState>,
-    /// End of what the writer has put into a batch, and the epoch that it
-    /// was handed over in; only the writer moves them.
+    /// The end of the entries that the writer has put into batches, and the epoch in which they
+    /// were submitted. Only the writer changes these.
     written_end: AtomicU64,
     written_epoch: AtomicU64,
 }
 
 /// The state of one log. Ends are exclusive.
 pub(crate) struct LogState {
-    /// The first flow physically present.
+    /// The index of the first stored entry.
     pub(crate) first: Option<u64>,
-    /// Last purged index and its marker.
+    /// The floor: the last index that Raft has purged, with its marker.
     pub(crate) floor: Option<(u64, Bytes)>,
-    /// Where the next append goes; `None` in a log that was never written: it may begin anywhere.
+    /// The index of the next append. `None` if the log was never written, and may start anywhere.
     pub(crate) end: Option<u64>,
-    /// Indexes that a snapshot took the place of, ordered, as inclusive pairs: within
-    /// `first..end`, or right before `first`.
+    /// Index ranges that are missing because a snapshot was installed over them, as ordered
+    /// inclusive pairs. Each is within `first..end` or directly before `first`.
     pub(crate) gaps: Vec<(u64, u64)>,
     pub(crate) vote: Option<Bytes>,
-    /// How far the group had come when it last left this node.
+    /// The group's last position, written by older versions when they removed it from this node.
     pub(crate) tombstone: Option<Bytes>,
     pub(crate) committed: Option<(u64, Bytes)>,
-    /// Entries below were present when they were saved as committed: they are flows for good.
+    /// Entries below this index were present when they were saved as committed, so they are final.
     pub(crate) vouched_end: u64,
-    /// Everything below is durable.
+    /// All entries below this index are durable.
     pub(crate) durable_end: u64,
-    /// Counts truncations and resets, so that a late notice of durability is not
-    /// taken for that of a newer entry.
+    /// Incremented by each truncation and reset. This keeps a late durability notification from
+    /// being applied to a newer entry at the same index.
     pub(crate) epoch: u64,
     pub(crate) tail: Tail,
 }
@@ -66,15 +65,14 @@ impl Group {
         }
     }
 
-    /// Notes that the writer has put everything below `end` into a
-    /// batch, as handed over in `epoch`.
+    /// Records that the writer has batched all entries below `end` that were submitted in `epoch`.
     pub(crate) fn on_written(&self, epoch: u64, end: u64) {
         self.written_end.store(end, Ordering::Relaxed);
         self.written_epoch.store(epoch, Ordering::Relaxed);
     }
 
-    /// The committed index and its marker, if its entry is in a batch already: the
-    /// entry that is there now, not one that a truncation on its way will remove.
+    /// The committed index and its marker, if the current entry at that index is already in a
+    /// batch. An entry that a queued truncation will remove does not count.
     pub(crate) fn written_committed(&self) -> Option<(u64, Bytes)> {
         let state = self.state();
         let is_written = |(index, _): &&(u64, Bytes)| {
@@ -84,8 +82,8 @@ impl Group {
         state.committed.as_ref().filter(is_written).cloned()
     }
 
-    /// The state. A panic elsewhere while it was held cannot have left it half changed:
-    /// every change is a few assignments.
+    /// Locks the state. Poisoning is ignored: every change is a few assignments, so a panic cannot
+    /// leave it half done.
     pub(crate) fn state(&self) -> MutexGuard<'_, LogState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -101,13 +99,13 @@ impl LogState {
         self.floor.as_ref().map_or(0, |(floor, _)| floor + 1)
     }
 
-    /// The last entry above the floor.
+    /// The index of the last entry above the floor.
     pub(crate) fn last(&self) -> Option<u64> {
         let end = self.end?;
         (end > self.raft_first() && self.first.is_some()).then(|| end - 1)
     }
 
-    /// The run of entries physically present that begins at `from`, up to the next gap or the end.
+    /// The contiguous range of stored entries from `from` to the next gap or the end of the log.
     pub(crate) fn run_from(&self, from: u64) -> Option<Range<u64>> {
         let (first, end) = (self.first?, self.end?);
         if from < first
@@ -125,7 +123,7 @@ impl LogState {
         Some(from..end)
     }
 
-    /// All runs of entries physically present, in order.
+    /// All contiguous ranges of stored entries, in order.
     pub(crate) fn runs(&self) -> Vec<Range<u64>> {
         let (Some(first), Some(end)) = (self.first, self.end) else {
             return Vec::new();
@@ -141,7 +139,7 @@ impl LogState {
         runs
     }
 
-    /// Notes that everything below `end` handed over in `epoch` is durable.
+    /// Records that all entries below `end` that were submitted in `epoch` are durable.
     pub(crate) fn on_durable(&mut self, epoch: u64, end: u64) {
         if epoch == self.epoch && end > self.durable_end {
             self.durable_end = end;

@@ -1,5 +1,7 @@
-//! Whose data a directory holds: the file `identity.json`. Invariant: a file of a newer format is
-//! told from a damaged one, because only its version is read before that is known to be ours.
+//! The file `identity.json`, which names the cluster and node that own a data directory.
+//!
+//! The format version is parsed before the other fields, so that a file in a newer format is not
+//! mistaken for a damaged one.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -9,83 +11,90 @@ use serde::{Deserialize, Serialize};
 
 use crate::{OpenError, node_number};
 
-/// The newest version of a data directory that this program reads. Behind [`FIRST_START_FORMAT`] a
-/// version has the number of the peer protocol whose records and fields the directory may hold, and
-/// is given by [`crate::Store::raise_format`] alone.
+/// The newest data directory format that this binary reads.
+///
+/// A version above [`FIRST_START_FORMAT`] equals the number of the peer protocol whose records and
+/// fields the directory may contain. Only [`crate::Store::raise_format`] sets such a version.
 pub const FORMAT_VERSION: u64 = 13;
 
-/// The version of a new directory, and of an older one after its first start: opening raises none
-/// beyond it, so that the program before this one can go on. Version 2 added the incarnation to the
-/// identity, version 3 the number of logs, version 4 by which incarnation it is outlived, version 5
-/// whether the node joined, version 6 whether it has a history, the file `synced`, and the owner's
-/// name in the database and each snapshot, version 7 how the logs ended that were joined to one,
-/// orders over several shards that are one decision, and the history that cursors belong to,
-/// version 8 ids of any text, orders that were changed and what they cost.
+/// The format of a new directory, and of an older directory after its first start. Opening never
+/// raises the format further, so a rollback to the previous binary stays possible.
+///
+/// Each version added the following:
+/// - 2: the incarnation.
+/// - 3: the number of logs.
+/// - 4: `outlived_by`.
+/// - 5: `joined`.
+/// - 6: `has_history`, the file `synced`, and owner tags in the database and in each snapshot.
+/// - 7: `old_logs`, multi-shard orders as a single decision, and the `history` id of cursors.
+/// - 8: arbitrary strings as ids, order changes, and prices.
 pub const FIRST_START_FORMAT: u64 = 8;
 
-/// From this version on every part of the directory says whose it is, and how far the log had come.
+/// The first format with owner tags and a sync watermark.
 pub(crate) const CHECKED_FORMAT: u64 = 6;
 
-/// The incarnation of a new cluster, and of one whose directories were made before there were any.
+/// The incarnation of a new cluster, and of directories that predate incarnations.
 pub const FIRST_INCARNATION: u64 = 1;
 
-/// The logs that shards had before they could share one: one each.
+/// The number of logs before format 3: one per shard.
 const LOGS_WITHOUT_SHARING: u16 = 16;
 
-/// The file under the data directory.
+/// The file's name in the data directory.
 pub(crate) const IDENTITY: &str = "identity.json";
 
-/// Whose data a directory holds. Written when the directory is created; cluster and node are
-/// checked at every open, and the directory's incarnation wins over the one given.
+/// The owner of a data directory, written when the directory is created. Every open checks the
+/// cluster and the node. The stored incarnation overrides the one that the caller passes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster_id: String,
-    /// The id of the node, which no other data directory of the cluster has.
+    /// The node's id, which is unique among the cluster's data directories.
     pub node_id: u64,
-    /// Which life of the cluster this is, 1 for a new one: `recover` after the loss of a data
-    /// centre begins the next one; nodes of different incarnations refuse each other.
+    /// The cluster epoch, starting at 1. Running `recover` after the loss of a data centre
+    /// increments it. Nodes of different incarnations reject each other.
     pub incarnation: u64,
-    /// What names the cluster's flows: places in the log name the same ones for as long as it
-    /// stays. Absent where a recovery never gave up any: then it is the cluster's id.
+    /// The id of the change feed. While it stays the same, a log position refers to the same flow.
+    /// `None` means the cluster id, which applies until a recovery discards flows.
     pub history: Option<String>,
-    /// A later life of the cluster that this node has heard of and has no part in: it is not
-    /// to be recovered, but by force.
+    /// A later incarnation that this node has learned of and is not part of. If set, the node can
+    /// be recovered only by force.
     pub outlived_by: Option<u64>,
-    /// How many logs the cluster's shards share.
+    /// The number of logs that the cluster's shards share.
     pub logs: u16,
-    /// How the logs ended that the shards shared before they shared one.
+    /// Where the former logs ended, if they were merged into one.
     pub old_logs: Option<OldLogs>,
-    /// Whether the cluster was there before the node: it never begins it anew.
+    /// Whether the node joined an existing cluster. Such a node never bootstraps one.
     pub joined: bool,
-    /// Whether groups were ever begun here for good: a directory that has none then has lost them.
+    /// Whether Raft groups were ever initialized here. If so, a directory without groups has lost
+    /// data.
     pub has_history: bool,
 }
 
-/// Logs that were joined to one. Their entries stay where they are until retention deletes them.
-/// The log of group 0 goes on as that of all shards, behind the last index of any, so that indexes
-/// grow.
+/// The former logs of a cluster whose shards now share one log.
+///
+/// Their entries stay in place until retention deletes them. Group 0's log continues as the log of
+/// all shards. It resumes after the highest index of any former log, so indexes keep increasing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OldLogs {
-    /// How each ended, by their numbers.
+    /// The end of each log, indexed by log number.
     pub logs: Vec<OldLog>,
-    /// Whether group 0 is ready to go on.
+    /// Whether the merge is complete, so that group 0 can continue.
     pub is_joined: bool,
 }
 
-/// How one of them ended.
+/// The end of one former log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OldLog {
     /// The index of its last entry.
     pub last_index: u64,
-    /// Indexes of entries up to there that are void, ascending.
+    /// The indexes of its void (skipped) entries, in ascending order.
     pub voids: Vec<u64>,
 }
 
 impl OldLogs {
-    /// The last index of any of them.
+    /// The highest index in any of the former logs.
     pub fn last_index(&self) -> u64 {
         let last = self.logs.iter().map(|log| log.last_index);
         last.max().unwrap_or(0)
@@ -93,7 +102,7 @@ impl OldLogs {
 }
 
 impl Identity {
-    /// A node of a new cluster whose shards share so many logs.
+    /// The identity of a node in a new cluster with `logs` logs.
     pub fn new(cluster_id: impl Into<String>, node_id: u64, logs: u16) -> Self {
         Self {
             cluster_id: cluster_id.into(),
@@ -108,13 +117,13 @@ impl Identity {
         }
     }
 
-    /// The history that the flows here belong to.
+    /// The id of the change feed that this node's flows belong to.
     pub fn history(&self) -> &str {
         self.history.as_deref().unwrap_or(&self.cluster_id)
     }
 }
 
-/// `identity.json`. Only `format` is read before the version is known to be ours.
+/// The JSON form of `identity.json`. The field names are stored on disk.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct IdentityFile {
@@ -124,7 +133,7 @@ struct IdentityFile {
     /// Absent in version 1.
     #[serde(default = "first_incarnation")]
     incarnation: u64,
-    /// Absent before version 7, and where it is the cluster's id.
+    /// Absent before version 7, and when it equals the cluster id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     history: Option<String>,
     /// Absent before version 4.
@@ -136,13 +145,13 @@ struct IdentityFile {
     /// Absent before version 5.
     #[serde(default)]
     joined: bool,
-    /// Absent before version 6: who did not join had founded the cluster.
+    /// Absent before version 6. It then defaults to true for a node that founded its cluster.
     has_history: Option<bool>,
-    /// Whether the first start of this version has still to see to the other parts. They are read
-    /// as an older version's, but no older program takes them for its own any more.
+    /// Set while an upgrade from an older format is in progress. The rest of the directory is then
+    /// read as the older format, but older binaries already refuse it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_becoming: bool,
-    /// Absent before version 7, and where no logs were joined.
+    /// Absent before version 7, and when no logs were merged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     old_logs: Option<OldLogs>,
 }
@@ -155,12 +164,12 @@ fn first_incarnation() -> u64 {
     FIRST_INCARNATION
 }
 
-/// Writes `identity` to `path` and syncs the file; its name is not synced.
+/// Writes `identity` to `path` and syncs the file. The caller must sync the directory.
 pub(crate) fn write(path: &Path, identity: &Identity, format: u64) -> io::Result<()> {
     write_file(path, identity, format, false)
 }
 
-/// The same for a directory whose other parts are still of an older version.
+/// Like [`write()`], but marks the directory as being upgraded from an older format.
 pub(crate) fn write_becoming(path: &Path, identity: &Identity, format: u64) -> io::Result<()> {
     write_file(path, identity, format, true)
 }
@@ -185,7 +194,7 @@ fn write_file(path: &Path, identity: &Identity, format: u64, is_becoming: bool) 
     file.sync_all()
 }
 
-/// Whose data a directory holds, and in which format all of it is.
+/// Reads the identity, and the format version of the directory's content.
 pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
     #[derive(Deserialize)]
     struct Versioned {

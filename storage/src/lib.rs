@@ -1,22 +1,27 @@
-//! One node's disk: the log of every group, the little state that Raft
-//! must not lose, and snapshot files.
+//! The durable storage of one node: each group's log, Raft's hard state, and snapshot files.
 //!
-//! The log *is* the flow log: an accepted grab is written once per replica, here. One RocksDB
-//! holds all groups; one writer thread takes what every group has to write, puts everything
-//! that waits into one batch with one synced write, and only then calls back. So one `fsync`
-//! serves all groups, and what the log recovers to after a crash is always a prefix, without
-//! holes, of what was handed over.
+//! The log is also the change feed, so each replica writes an accepted grab only once. One RocksDB
+//! holds all groups. A single writer thread does group commit: it puts all queued operations into
+//! one batch, syncs it once, and then runs their callbacks. After a crash, the log is a prefix of
+//! the submitted operations, without holes.
 //!
-//! The crate knows nothing of Raft: entries, votes and markers are opaque bytes under
-//! `(group, index)`. What it promises:
-//! - nothing whose callback said `Ok` is lost, whatever dies;
-//! - what is read back is what was written: every value carries a checksum over its key and itself,
-//!   checked on each read, and a value that fails it is an error that names it, never skipped;
-//! - after the first failed write the store takes no more (`Store::fault`), and goes on reading.
+//! The crate does not depend on Raft. Entries, votes and markers are opaque bytes, keyed by
+//! `(group, index)`. It guarantees:
+//! - A write whose callback received `Ok` survives any crash.
+//! - Every value has a checksum over its key and content, which each read verifies. A corrupt value
+//!   is an error that names the value. It is never skipped.
+//! - After the first failed write, the store rejects all writes ([`Store::fault`]) but still serves
+//!   reads.
 //!
-//! With the feature `simulation` there is a second kind of store, for tests: the same code on a
-//! disk in memory, without a thread and without a clock (`Store::open_simulated`). The real kind is
-//! the same with the feature and without.
+//! Where to start reading:
+//! - `store` opens and closes the store, and `log` is the API of one group's log.
+//! - `operation`, `batch` and `writer` are the write path.
+//! - `database` wraps RocksDB and defines the keys. `directory` and `identity` manage the data
+//!   directory, and `snapshot` the snapshot files.
+//! - `recovery` detects and salvages damage. `legacy` handles older data formats.
+//!
+//! The `simulation` feature adds `Store::open_simulated` for tests. It runs the same code on an
+//! in-memory disk, without a thread or a clock. The feature does not change the real store.
 
 mod batch;
 mod database;

@@ -1,26 +1,26 @@
-//! What a node is known by: its id, which Raft and the other nodes go by, and its number, which
-//! people do.
+//! Node ids and node numbers. Raft and the peers identify a node by its id. Operators use its
+//! number, which is embedded in the id.
 //!
-//! Invariant: two data directories of a cluster never have the same id. Whoever has lost its disk
-//! is thus another node to all others, which has acknowledged nothing and voted for nobody, and may
-//! have its number again. The id has the number in it.
+//! Invariant: no two data directories of a cluster have the same id. A node that lost its disk
+//! therefore returns as a new node that has acknowledged nothing and never voted. It may reuse its
+//! number.
 
-/// Set in ids that are not the bare number. Bare are those of nodes that began their cluster, and
-/// of all that joined one before ids were made.
+/// Set in generated ids. Other ids equal the node number: those of nodes that bootstrapped their
+/// cluster, and of nodes that joined before ids were generated.
 const IS_MADE: u64 = 1 << 63;
 
-/// Bits of chance at the end of an id that was made.
+/// The number of random low bits in a generated id.
 const CHANCE_BITS: u32 = 31;
 
-/// The id of a node whose data directory is made now, to join a cluster; `chance` is a random
-/// number. `None` if there is no room for the node's number: it has more than 32 bits.
+/// Generates the id for the new data directory of a joining node, from its number and a random
+/// value. Returns `None` if the number does not fit in 32 bits.
 #[must_use]
 pub fn new_node_id(number: u64, chance: u64) -> Option<u64> {
     let number = u64::from(u32::try_from(number).ok()?);
     Some(IS_MADE | number << CHANCE_BITS | chance & ((1 << CHANCE_BITS) - 1))
 }
 
-/// The number of the node that has this id.
+/// Extracts the node number from an id.
 #[must_use]
 pub fn node_number(id: u64) -> u64 {
     if id & IS_MADE == 0 {

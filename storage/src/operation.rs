@@ -1,5 +1,6 @@
-//! What callers hand over to be written, and how they are told what became of it. Invariant: every
-//! operation is finished once, unless the process ends first.
+//! The write operations that callers submit, and their callbacks.
+//!
+//! Invariant: every operation completes exactly once, unless the process ends first.
 
 use std::sync::Arc;
 
@@ -9,30 +10,30 @@ use crate::WriteError;
 use crate::group::Group;
 use crate::tail::Values;
 
-/// Called once, on the writer's thread, when an operation is durable or has failed; on the caller's
-/// thread if it is refused at once. It must be short and must not wait for the store: everybody's
-/// acknowledgements wait behind it.
+/// Called once when an operation is durable or has failed. It runs on the writer thread, or on the
+/// caller's thread if the operation is rejected immediately. It must be short and must not wait for
+/// the store, because it delays all later acknowledgements.
 pub type Done = Box<dyn FnOnce(Result<(), WriteError>) + Send>;
 
-/// One change of the rare kinds.
+/// A change other than an append.
 pub(crate) enum Edit {
-    /// Stores a piece of state.
+    /// Stores a metadata value.
     Put { key: Vec<u8>, payload: Vec<u8> },
-    /// Removes a piece of state.
+    /// Removes a metadata value.
     Delete { key: Vec<u8> },
-    /// Stores entries from `first` on.
+    /// Stores entries starting at index `first`.
     PutEntries { first: u64, values: Vec<Bytes> },
     /// Removes the entries `from..to`.
     DeleteEntries { from: u64, to: u64 },
 }
 
-/// What a caller hands over.
+/// An item in the writer's queue.
 pub(crate) enum Operation {
     Append {
         group: Arc<Group>,
         first: u64,
         values: Values,
-        /// Whether the first of them is now the first flow present.
+        /// Whether `first` becomes the log's first stored entry.
         begins: bool,
         epoch: u64,
         done: Done,
@@ -40,16 +41,16 @@ pub(crate) enum Operation {
     Change {
         group: Arc<Group>,
         edits: Vec<Edit>,
-        /// `(epoch, end)` of a log that was cut or moved.
+        /// The new `(epoch, end)`, if the change moves the end of the log.
         end: Option<(u64, u64)>,
         done: Option<Done>,
     },
-    /// There are committed indexes to write, and the writer may be asleep.
+    /// Wakes the writer, because there are committed indexes to write.
     Wake,
 }
 
 impl Operation {
-    /// Tells whoever waits for it.
+    /// Updates the log's durable end and runs the callback.
     pub(crate) fn finish(self, result: Result<(), WriteError>) {
         match self {
             Self::Append {

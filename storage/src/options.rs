@@ -1,35 +1,36 @@
-//! The sizes a store runs with. Invariant: every queue and buffer of this crate has its bound here
-//! or as a constant beside its use.
+//! The settings of a store. Every queue and buffer in this crate is bounded, either here or by a
+//! constant next to its use.
 
-/// Sizes and switches of a [`crate::Store`]. The defaults suit a node with sixteen shards.
+/// The settings of a [`crate::Store`]. The defaults suit a node with sixteen shards.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Bytes of entries that all groups together keep in memory before they go to table files, and
-    /// so about the size of one write-ahead file. Larger ones mean fewer, larger table files; up to
-    /// four times as much exists while the disk lags.
+    /// The bytes that all groups together buffer in memtables before a flush. This is also roughly
+    /// the size of one write-ahead log (WAL) file. A larger value gives fewer, larger table files.
+    /// Memory use can reach four times this value while flushes lag.
     pub memtable_bytes: usize,
-    /// Write-ahead files kept for overwriting. Syncing a file that is overwritten in place changes
-    /// no metadata and is two to ten times cheaper than syncing one that grows; four covers every
-    /// memtable that may be waiting for its flush.
+    /// The number of WAL files kept for recycling. Syncing a file that is overwritten in place
+    /// changes no file system metadata, and is two to ten times cheaper than syncing a growing
+    /// file. Four files cover all memtables that may be waiting for a flush.
     pub recycled_wals: usize,
-    /// Bytes written ahead into each of the first two write-ahead files at open, so that the very
-    /// first grabs already overwrite instead of growing a file. Best equal to `memtable_bytes`; 0
-    /// leaves the files cold (tests, tools).
+    /// The bytes preallocated in each of the first two WAL files when opening, so that even the
+    /// first grabs overwrite a file instead of growing it. Ideally equal to `memtable_bytes`. Tests
+    /// and tools use 0 to disable it.
     pub wal_warm_bytes: usize,
-    /// Bytes of memory for the newest entries of each group, so that replication and apply read no
-    /// disk. Entries not yet durable are kept besides, however many.
+    /// The bytes of each group's newest entries that are cached, so that replication and apply do
+    /// not read from disk. Entries that are not yet durable are always kept, even beyond this
+    /// limit.
     pub tail_bytes_per_group: usize,
-    /// Operations that may wait for the writer thread. A full queue blocks the
-    /// caller: that is the back pressure.
+    /// The capacity of the writer's queue, in operations. A full queue blocks the caller, which
+    /// provides backpressure.
     pub queue_operations_max: usize,
-    /// Bytes after which a batch is closed and synced, so that one batch cannot delay
-    /// everybody's acknowledgement for long.
+    /// The size at which a batch is closed and synced, so that one large batch cannot delay all
+    /// acknowledgements for long.
     pub batch_bytes_max: usize,
-    /// Bytes of RocksDB's block cache, for replays and lagging readers;
-    /// the hot path reads from the tail.
+    /// The size of RocksDB's block cache, in bytes. It serves replays and lagging readers. The hot
+    /// path reads from the tail cache.
     pub block_cache_bytes: usize,
-    /// Whether a write waits for the disk. Off, a power failure loses
-    /// acknowledged entries: for benches only.
+    /// Whether writes are synced. If not, a power failure loses acknowledged entries, so disable it
+    /// only in benchmarks.
     pub sync: bool,
 }
 

@@ -1,7 +1,7 @@
-//! Whose a file is: what the parts of a data directory say of themselves that could be copied into
-//! another one, the database in `db/OWNER`, each snapshot at its end.
+//! Owner tags, which detect files that were copied from another node's data directory. The
+//! database's tag is the file `db/OWNER`. A snapshot's tag is at the end of its file.
 //!
-//! Invariant: a part that names another cluster or node is refused, never read as this one's.
+//! Invariant: a database or snapshot that names another cluster or node is refused.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Identity, OpenError, node_number};
 
-/// The file in the database's directory; RocksDB leaves alone what it does not know.
+/// The tag's file name in the database directory. RocksDB ignores unknown files.
 const DATABASE_OWNER: &str = "OWNER";
 
-/// A node of a cluster.
+/// The cluster and node that own a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Owner {
     pub(crate) cluster_id: String,
@@ -29,7 +29,7 @@ impl Owner {
         }
     }
 
-    /// Refuses `file`, which belongs to `found`, unless that is this one.
+    /// Refuses `file` unless its owner `found` is this node.
     pub(crate) fn check(&self, file: &Path, found: &Self) -> Result<(), OpenError> {
         if found == self {
             return Ok(());
@@ -41,7 +41,7 @@ impl Owner {
         })
     }
 
-    /// Writes the name into the directory of a database, durably.
+    /// Durably writes the owner tag into a database directory.
     pub(crate) fn name_database(&self, database: &Path) -> Result<(), OpenError> {
         let path = database.join(DATABASE_OWNER);
         let text = serde_json::to_string_pretty(self).expect("plain fields have a JSON form");
@@ -54,7 +54,7 @@ impl Owner {
         write().map_err(|error| OpenError::from_io("writing", &path, &error))
     }
 
-    /// Refuses a database that names another owner, or none.
+    /// Refuses a database whose owner tag is missing or names another node.
     pub(crate) fn check_database(&self, database: &Path) -> Result<(), OpenError> {
         let path = database.join(DATABASE_OWNER);
         let damaged = |detail: String| OpenError::Corrupt {
@@ -63,7 +63,7 @@ impl Owner {
         };
         let text = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let detail = "the file is missing that says whose database this is";
+                let detail = "the file that names the database's owner is missing";
                 return Err(damaged(detail.to_owned()));
             }
             read => read.map_err(|error| OpenError::from_io("reading", &path, &error))?,

@@ -1,5 +1,7 @@
-//! Reading from the database. Invariant: an entry that should be there and is not, or that fails
-//! its checksum, is an error that names it; reading never steps over it.
+//! Reads entries and log metadata from the database.
+//!
+//! Invariant: an entry that is unexpectedly missing or fails its checksum is an error that names
+//! the entry. A read never skips it.
 
 use std::ops::Range;
 
@@ -15,17 +17,17 @@ use crate::record::{
 use crate::tail::Tail;
 use crate::{GroupId, ReadError};
 
-/// First allocation of one read, in bytes; one buffer serves all entries of a read.
+/// The initial buffer size of a read, in bytes. All entries of one read share the buffer.
 const READ_CAPACITY_BYTES: usize = 64 << 10;
 
-/// Why a run of entries was not read.
+/// Why a range of entries could not be read.
 pub(crate) enum RunError {
-    /// This entry is not in the database. Whether it should be, the caller knows.
+    /// This entry is not in the database. The caller decides whether that is corruption.
     Missing(u64),
     Read(ReadError),
 }
 
-/// Reads entries of `range` until about `bytes_max`, at least one.
+/// Reads the entries in `range`, up to about `bytes_max` bytes but at least one.
 pub(crate) fn read_run(
     database: &Database,
     group: GroupId,
@@ -34,7 +36,7 @@ pub(crate) fn read_run(
 ) -> Result<Vec<Bytes>, RunError> {
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound(log_key(group, range.end));
-    // A replay must not push out of the cache what others read.
+    // A replay must not evict the blocks that other readers use.
     options.fill_cache(false);
     let mut found = database.cursor(database.log(group), options);
     found.seek(&log_key(group, range.start));
@@ -64,8 +66,8 @@ pub(crate) fn read_run(
         .collect())
 }
 
-/// Reads one entry by itself. Where damage lies near, this finds what [`read_run`] does not: that
-/// looks at more than it returns.
+/// Reads one entry with a point lookup. This can succeed next to damaged data, where [`read_run`]
+/// fails because its iterator reads ahead.
 pub(crate) fn read_one(
     database: &Database,
     group: GroupId,
@@ -80,7 +82,7 @@ pub(crate) fn read_one(
     Ok(stored.slice_ref(payload))
 }
 
-/// Names an entry that is damaged or gone.
+/// The error for an entry that is damaged or missing.
 pub(crate) fn corrupt(
     database: &Database,
     group: GroupId,
@@ -102,8 +104,8 @@ impl From<ReadError> for RunError {
     }
 }
 
-/// The groups that have entries, a floor, or a committed index. A vote and a tombstone do not
-/// count: they outlive their group.
+/// The groups that have entries, a floor or a committed index. A vote or a tombstone does not
+/// count, because these outlive their group.
 pub(crate) fn groups(database: &Database) -> Result<Vec<GroupId>, ReadError> {
     let mut found = database.cursor(database.meta(), ReadOptions::default());
     let mut groups = Vec::new();
@@ -126,7 +128,7 @@ pub(crate) fn groups(database: &Database) -> Result<Vec<GroupId>, ReadError> {
     Ok(groups)
 }
 
-/// Reads what is known of a group and checks it against the log.
+/// Loads a group's metadata and checks it against the stored entries.
 pub(crate) fn load(
     database: &Database,
     group: GroupId,
@@ -143,15 +145,15 @@ pub(crate) fn load(
     let vote = state(Kind::Vote).read()?;
     let tombstone = state(Kind::Tombstone).read()?;
     let gaps = read_gaps(database, group)?;
-    // What lies below the first flow is forgotten, even if a table file still holds it.
+    // Entries below the first index are deleted, even if a table file still contains them.
     let last = last_entry(database, group)?.filter(|last| first.is_none_or(|first| *last >= first));
     let floor_end = floor.as_ref().map(|(floor, _)| floor + 1);
     let end = last.map(|last| last + 1).max(floor_end);
-    // The first flow may be noted where the next append will put it.
+    // If the log is empty, the stored first index may be the index of the next append.
     let first = first.filter(|first| end.is_none_or(|end| *first < end));
     match (first, last) {
         (None, Some(last)) => {
-            let detail = format!("it is missing, though there is an entry {last}");
+            let detail = format!("it is missing, although entry {last} exists");
             return Err(state(Kind::First).corrupt(detail));
         }
         (Some(first), None) => {
@@ -159,7 +161,7 @@ pub(crate) fn load(
                 database,
                 group,
                 first,
-                "the entry is missing, the log's first",
+                "the log's first entry is missing",
             ));
         }
         _ => {}
@@ -168,7 +170,7 @@ pub(crate) fn load(
         && end.is_none_or(|end| *committed >= end)
     {
         let last = end.map_or_else(
-            || "there is none".into(),
+            || "the log is empty".into(),
             |end| format!("the last is {}", end - 1),
         );
         return Err(corrupt(
@@ -196,7 +198,7 @@ pub(crate) fn load(
     })
 }
 
-/// The first entry that is there, forgotten or not.
+/// The first entry in the database, including entries that retention has logically deleted.
 pub(crate) fn first_entry(database: &Database, group: GroupId) -> Result<Option<u64>, ReadError> {
     let mut found = database.cursor(database.log(group), ReadOptions::default());
     found.seek(&log_key(group, 0));
@@ -217,7 +219,7 @@ pub(crate) fn last_entry(database: &Database, group: GroupId) -> Result<Option<u
     let Some((_, index)) = parse_log_key(key) else {
         return Err(ReadError::Io {
             file: database.path().to_path_buf(),
-            detail: format!("the log holds a strange key {}", hex(key)),
+            detail: format!("the log holds an invalid key {}", hex(key)),
         });
     };
     open(key, stored).map_err(|detail| corrupt(database, group, index, detail))?;
@@ -240,7 +242,7 @@ pub(crate) fn read_gaps(database: &Database, group: GroupId) -> Result<Vec<(u64,
         };
         let payload = open(key, stored).map_err(|detail| piece.corrupt(detail))?;
         let (Ok(first), Ok(last)) = (first.try_into(), payload.try_into()) else {
-            return Err(piece.corrupt("a gap has not its length".into()));
+            return Err(piece.corrupt("a gap has an invalid length".into()));
         };
         gaps.push((u64::from_be_bytes(first), u64::from_be_bytes(last)));
         found.next();
@@ -249,7 +251,7 @@ pub(crate) fn read_gaps(database: &Database, group: GroupId) -> Result<Vec<(u64,
     Ok(gaps)
 }
 
-/// One piece of a group's state, for reading it and for naming it.
+/// Identifies one metadata value of a group, to read it and to name it in errors.
 pub(crate) struct Piece<'a> {
     pub(crate) database: &'a Database,
     pub(crate) group: GroupId,
@@ -279,7 +281,7 @@ impl Piece<'_> {
         };
         let index = payload[..]
             .try_into()
-            .map_err(|_| self.corrupt(format!("it has {} bytes", payload.len())))?;
+            .map_err(|_| self.corrupt(format!("it has an invalid length of {} bytes", payload.len())))?;
         Ok(Some(u64::from_be_bytes(index)))
     }
 
@@ -288,7 +290,7 @@ impl Piece<'_> {
             return Ok(None);
         };
         let (index, marker) = parse_index_and_marker(&payload)
-            .ok_or_else(|| self.corrupt(format!("it has {} bytes", payload.len())))?;
+            .ok_or_else(|| self.corrupt(format!("it has an invalid length of {} bytes", payload.len())))?;
         Ok(Some((index, payload.slice_ref(marker))))
     }
 
@@ -303,7 +305,7 @@ impl Piece<'_> {
     }
 }
 
-/// An iterator that ends must say whether it ended for want of entries or for an error.
+/// Checks whether an iterator stopped because of an error instead of the end of the data.
 fn check_iterator(
     database: &Database,
     found: &Cursor<'_>,

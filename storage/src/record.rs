@@ -1,12 +1,13 @@
-//! How keys and values look on disk. Invariant: every value begins with a checksum
-//! over its key and its payload, so a value that was damaged, cut, or stored under
-//! another key does not pass for one.
+//! The on-disk format of keys and values.
+//!
+//! Invariant: every value starts with a checksum over its key and its payload. This detects a value
+//! that is damaged, truncated or stored under the wrong key.
 
 use std::fmt;
 use std::fmt::Write as _;
 
-/// Groups are numbered below this: sixteen shards and the meta group. Each has a column family from
-/// the creation of the directory on.
+/// The number of groups: sixteen for the shards, plus the meta group. Each gets its column family
+/// when the directory is created.
 pub const GROUPS_MAX: u16 = 17;
 
 /// A Raft group: 0 to 15 are the shards, 16 is the meta group.
@@ -19,22 +20,23 @@ impl fmt::Display for GroupId {
     }
 }
 
-/// The pieces of state kept beside a group's entries.
+/// The kinds of metadata stored for each group. The numbers are part of the keys on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
-    /// The first flow physically present: index.
+    /// The index of the first stored entry.
     First = 1,
-    /// The last purged entry: index and marker.
+    /// The index and marker of the last purged entry.
     Floor = 2,
-    /// The last saved vote: opaque.
+    /// The last saved vote, as opaque bytes.
     Vote = 3,
-    /// The last saved committed entry: index and marker.
+    /// The index and marker of the last entry saved as committed.
     Committed = 4,
-    /// Indexes that were never written here because a snapshot took their place: the key carries
-    /// the first, the value the last.
+    /// A range of indexes that a snapshot was installed over. The key holds the first index, and
+    /// the value holds the last.
     Gap = 5,
-    /// How far the group had come when it left this node: opaque.
+    /// The group's last position before it left this node, as opaque bytes. Only older versions
+    /// write it.
     Tombstone = 6,
 }
 
@@ -52,10 +54,10 @@ impl Kind {
     }
 }
 
-/// Bytes of checksum before every payload.
+/// The size of the checksum that precedes every payload.
 pub(crate) const CHECKSUM_BYTES: usize = 4;
 
-/// `(group, index)`, big-endian, so that a group's entries lie together in order.
+/// The key of an entry: `(group, index)` in big-endian, so that a group's entries sort in order.
 pub(crate) fn log_key(group: GroupId, index: u64) -> [u8; 10] {
     let mut key = [0; 10];
     key[..2].copy_from_slice(&group.0.to_be_bytes());
@@ -63,7 +65,7 @@ pub(crate) fn log_key(group: GroupId, index: u64) -> [u8; 10] {
     key
 }
 
-/// The group and index of a log key, `None` if it is none.
+/// Parses the key of an entry. Returns `None` for any other key.
 pub(crate) fn parse_log_key(key: &[u8]) -> Option<(GroupId, u64)> {
     let (group, index) = key.split_first_chunk::<2>()?;
     let index: [u8; 8] = index.try_into().ok()?;
@@ -73,13 +75,14 @@ pub(crate) fn parse_log_key(key: &[u8]) -> Option<(GroupId, u64)> {
     ))
 }
 
-/// `(group, kind)`; a gap's key goes on with the gap's first index.
+/// The key of a metadata value: `(group, kind)`. A gap's key also has the gap's first index.
 pub(crate) fn meta_key(group: GroupId, kind: Kind) -> [u8; 3] {
     let [a, b] = group.0.to_be_bytes();
     [a, b, kind as u8]
 }
 
-/// The group and the number of the kind of a key beside the log, `None` if it is of no group.
+/// Parses the group and the kind number of a metadata key. Returns `None` if the key belongs to no
+/// group.
 pub(crate) fn parse_meta_key(key: &[u8]) -> Option<(GroupId, u8)> {
     let (group, rest) = key.split_first_chunk::<2>()?;
     Some((GroupId(u16::from_be_bytes(*group)), *rest.first()?))
@@ -97,18 +100,18 @@ fn checksum(key: &[u8], payload: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(key), payload)
 }
 
-/// Writes the stored form of `payload` into `out`, which is emptied first: one
-/// scratch buffer serves all entries.
+/// Replaces the content of `out` with the checksum and `payload`. The caller reuses one buffer for
+/// all entries.
 pub(crate) fn seal_into(out: &mut Vec<u8>, key: &[u8], payload: &[u8]) {
     out.clear();
     out.extend_from_slice(&checksum(key, payload).to_le_bytes());
     out.extend_from_slice(payload);
 }
 
-/// The payload of a stored value.
+/// Verifies a stored value's checksum and returns its payload.
 ///
 /// # Errors
-/// What is wrong with it, for a message.
+/// A description of the damage.
 pub(crate) fn open<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], String> {
     let Some((expected, payload)) = stored.split_first_chunk::<CHECKSUM_BYTES>() else {
         return Err(format!(
@@ -127,7 +130,7 @@ pub(crate) fn open<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], String>
     }
 }
 
-/// An index followed by opaque bytes, the form of floors and committed indexes.
+/// Encodes an index followed by opaque bytes. Floors and committed indexes use this format.
 pub(crate) fn index_and_marker(index: u64, marker: &[u8]) -> Vec<u8> {
     let mut payload = Vec::with_capacity(8 + marker.len());
     payload.extend_from_slice(&index.to_be_bytes());
@@ -135,13 +138,13 @@ pub(crate) fn index_and_marker(index: u64, marker: &[u8]) -> Vec<u8> {
     payload
 }
 
-/// Takes [`index_and_marker`] apart.
+/// Decodes the result of [`index_and_marker`].
 pub(crate) fn parse_index_and_marker(payload: &[u8]) -> Option<(u64, &[u8])> {
     let (index, marker) = payload.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*index), marker))
 }
 
-/// Bytes as RocksDB's tools write them.
+/// Formats bytes in hex, as RocksDB's tools do.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::from("0x"), |mut text, byte| {
         write!(text, "{byte:02X}").expect("writing to a string cannot fail");

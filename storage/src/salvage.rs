@@ -1,12 +1,13 @@
-//! Reading what is whole in a damaged directory, for whoever has no other copy of it.
+//! Reads the intact parts of a damaged data directory. This is the last resort when no other copy
+//! exists.
 //!
-//! RocksDB gives up a write-ahead file at the first record that does not verify, or drops all of
-//! the block that the record is in. So it is given copies that hold the whole batches alone, in a
-//! directory of their own that is gone before this returns. Of the state beside the entries, what
-//! is damaged counts as not there.
+//! RocksDB either stops reading a write-ahead log (WAL) file at the first bad record, or drops that
+//! record's whole block. So this module copies only the intact batches into a temporary directory,
+//! opens the database with those copies, and deletes them before it returns. Damaged metadata is
+//! treated as absent.
 //!
-//! Invariant: nothing in the directory is changed, and nothing is made up. An entry that was known
-//! to be committed and is not there is missing, which whoever reads it is told.
+//! Invariant: the data directory is never modified, and no data is invented. Reading an entry that
+//! was known to be committed but is lost reports it as missing.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -24,17 +25,17 @@ use crate::{GroupId, OpenError, Options, ReadError};
 
 const MIDDLE: u8 = 3;
 
-/// What was found to be damaged when a directory was opened.
+/// The damage that was detected when opening a directory.
 #[derive(Debug)]
 pub struct Damage {
-    /// What is wrong, with the name of the file.
+    /// A description of the damage, including the file's name.
     pub finding: String,
-    /// Whether more had been synced than what the logs end with.
+    /// Whether the logs end before the last change that was synced.
     pub is_end_lost: bool,
 }
 
-/// Opens the database for reading, whatever is damaged in it, and says what `wal_check` has to say,
-/// which knows how far the log was `synced`, if anybody does.
+/// Opens a possibly damaged database read-only, and returns the damage that the WAL check finds.
+/// `synced` is the sync watermark, if it is known.
 pub(crate) fn open(
     database: &Path,
     options: &Options,
@@ -57,13 +58,13 @@ pub(crate) fn open(
             });
             Ok((opened, damage))
         }
-        // Not even RocksDB's own lists are left.
+        // Even RocksDB's manifest is unusable.
         Err(gone @ OpenError::Corrupt { .. }) => without_database(options, &gone),
         Err(error) => Err(error),
     }
 }
 
-/// An empty database in the place of one that is `gone`.
+/// Returns an empty database as a substitute for a lost one. `gone` describes the loss.
 pub(crate) fn without_database(
     options: &Options,
     gone: &OpenError,
@@ -77,7 +78,7 @@ pub(crate) fn without_database(
     Ok((RocksDb::open_read_only(&place.dir, options)?, Some(damage)))
 }
 
-/// A directory that is removed with all that is in it.
+/// A temporary directory that is deleted with its content when dropped.
 struct Temporary {
     dir: PathBuf,
 }
@@ -91,13 +92,13 @@ impl Temporary {
             now.unwrap_or_default().as_nanos()
         );
         let dir = std::env::temp_dir().join(name);
-        // What comes in has accounts and addresses of buyers in it.
+        // The copies contain buyers' accounts and IP addresses, so only this user may read them.
         let created = DirBuilder::new().mode(0o700).create(&dir);
         created.map_err(|error| OpenError::from_io("creating", &dir, &error))?;
         Ok(Temporary { dir })
     }
 
-    /// Copies the write-ahead files of a database, as far as their batches are whole.
+    /// Copies the intact batches of a database's WAL files into this directory.
     fn copy_whole_batches(&self, database: &Path) -> Result<(), OpenError> {
         let dir = &self.dir;
         let copy = || -> io::Result<()> {
@@ -111,7 +112,7 @@ impl Temporary {
             }
             Ok(())
         };
-        copy().map_err(|error| OpenError::from_io("copying write-ahead files to", dir, &error))
+        copy().map_err(|error| OpenError::from_io("copying write-ahead log files to", dir, &error))
     }
 }
 
@@ -119,12 +120,12 @@ impl Drop for Temporary {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.dir) {
             let dir = self.dir.display();
-            tracing::warn!(%dir, %error, "copies of write-ahead files were not deleted: delete them, buyers' data is in them");
+            tracing::warn!(%dir, %error, "cannot delete the temporary copies of write-ahead log files; delete them manually, because they contain buyers' data");
         }
     }
 }
 
-/// Writes a write-ahead file.
+/// Writes a WAL file in RocksDB's format.
 struct Copy<W: Write> {
     to: BufWriter<W>,
     written: usize,
@@ -138,10 +139,10 @@ impl<W: Write> Copy<W> {
         }
     }
 
-    /// Copies every batch that is whole from the write-ahead file of this number.
+    /// Copies every intact batch from `from`, which is WAL file number `number`.
     fn whole_batches(&mut self, from: &mut impl Read, number: u64) -> io::Result<()> {
         let mut block = Vec::with_capacity(BLOCK_BYTES);
-        // What has come of a batch that goes on in the next record.
+        // The first fragments of a batch that continues in the next record.
         let mut begun = None;
         loop {
             block.clear();
@@ -157,7 +158,8 @@ impl<W: Write> Copy<W> {
                     length,
                 } = wal_check::record(&block[at..], number)
                 else {
-                    // Its length may be what is damaged: the next record can begin anywhere.
+                    // The record's length may be damaged too, so the next record could start at any
+                    // byte.
                     (begun, at) = (None, at + 1);
                     continue;
                 };
@@ -181,7 +183,7 @@ impl<W: Write> Copy<W> {
         }
     }
 
-    /// Appends a batch, in as many records as it takes.
+    /// Appends a batch, split into records at block boundaries.
     fn batch(&mut self, mut rest: &[u8]) -> io::Result<()> {
         let mut begins = true;
         while begins || !rest.is_empty() {
@@ -210,7 +212,7 @@ impl<W: Write> Copy<W> {
     }
 }
 
-/// What is known of a group, as far as it is whole.
+/// Loads a group's state from the metadata and entries that are intact.
 pub(crate) fn load(database: &Database, group: GroupId, tail_bytes: usize) -> LogState {
     let piece = |kind| Piece {
         database,
@@ -226,7 +228,7 @@ pub(crate) fn load(database: &Database, group: GroupId, tail_bytes: usize) -> Lo
         floor.as_ref().map(|(floor, _)| *floor),
         committed.as_ref().map(|(committed, _)| *committed),
     ];
-    // What was committed here was there.
+    // A committed index proves that the log reached that far.
     let end = ends.into_iter().flatten().max().map(|last| last + 1);
     let first = match noted {
         Some(first) => Some(first),
@@ -250,7 +252,7 @@ pub(crate) fn load(database: &Database, group: GroupId, tail_bytes: usize) -> Lo
 
 fn whole<T>(found: Result<Option<T>, ReadError>) -> Option<T> {
     found.unwrap_or_else(|error| {
-        tracing::warn!(%error, "this is passed over");
+        tracing::warn!(%error, "cannot read part of a group's state; salvaging continues without it");
         None
     })
 }
@@ -259,7 +261,7 @@ fn whole<T>(found: Result<Option<T>, ReadError>) -> Option<T> {
 mod tests {
     use super::*;
 
-    /// The batches that a copy of `file` holds, by their length.
+    /// The lengths of the batches in a copy of `file`.
     fn copied(file: &[u8]) -> Vec<usize> {
         let copy_of = |file: &[u8]| {
             let mut copy = Copy::to(Vec::new());
@@ -302,7 +304,7 @@ mod tests {
         }
         let file = file.to.into_inner().unwrap();
         assert_eq!(copied(&file), lengths);
-        // In its length, its checksum, its kind and its content.
+        // Damage the record's checksum, length, type and content in turn.
         for at in [0, 4, 6, 50] {
             let mut damaged = file.clone();
             damaged[HEADER_BYTES + 100 + at] ^= 0x55;

@@ -1,9 +1,10 @@
-//! A store without a thread, for simulations: whoever opened it says when something is
-//! written, and when it is synced.
+//! A store without a writer thread, for simulations. The caller decides when each batch is written
+//! and when it is synced.
 //!
-//! Batches are put together by the same code as on the writer's thread. Invariant: callbacks come
-//! in the order of the operations, each after the sync that its batch needs, and never once the
-//! process is over; nothing depends on a clock.
+//! Batches are built by the same code as on the writer thread.
+//!
+//! Invariant: callbacks run in submission order, each after the sync that its batch needs, and
+//! never after the process has ended. Nothing depends on a clock.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -22,17 +23,17 @@ use crate::{Identity, OpenError, Options, SimulatedDisk, Store, WriteError, snap
 /// A batch that was written and waits for [`Store::simulated_sync`].
 #[derive(Debug)]
 pub struct Written {
-    /// The process that wrote it.
+    /// The number of the process that wrote the batch.
     life: u64,
-    /// Its place among the process's batches, also those with nothing in them.
+    /// The batch's sequence number within that process, counting empty batches too.
     number: u64,
     awaits_sync: bool,
 }
 
 impl Written {
-    /// Whether the real store would sync it, which takes a disk its time. Otherwise it holds only
-    /// committed indexes, or was not written because the disk is full, or there was nothing to
-    /// write: its callbacks, if any, could come at once.
+    /// Whether the real store would sync this batch, which takes time. If not, its callbacks could
+    /// run at once. That is the case if the batch holds only committed indexes, is empty, or failed
+    /// because the disk is full.
     pub fn awaits_sync(&self) -> bool {
         self.awaits_sync
     }
@@ -40,7 +41,7 @@ impl Written {
 
 type OnWork = Arc<dyn Fn() + Send + Sync>;
 
-/// What takes the place of the writer's thread.
+/// The simulation's replacement for the writer thread.
 pub(crate) struct Simulation {
     core: Arc<Core>,
     state: Mutex<WriterState>,
@@ -50,9 +51,9 @@ pub(crate) struct Simulation {
 struct WriterState {
     queue: Receiver<Operation>,
     batcher: Batcher,
-    /// Batches whose callbacks were not called yet, oldest first.
+    /// Batches whose callbacks have not run yet, oldest first.
     pending: VecDeque<Pending>,
-    /// How many batches were built.
+    /// The number of batches built so far.
     built: u64,
 }
 
@@ -61,32 +62,33 @@ struct Pending {
     operations: Vec<Operation>,
     content: Content,
     wrote: Result<Wrote, WriteError>,
-    /// How many batches the disk held with it, and how many changes.
+    /// The numbers of batches and of changes on the disk after this batch was written.
     on_disk: u64,
     last_change: u64,
 }
 
 impl Store {
-    /// Opens the data directory of `identity` with `disk` in the place of its database, for a
-    /// simulation. The directory is a real one: its lock, identity and snapshots lie there, and are
-    /// not part of what a [`SimulatedDisk::crash`] takes back. Any store opened on `disk` before
-    /// belongs to a process that is over: see there.
+    /// Opens the data directory of `identity` for a simulation, with `disk` replacing its database.
+    /// This ends the process of any store that was opened on `disk` before.
     ///
-    /// Nothing is written until [`Store::simulated_write`]; only calls that block
-    /// ([`crate::GroupLog::forget_below`], [`crate::GroupLog::make_way`],
-    /// [`crate::GroupLog::go_on_after`], [`Store::close`]) write and sync all that waits by
-    /// themselves. A store that is dropped was killed: what was not written is lost. The queue has
-    /// no bound.
+    /// The directory itself is real. It holds the lock, the identity and the snapshots, which
+    /// [`SimulatedDisk::crash`] does not affect.
+    ///
+    /// Nothing is written until [`Store::simulated_write`] is called. The exceptions are the
+    /// blocking calls, which write and sync all queued operations themselves:
+    /// [`crate::GroupLog::forget_below`], [`crate::GroupLog::make_way`],
+    /// [`crate::GroupLog::go_on_after`] and [`Store::close`]. Dropping the store simulates a kill,
+    /// and loses the queued operations. The queue is unbounded.
     ///
     /// # Errors
-    /// See [`OpenError`]; also if the directory is complete but `disk` is blank.
+    /// See [`OpenError`]. It also fails if the directory is complete but `disk` is empty.
     pub fn open_simulated(
         dir: &Path,
         disk: &SimulatedDisk,
         identity: &Identity,
         options: &Options,
     ) -> Result<Self, OpenError> {
-        // First, for it frees the directory.
+        // This comes first, because it unlocks the directory.
         let life = disk.begin_process();
         let directory = Directory::take(dir, identity, |_| Ok(disk.has_database()))?;
         if directory.is_new() {
@@ -118,23 +120,23 @@ impl Store {
         })
     }
 
-    /// In a simulation: puts everything that waits into one batch, up to the limits of a real one,
-    /// and writes it without a sync. `None` if nothing waits; also once the process is over, and in
-    /// a store that is not simulated.
+    /// Writes the queued operations as one batch, within the real batch limits and without a sync.
+    /// Returns `None` if nothing is queued, the process has ended, or the store is not simulated.
     pub fn simulated_write(&self) -> Option<Written> {
         self.inner.simulation.as_ref()?.write()
     }
 
-    /// In a simulation: makes `written` and everything written before it durable, and calls back in
-    /// order. Does nothing once the process is over.
+    /// Makes `written` and all earlier batches durable, and runs their callbacks in order. Does
+    /// nothing if the process has ended or the store is not simulated.
     pub fn simulated_sync(&self, written: &Written) {
         if let Some(simulation) = &self.inner.simulation {
             simulation.sync(written);
         }
     }
 
-    /// In a simulation: `on_work` is called whenever something begins to wait for
-    /// [`Store::simulated_write`], from within the call that hands it over. It must only take note.
+    /// Registers `on_work`, which is called whenever there is new work for
+    /// [`Store::simulated_write`]. It runs inside the call that submits the work, so it must not
+    /// call the store.
     pub fn on_simulated_work(&self, on_work: Box<dyn Fn() + Send + Sync>) {
         if let Some(simulation) = &self.inner.simulation {
             *simulation.on_work() = Some(on_work.into());
@@ -143,15 +145,15 @@ impl Store {
 }
 
 impl Inner {
-    /// Whether the process that this store belongs to is gone, which only a simulation survives.
+    /// Whether this store's simulated process has ended. Always false for a real store.
     pub(crate) fn is_over(&self) -> bool {
         self.simulation
             .as_ref()
             .is_some_and(|simulation| simulation.memory().is_over())
     }
 
-    /// Notes that something waits for the writer. Its thread waits on the queue
-    /// itself; a simulation has to be told.
+    /// Notifies the simulation that an operation was queued. A real writer thread waits on the
+    /// queue instead.
     pub(crate) fn on_queued(&self) {
         if let Some(simulation) = &self.simulation {
             let on_work = simulation.on_work().clone();
@@ -161,7 +163,7 @@ impl Inner {
         }
     }
 
-    /// Writes and syncs everything that waits, if this is a simulation.
+    /// In a simulation, writes and syncs all queued operations.
     pub(crate) fn run_simulation(&self) {
         let Some(simulation) = &self.simulation else {
             return;
@@ -169,7 +171,7 @@ impl Inner {
         while let Some(written) = simulation.write() {
             simulation.sync(&written);
         }
-        // What was written before, and somebody else was going to sync.
+        // Also sync the batches that the simulation wrote earlier and has not synced yet.
         let number = simulation.state().built;
         simulation.sync(&Written {
             life: simulation.memory().life(),
@@ -189,12 +191,11 @@ impl Simulation {
         let mut operations = Vec::new();
         let first = queue.try_recv().ok();
         let mut gathered = batcher.gather(&mut operations, first, || queue.try_recv().ok());
-        // How often the real writer takes them along, its clock decides:
-        // here it is as often as possible.
+        // The real writer adds committed indexes on a timer. Here they go into every batch.
         batcher.add_lazy(&mut gathered);
         let content = gathered.content;
         let wrote = batcher.write(gathered);
-        // A store that has failed says so of every batch, also of one with nothing in it.
+        // A faulted store returns an error even for an empty batch.
         if operations.is_empty() && matches!(wrote, Ok(Wrote::Nothing) | Err(_)) {
             return None;
         }
@@ -220,8 +221,8 @@ impl Simulation {
         if written.life != self.memory().life() {
             return;
         }
-        // One at a time, and without the lock: a callback may hand
-        // something over, or end the process.
+        // Take one batch at a time and release the lock, because a callback may submit an operation
+        // or end the process.
         while !self.memory().is_over()
             && let Some(pending) = self.take_pending(written.number)
         {
@@ -240,7 +241,7 @@ impl Simulation {
 
     fn sync_one(&self, pending: &Pending) -> Result<(), WriteError> {
         let wrote = pending.wrote.clone()?;
-        // An earlier one may have failed after this one was written.
+        // An earlier batch may have failed after this one was written.
         self.core.check_fault()?;
         if wrote == Wrote::Synced {
             self.memory()
@@ -280,9 +281,9 @@ impl Life for Simulation {
         drop(state);
         let on_work = self.on_work().take();
         if let Err(error) = self.core.directory.release() {
-            tracing::warn!(%error, "the directory of a process that is gone could not be freed");
+            tracing::warn!(%error, "cannot unlock the data directory of an ended simulated process");
         }
-        // Without the locks: what these hold may be the last handle of the store.
+        // Drop these without holding a lock, because they may own the last handle of the store.
         drop((pending, waiting, on_work));
     }
 }

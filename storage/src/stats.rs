@@ -1,5 +1,4 @@
-//! Counters of the writer, kept without locks. Invariant: they only
-//! grow, as Prometheus counters must.
+//! The writer's lock-free statistics. The counters only increase, as Prometheus requires.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,7 +11,7 @@ const LATENCY_BOUNDS_US: [u64; 14] = [
 /// Upper bounds of the buckets of entries per sync.
 const ENTRIES_BOUNDS: [u64; 13] = [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 4_096];
 
-/// What the store has done since it was opened.
+/// The write statistics since the store was opened.
 #[derive(Debug, Clone)]
 pub struct Stats {
     /// Batches written and synced.
@@ -21,22 +20,22 @@ pub struct Stats {
     pub entries: u64,
     /// Bytes of those entries' values, without keys and checksums.
     pub bytes: u64,
-    /// Time of one batch's write and sync, in microseconds.
+    /// The time to write and sync one batch, in microseconds.
     pub sync_latency_us: Histogram,
-    /// Entries in one batch.
+    /// The number of entries per batch.
     pub entries_per_sync: Histogram,
 }
 
 /// A distribution with fixed buckets.
 #[derive(Debug, Clone)]
 pub struct Histogram {
-    /// Inclusive upper bounds; a last bucket without a bound follows.
+    /// The buckets' inclusive upper bounds. One more bucket follows, without a bound.
     pub bounds: &'static [u64],
-    /// Observations per bucket (not cumulated), one more than `bounds`.
+    /// The observations per bucket, not cumulative. It has one more element than `bounds`.
     pub counts: Vec<u64>,
     /// Sum of all observations.
     pub sum: u64,
-    /// The greatest observation.
+    /// The largest observation.
     pub max: u64,
 }
 
@@ -46,8 +45,8 @@ impl Histogram {
         self.counts.iter().sum()
     }
 
-    /// The upper bound of the bucket that holds the given share (0 to 1) of
-    /// observations; the maximum for the last one.
+    /// Estimates the quantile `share` (0 to 1) as the upper bound of its bucket, capped at the
+    /// maximum.
     pub fn quantile(&self, share: f64) -> u64 {
         let mut rest = share * self.count() as f64;
         for (bound, count) in self.bounds.iter().zip(&self.counts) {

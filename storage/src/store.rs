@@ -1,4 +1,4 @@
-//! The store of one node: opening, closing, and what concerns all groups.
+//! The store of one node: opening, closing, and operations that concern all groups.
 //!
 //! Invariant: the directory's lock outlives the database, and the database outlives the writer.
 
@@ -27,42 +27,44 @@ use crate::{
     ReadError, SnapshotDir, Stats, WriteError,
 };
 
-/// All that is durable on one node. Clones share it; the last one dropped closes it.
+/// All durable data of one node. Clones share the store, and dropping the last one closes it.
 #[derive(Clone)]
 pub struct Store {
     pub(crate) inner: Arc<Inner>,
 }
 
-/// What handles share, and the writer does not have: dropping the last of it ends the writer.
+/// The state that store and log handles share. The writer has no reference to it, so dropping the
+/// last handle stops the writer.
 pub(crate) struct Inner {
     pub(crate) core: Arc<Core>,
-    /// `None` once closed, and in a store opened offline.
+    /// The writer's queue. `None` after closing, and in a store opened offline.
     pub(crate) queue: RwLock<Option<Sender<Operation>>>,
     writer: Mutex<Option<JoinHandle<()>>>,
     pub(crate) read_only: bool,
-    /// Whether what is damaged is passed over.
+    /// Whether the store was opened for salvage, where damaged metadata is skipped.
     is_damaged: bool,
     tail_bytes: usize,
     loading: Mutex<()>,
-    /// What takes the place of the writer's thread in a simulation.
+    /// The replacement for the writer thread in a simulation.
     #[cfg(feature = "simulation")]
     pub(crate) simulation: Option<Arc<crate::simulation::Simulation>>,
 }
 
-/// What handles and writer share. Fields are dropped in this order: the database before the lock.
+/// The state that the handles share with the writer. The field order matters: the database must be
+/// dropped before the directory's lock.
 pub(crate) struct Core {
     pub(crate) database: Database,
     pub(crate) groups: [OnceLock<Arc<Group>>; GROUPS_MAX as usize],
     pub(crate) stats: Counters,
-    /// What is known of each group's snapshots.
+    /// The last verified snapshot of each group.
     pub(crate) good_snapshots: [Arc<KnownGood>; GROUPS_MAX as usize],
-    /// Why the store takes no more writes.
+    /// Why the store rejects writes, once it has faulted.
     pub(crate) fault: OnceLock<Arc<str>>,
-    /// One bit per group whose committed index was saved and is not yet written.
+    /// One bit for each group whose committed index was saved but not yet written.
     pub(crate) lazy: AtomicU64,
-    /// Whether the writer waits without looking at `lazy` again.
+    /// Whether the writer is blocked without a timeout, and so will not check `dirty_committed`.
     pub(crate) asleep: AtomicBool,
-    /// Where the writer notes how far it has come; `None` offline.
+    /// The sync watermark file. `None` in a store opened offline.
     synced: Option<Synced>,
     pub(crate) directory: Directory,
 }
@@ -73,10 +75,10 @@ const _: () = assert!(
 );
 
 impl Store {
-    /// Opens the data directory of `identity`, creating it if it is absent or empty.
+    /// Opens the data directory of `identity`, and creates it if it is missing or empty.
     ///
     /// # Errors
-    /// See [`OpenError`]; a directory that is refused is left as it was.
+    /// See [`OpenError`]. A directory that is refused is left unchanged.
     pub fn open(dir: &Path, identity: &Identity, options: &Options) -> Result<Self, OpenError> {
         let directory = Directory::take(dir, identity, directory::has_database)?;
         let path = directory.database();
@@ -95,12 +97,12 @@ impl Store {
         let thread = thread::Builder::new()
             .name("storage-writer".into())
             .spawn(move || writer.run())
-            .map_err(|error| OpenError::from_io("starting the writer's thread for", dir, &error))?;
+            .map_err(|error| OpenError::from_io("starting the writer thread for", dir, &error))?;
         Ok(Self::from_parts(core, Some(sender), Some(thread), options))
     }
 
-    /// Opens the data directory of a stopped node for reading, whosever it is. Nothing in its
-    /// database is changed; every write is refused. Snapshots can be written.
+    /// Opens the data directory of any stopped node for reading. The database is not modified, and
+    /// writes to it are rejected. Snapshots can still be written.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -118,16 +120,16 @@ impl Store {
         ))
     }
 
-    /// The same, whatever is damaged: what is whole can be read, and what is not is named when it
-    /// is read. Without a usable database no log has any entry, and snapshots can be read. Says
-    /// beside it what was found to be damaged already.
+    /// Like [`Store::open_offline`], but tolerates damage. Intact data is readable, and reading
+    /// damaged data returns an error that names it. If the database is unusable, all logs are empty
+    /// but the snapshots are readable. Also returns the damage detected while opening.
     ///
     /// # Errors
-    /// If the directory cannot be read at all.
+    /// The directory cannot be read at all.
     pub fn open_damaged(dir: &Path) -> Result<(Self, Option<Damage>), OpenError> {
         let options = Options::default();
         let directory = Directory::take_existing(dir)?;
-        // The note of that may be what is damaged.
+        // The sync watermark itself may be damaged.
         let (synced, note) = match directory.synced() {
             Ok(synced) => (synced, None),
             Err(damage) => (None, Some(damage)),
@@ -158,18 +160,17 @@ impl Store {
         }
     }
 
-    /// Whose data this is, with the incarnation that is on disk.
+    /// The directory's identity, as stored on disk.
     pub fn identity(&self) -> Identity {
         self.inner.core.directory.identity()
     }
 
-    /// Lets the directory belong to `incarnation` from now on: durable on return, and after a crash
-    /// in between it is the old one or the new one. Its flows belong to `history` then, if that is
-    /// given. Blocks for a few syncs of small files.
+    /// Durably sets the directory's incarnation, and its change feed id if `history` is given. The
+    /// update is atomic. This blocks for a few syncs of small files.
     ///
     /// # Errors
-    /// If `incarnation` is below the directory's, the store was opened offline,
-    /// or the file cannot be written.
+    /// `incarnation` is below the directory's, the store was opened offline, or the file cannot be
+    /// written.
     pub fn set_incarnation(
         &self,
         incarnation: u64,
@@ -186,12 +187,12 @@ impl Store {
             .set_incarnation(incarnation, history)
     }
 
-    /// Writes down that the cluster lives on in `incarnation`, in which this node has no
-    /// part; durable on return. Nothing where the directory's own is not before that. Blocks
-    /// for a few syncs of small files.
+    /// Durably records that the cluster has moved on to `incarnation` without this node. Does
+    /// nothing unless that is later than the directory's own incarnation. This blocks for a few
+    /// syncs of small files.
     ///
     /// # Errors
-    /// If the store was opened offline, or the file cannot be written.
+    /// The store was opened offline, or the file cannot be written.
     pub fn set_outlived_by(&self, incarnation: u64) -> Result<(), IncarnationError> {
         if self.inner.read_only {
             return Err(IncarnationError::ReadOnly {
@@ -201,12 +202,11 @@ impl Store {
         self.inner.core.directory.set_outlived_by(incarnation)
     }
 
-    /// Has the cluster's shards share one log from now on, after logs that ended so: durable on
-    /// return, and after a crash in between it is as before or done. Blocks for a few syncs of
-    /// small files.
+    /// Durably records that all shards now share one log, and where the former logs ended. The
+    /// update is atomic. This blocks for a few syncs of small files.
     ///
     /// # Errors
-    /// If the store was opened offline, or the file cannot be written.
+    /// The store was opened offline, or the file cannot be written.
     pub fn set_old_logs(&self, old_logs: OldLogs) -> Result<(), IncarnationError> {
         if self.inner.read_only {
             return Err(IncarnationError::ReadOnly {
@@ -216,11 +216,11 @@ impl Store {
         self.inner.core.directory.set_old_logs(old_logs)
     }
 
-    /// Writes down that groups were begun here for good; durable on return. Nothing if that is
-    /// known. Blocks for a few syncs of small files.
+    /// Durably records that Raft groups have been initialized here, unless that is already
+    /// recorded. This blocks for a few syncs of small files.
     ///
     /// # Errors
-    /// If the store was opened offline, or the file cannot be written.
+    /// The store was opened offline, or the file cannot be written.
     pub fn set_has_history(&self) -> Result<(), IncarnationError> {
         if self.inner.read_only {
             return Err(IncarnationError::ReadOnly {
@@ -230,17 +230,17 @@ impl Store {
         self.inner.core.directory.set_has_history()
     }
 
-    /// The version of the directory, and at least that which a first start gives it.
+    /// The directory's format version. It is at least [`crate::FIRST_START_FORMAT`].
     pub fn format(&self) -> u64 {
         self.inner.core.directory.format()
     }
 
-    /// Gives the directory a later version, before anything of that is written to it: programs that
-    /// do not know it refuse the directory from then on. Durable on return; nothing if it is no
-    /// later one. Blocks for a few syncs of small files.
+    /// Durably raises the directory's format version, so that older binaries refuse it. Call this
+    /// before writing any data in that format. Does nothing if `format` is not higher. This blocks
+    /// for a few syncs of small files.
     ///
     /// # Errors
-    /// If the store was opened offline, or the file cannot be written.
+    /// The store was opened offline, or the file cannot be written.
     pub fn raise_format(&self, format: u64) -> Result<(), IncarnationError> {
         if self.inner.read_only {
             return Err(IncarnationError::ReadOnly {
@@ -255,10 +255,10 @@ impl Store {
         self.inner.core.directory.root()
     }
 
-    /// The log of `group`, which is read on first use: floor, first, last, vote, committed.
+    /// The log of `group`. Its metadata is loaded on first use.
     ///
     /// # Errors
-    /// If the group cannot be, or what is kept beside its entries is damaged or contradicts them.
+    /// The group number is out of range, or its metadata is damaged or contradicts its entries.
     pub fn log(&self, group: GroupId) -> Result<GroupLog, ReadError> {
         let Some(slot) = self.inner.core.groups.get(usize::from(group.0)) else {
             return Err(ReadError::NoSuchGroup {
@@ -284,31 +284,31 @@ impl Store {
         Ok(GroupLog::new(self.inner.clone(), loaded.clone()))
     }
 
-    /// The groups that this node holds, in order: those with entries, a floor, or a committed index
-    /// on disk. A vote and a tombstone do not count.
+    /// The groups that have entries, a floor or a committed index on disk, in order. A vote or a
+    /// tombstone does not count.
     ///
     /// # Errors
-    /// If the database cannot be read.
+    /// The database cannot be read.
     pub fn groups(&self) -> Result<Vec<GroupId>, ReadError> {
         reader::groups(&self.inner.core.database)
     }
 
-    /// Why the store takes no more writes; `None` while it does. It stays so
-    /// until the store is opened again.
+    /// Why the store rejects writes, or `None` if it is healthy. A fault lasts until the store is
+    /// reopened.
     pub fn fault(&self) -> Option<String> {
         self.inner.core.fault.get().map(ToString::to_string)
     }
 
-    /// Takes no more writes, for this reason, until the store is opened again.
+    /// Makes the store reject all writes until it is reopened, with `why` as the reason.
     pub fn stop_writing(&self, why: &str) {
         let fault = &self.inner.core.fault;
         fault.get_or_init(|| {
-            tracing::error!(why, "the store takes no more writes");
+            tracing::error!(why, "storage fault; the store rejects all writes until the node is restarted");
             why.into()
         });
     }
 
-    /// What the writer has done since the store was opened.
+    /// The write statistics since the store was opened.
     pub fn stats(&self) -> Stats {
         self.inner.core.stats.read()
     }
@@ -322,10 +322,10 @@ impl Store {
         SnapshotDir::new(&core.directory.snapshots(), group, good, owner, is_named)
     }
 
-    /// Bytes that this user may still write to the file system of the data directory.
+    /// The bytes available to this user on the data directory's file system.
     ///
     /// # Errors
-    /// If the system does not say.
+    /// `statvfs` failed.
     pub fn disk_free_bytes(&self) -> io::Result<u64> {
         #[cfg(feature = "simulation")]
         if let Database::Memory(memory) = &self.inner.core.database {
@@ -335,16 +335,16 @@ impl Store {
         Ok(found.f_bavail.saturating_mul(found.f_frsize))
     }
 
-    /// Writes what waits and stops the writer. Every later write is refused; reads
-    /// go on. The directory is free for another process when the last handle, of
-    /// the store or of a log, is gone.
+    /// Writes the queued operations and stops the writer. Later writes are rejected, but reads
+    /// still work. The directory is unlocked when the last handle of the store or of a log is
+    /// dropped.
     pub fn close(self) {
         self.inner.run_simulation();
         self.inner.stop();
     }
 }
 
-/// Refuses a directory that holds less than it had, or something of another node's.
+/// Refuses a directory that has lost data or contains another node's files.
 fn check_parts(directory: &Directory, options: &Options) -> Result<(), OpenError> {
     let database = directory.database();
     let synced = directory.synced()?;
@@ -356,8 +356,8 @@ fn check_parts(directory: &Directory, options: &Options) -> Result<(), OpenError
 }
 
 impl Core {
-    /// Of a directory that is going to be written: complete, and without what writers of
-    /// snapshots left that were killed.
+    /// Creates the state of a writable store. This completes the directory and deletes unfinished
+    /// snapshots.
     pub(crate) fn in_use(database: Database, directory: Directory) -> Result<Arc<Self>, OpenError> {
         let synced = directory.complete(database.last_change())?;
         let snapshots = directory.snapshots();
@@ -380,14 +380,14 @@ impl Core {
         }
     }
 
-    /// Notes that everything up to this change is durable.
+    /// Records in the sync watermark that everything up to `change` is durable.
     pub(crate) fn on_synced(&self, change: u64) {
         if let Some(synced) = &self.synced {
             synced.note(change);
         }
     }
 
-    /// Refuses if the store takes no more writes.
+    /// Returns an error if the store has faulted.
     pub(crate) fn check_fault(&self) -> Result<(), WriteError> {
         match self.fault.get() {
             Some(reason) => Err(WriteError::Faulted {
@@ -397,11 +397,11 @@ impl Core {
         }
     }
 
-    /// After a failure on the disk the store takes no more writes: says why.
+    /// Faults the store after a disk error, and returns the error for the callers.
     pub(crate) fn on_failure(&self, action: &'static str, error: &BatchError) -> WriteError {
         let path = self.database.path().display();
         let reason = format!("{action} {path} failed: {error}");
-        tracing::error!(reason, "the store takes no more writes");
+        tracing::error!(reason, "storage fault; the store rejects all writes until the node is restarted");
         WriteError::Faulted {
             reason: self.fault.get_or_init(|| reason.into()).clone(),
         }
@@ -428,21 +428,21 @@ impl Inner {
         }
     }
 
-    /// Whether the process that this store belongs to is gone, which only a simulation survives.
+    /// Whether this store's simulated process has ended. Always false for a real store.
     #[cfg(not(feature = "simulation"))]
-    #[expect(clippy::unused_self, reason = "as in a simulation")]
+    #[expect(clippy::unused_self, reason = "same signature as with the simulation feature")]
     pub(crate) fn is_over(&self) -> bool {
         false
     }
 
-    /// Notes that something waits for the writer. Its thread waits on the queue itself.
+    /// Does nothing, because the real writer thread waits on the queue.
     #[cfg(not(feature = "simulation"))]
-    #[expect(clippy::unused_self, reason = "as in a simulation")]
+    #[expect(clippy::unused_self, reason = "same signature as with the simulation feature")]
     pub(crate) fn on_queued(&self) {}
 
-    /// Writes and syncs everything that waits, where there is no writer's thread.
+    /// Does nothing, because the real writer thread writes the queued operations.
     #[cfg(not(feature = "simulation"))]
-    #[expect(clippy::unused_self, reason = "as in a simulation")]
+    #[expect(clippy::unused_self, reason = "same signature as with the simulation feature")]
     pub(crate) fn run_simulation(&self) {}
 
     fn stop(&self) {
@@ -455,12 +455,12 @@ impl Inner {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        // A callback may drop the last handle on the writer's own
-        // thread, which ends by itself then.
+        // A callback may drop the last handle on the writer thread. That thread cannot join itself,
+        // and exits on its own.
         if let Some(writer) = writer.filter(|writer| writer.thread().id() != thread::current().id())
             && writer.join().is_err()
         {
-            tracing::error!(dir = %self.core.directory.root().display(), "the storage writer's thread panicked");
+            tracing::error!(dir = %self.core.directory.root().display(), "the storage writer thread panicked");
         }
     }
 }

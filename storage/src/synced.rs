@@ -1,15 +1,19 @@
-//! How far the synced log has come: the file `synced`, beside the database.
+//! The sync watermark: the file `synced`, which holds the sequence number of the last synced
+//! change.
 //!
-//! A write-ahead file that was lost, emptied, cut or damaged at its end looks as if a crash had
-//! ended it, and recovery believes it. So the writer notes here, a few times a second, the number
-//! of the last change that was synced. The note costs no sync of its own: it outlives the process
-//! at once, and a power failure as soon as the system has written the page, which takes it half a
-//! minute at most. A note that is older only proves less.
+//! A write-ahead log (WAL) file that is lost, emptied, truncated or damaged at its end looks like
+//! the result of a crash, so RocksDB recovers from it without an error. To detect that loss, the
+//! writer updates the watermark several times per second.
 //!
-//! Two places take turns, so that a note cut short leaves the one before it. Each holds a checksum
-//! u32 (CRC-32C of the owner and the number) and the number u64, little-endian. Invariant: a number
-//! is noted only when everything up to it is durable, so a database that ends before it has lost
-//! something.
+//! The watermark itself is not synced. It survives a process crash at once, and a power failure
+//! once the kernel has written the page, within about half a minute. An outdated watermark is safe,
+//! but detects less.
+//!
+//! Updates alternate between two slots, so a torn write leaves the previous value intact. Each slot
+//! holds a checksum u32 (CRC-32C of the owner and the number) and the number u64, in little-endian.
+//!
+//! Invariant: a number is recorded only after everything up to it is durable. A database that ends
+//! before the watermark has therefore lost data.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -19,27 +23,28 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::{Identity, OpenError};
 
-/// The file under the data directory.
+/// The file's name in the data directory.
 pub(crate) const SYNCED: &str = "synced";
 
-/// Bytes from one place to the other: disks write so many whole, or not at all.
+/// The distance between the slots: one sector, which a disk writes atomically.
 const PLACE_BYTES: usize = 512;
 const PLACES: usize = 2;
 const CHECKSUM_BYTES: usize = 4;
 const NOTE_BYTES: usize = CHECKSUM_BYTES + 8;
 
-/// The open file, for its writer.
+/// The watermark file, opened for writing.
 pub(crate) struct Synced {
     file: File,
     path: PathBuf,
-    /// What every note's checksum begins with.
+    /// The checksum of the owner, which seeds each slot's checksum.
     owner: u32,
     notes: AtomicU64,
     failed: AtomicBool,
 }
 
 impl Synced {
-    /// Begins the file anew in the data directory `root`, durably but for its name.
+    /// Creates or resets the file in the data directory `root`, and syncs it. The caller must sync
+    /// the directory.
     pub(crate) fn begin(root: &Path, identity: &Identity, change: u64) -> Result<Self, OpenError> {
         let path = root.join(SYNCED);
         let begin = || -> io::Result<Self> {
@@ -65,13 +70,13 @@ impl Synced {
         begin().map_err(|error| OpenError::from_io("writing", &path, &error))
     }
 
-    /// Notes that everything up to `change` is durable. Blocks for no disk.
+    /// Records that everything up to `change` is durable. This does not wait for the disk.
     pub(crate) fn note(&self, change: u64) {
         if let Err(error) = self.write(change)
             && !self.failed.swap(true, Ordering::Relaxed)
         {
             let path = self.path.display();
-            tracing::warn!(%path, %error, "a later loss of newer changes may go unnoticed");
+            tracing::warn!(%path, %error, "cannot update the sync watermark; a loss of the newest log entries may go undetected");
         }
     }
 
@@ -86,7 +91,7 @@ impl Synced {
     }
 }
 
-/// The last change that the directory `root` of `identity` had synced, as far as was noted.
+/// Reads the watermark of the directory `root`, which belongs to `identity`.
 pub(crate) fn read(root: &Path, identity: &Identity) -> Result<u64, OpenError> {
     let path = root.join(SYNCED);
     let damaged = |detail: &str| OpenError::Corrupt {
@@ -106,7 +111,7 @@ pub(crate) fn read(root: &Path, identity: &Identity) -> Result<u64, OpenError> {
         let found = crc32c::crc32c_append(owner, number);
         (found == u32::from_le_bytes(*checksum)).then(|| u64::from_le_bytes(*number))
     });
-    let detail = "no number in it matches its checksum: it is damaged, or another node's";
+    let detail = "none of its values matches its checksum, so it is corrupt or belongs to another node";
     notes.max().ok_or_else(|| damaged(detail))
 }
 

@@ -1,28 +1,29 @@
-//! The newest entries of a group in memory. Invariant: it holds every entry that is
-//! not yet durable, ends where the log ends, and beyond that holds as many older
-//! entries as its byte limit allows.
+//! The tail cache: a group's newest entries in memory.
+//!
+//! Invariant: it ends where the log ends and holds every entry that is not yet durable. It also
+//! holds as many older entries as fit its byte limit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// The values of one append, shared with the writer until they are durable: sharing the whole
-/// avoids a reference count per entry.
+/// The values of one append, shared with the writer until they are durable. Sharing the whole
+/// vector avoids a reference count update per entry.
 pub(crate) type Values = Arc<Vec<Bytes>>;
 
-/// What holding an entry takes beside its value, in bytes, roughly: a chunk, a vector, a count of
-/// references. Most entries are smaller.
+/// The approximate overhead per entry, in bytes: a chunk, a vector and a reference count. It is
+/// larger than most entries' values.
 const ENTRY_BYTES: usize = 160;
 
-/// The memory that values take.
+/// The estimated memory use of `values`.
 fn bytes_of(values: &[Bytes]) -> usize {
     values.iter().map(|value| value.len() + ENTRY_BYTES).sum()
 }
 
 struct Chunk {
     first: u64,
-    /// How many of `values` are still part of the log: a truncation may have cut the rest.
+    /// How many of `values` are still in the log. A truncation may have removed the rest.
     len: u64,
     bytes: usize,
     values: Values,
@@ -38,7 +39,7 @@ impl Chunk {
     }
 }
 
-/// Entries `start..end` of one group, in chunks as they were appended.
+/// The entries `start..end` of one group, with one chunk per append.
 pub(crate) struct Tail {
     chunks: VecDeque<Chunk>,
     end: u64,
@@ -47,7 +48,7 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// An empty tail of a log that goes on at `end`.
+    /// Creates an empty tail for a log whose next index is `end`.
     pub(crate) fn new(end: u64, bytes_max: usize) -> Self {
         Self {
             chunks: VecDeque::new(),
@@ -57,13 +58,13 @@ impl Tail {
         }
     }
 
-    /// The first entry held; the log's end if none is.
+    /// The index of the first cached entry, or the end of the log if the tail is empty.
     pub(crate) fn start(&self) -> u64 {
         self.chunks.front().map_or(self.end, |chunk| chunk.first)
     }
 
-    /// Adds the entries from `first` on and lets go of the oldest durable ones (below
-    /// `durable_end`) beyond the limit.
+    /// Adds entries starting at `first`. Then evicts the oldest durable entries (below
+    /// `durable_end`) while the tail exceeds its limit.
     pub(crate) fn push(&mut self, first: u64, values: Values, durable_end: u64) {
         debug_assert!(
             self.chunks.is_empty() || first == self.end,
@@ -85,15 +86,15 @@ impl Tail {
                 .front()
                 .is_some_and(|oldest| oldest.end() <= durable_end)
         {
-            let oldest = self.chunks.pop_front().expect("just seen");
+            let oldest = self.chunks.pop_front().expect("the chunk was just checked");
             self.bytes -= oldest.bytes;
         }
     }
 
-    /// Forgets the entries from `end` on.
+    /// Removes the entries at and after `end`.
     pub(crate) fn truncate(&mut self, end: u64) {
         while self.chunks.back().is_some_and(|newest| newest.first >= end) {
-            let newest = self.chunks.pop_back().expect("just seen");
+            let newest = self.chunks.pop_back().expect("the chunk was just checked");
             self.bytes -= newest.bytes;
         }
         if let Some(newest) = self.chunks.back_mut().filter(|newest| newest.end() > end) {
@@ -105,21 +106,21 @@ impl Tail {
         self.end = end;
     }
 
-    /// Lets the log go on at `end`, over indexes that will never be written.
+    /// Moves the end forward to `end`, leaving a gap.
     pub(crate) fn skip_to(&mut self, end: u64) {
         self.end = end;
     }
 
-    /// Forgets the entries before `start`, which must be durable: others came
-    /// in among them that are not held.
+    /// Evicts the chunks that begin before `start`, which must be durable. A backfill needs this,
+    /// because its entries are not cached.
     pub(crate) fn let_go_before(&mut self, start: u64) {
         while let Some(oldest) = self.chunks.pop_front_if(|oldest| oldest.first < start) {
             self.bytes -= oldest.bytes;
         }
     }
 
-    /// Entries from `from`, which must be held, up to `to_exclusive` or about
-    /// `bytes_max` bytes, at least one.
+    /// Reads the entries in `from..to_exclusive`, up to about `bytes_max` bytes but at least one.
+    /// `from` must be cached.
     pub(crate) fn read(&self, from: u64, to_exclusive: u64, bytes_max: usize) -> Vec<Bytes> {
         let mut found = Vec::new();
         let mut bytes = 0;
@@ -145,7 +146,7 @@ impl Tail {
 mod tests {
     use super::*;
 
-    /// What one of the entries below takes.
+    /// The memory use of one test entry.
     const EACH: usize = 10 + ENTRY_BYTES;
 
     fn values(range: std::ops::Range<u64>) -> Values {

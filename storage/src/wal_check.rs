@@ -1,20 +1,21 @@
-//! Tells a lost or damaged write-ahead file from one that a crash cut short.
+//! Distinguishes a lost or damaged write-ahead log (WAL) file from one that a crash truncated.
 //!
-//! Point-in-time recovery keeps what comes before the first record that does not verify, and
-//! silently drops the rest. After a crash that is right: the rest was never synced. But if a file
-//! is gone or damaged, what is dropped was acknowledged. Two things prove that:
-//! - the [note](crate::synced) of a later change that was synced. It is at most 50 ms old after the
-//!   death of the process, and half a minute after a power failure;
-//! - two whole batches behind the cut. The writer syncs every batch but now and then a single one,
-//!   so behind a cut that a crash made there can be the beginning of one more, never of two.
+//! RocksDB's point-in-time recovery keeps everything before the first bad record and silently drops
+//! the rest. After a crash that is correct, because the rest was never synced. But if a file is
+//! lost or damaged, recovery drops acknowledged writes. Either of two findings proves such a loss:
+//! - The [sync watermark](crate::directory::watermark) is later than the recoverable data. It lags
+//!   by at most 50 ms after a process crash, and by half a minute after a power failure.
+//! - Two intact batches follow the bad record. The writer never leaves two batches in a row
+//!   unsynced, so a crash can leave at most one there.
 //!
-//! Invariant: where either proves that recovery would lose something, the directory is refused
-//! before RocksDB changes a byte of it.
+//! Invariant: if recovery would lose data, the directory is refused before RocksDB modifies it.
 //!
-//! The format read here is RocksDB's (`db/log_format.h`): blocks of 32 KiB; records of checksum u32
-//! (CRC-32C, masked), length u16, type u8, in files made to be overwritten also the file's number
-//! u32; zeros where no such head fits into a block; a batch begins in a record of type full or
-//! first with its sequence number u64 and its count u32.
+//! This module parses RocksDB's WAL format (`db/log_format.h`):
+//! - A file consists of 32 KiB blocks. The end of a block is zero-padded if no header fits.
+//! - A record header has a checksum u32 (masked CRC-32C), a length u16 and a type u8. In recyclable
+//!   files, it also has the file number u32.
+//! - A batch starts in a record of type "full" or "first", with its sequence number u64 and its
+//!   count u32.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -26,7 +27,7 @@ use crate::{OpenError, Options};
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;
 pub(crate) const HEADER_BYTES: usize = 7;
 const RECYCLABLE_HEADER_BYTES: usize = HEADER_BYTES + 4;
-/// Bytes of a batch's header: sequence number and count.
+/// The size of a batch header: sequence number and count.
 const BATCH_HEADER_BYTES: usize = 12;
 pub(crate) const FULL: u8 = 1;
 pub(crate) const FIRST: u8 = 2;
@@ -34,28 +35,28 @@ pub(crate) const LAST: u8 = 4;
 const RECYCLABLE_FULL: u8 = 5;
 const RECYCLABLE_FIRST: u8 = 6;
 const RECYCLABLE_LAST: u8 = 8;
-/// Batches that may begin behind a cut that a crash made.
+/// The maximum number of intact batches that a crash can leave after a bad record.
 const UNSYNCED_BATCHES_MAX: usize = 1;
 
-/// What a write-ahead file holds.
+/// The result of scanning one WAL file.
 #[derive(Debug, Default)]
 struct Scan {
     path: PathBuf,
     number: u64,
     /// The first batch's sequence number.
     first: Option<u64>,
-    /// The sequence number after the last batch before the first record that does not verify.
+    /// The sequence number that follows the last batch before the first bad record.
     end: u64,
-    /// Where that record is.
+    /// The offset of the first bad record.
     cut_at: Option<u64>,
-    /// Batches found, those behind the cut among them.
+    /// The number of intact batches, including those after the bad record.
     batches: usize,
-    /// Batches found behind the cut.
+    /// The number of intact batches after the bad record.
     behind: usize,
 }
 
-/// Refuses a database whose recovery would lose what was acknowledged: what is known to be
-/// damaged, and, if it is known how far the log was `synced`, whatever ends before that.
+/// Refuses a database whose recovery would lose acknowledged writes. That is the case if a WAL file
+/// is provably damaged, or if the data ends before the watermark `synced`.
 pub(crate) fn check(
     database: &Path,
     options: &Options,
@@ -63,8 +64,8 @@ pub(crate) fn check(
 ) -> Result<(), OpenError> {
     let scans = scan_all(database)?;
     let Some(newest) = scans.last() else {
-        // RocksDB always leaves at least the one it was writing.
-        let detail = "it has no write-ahead file".to_owned();
+        // RocksDB always leaves at least the file that it was writing.
+        let detail = "it has no write-ahead log file".to_owned();
         return Err(OpenError::Corrupt {
             file: database.to_path_buf(),
             detail,
@@ -74,17 +75,17 @@ pub(crate) fn check(
     if first_damage(&scans).is_none() && has_all {
         return Ok(());
     }
-    // Files that wait to be overwritten hold nothing that counts, and they too look interrupted;
-    // and what is in table files already is not in these any more.
+    // The scan can raise false alarms. Files kept for recycling look interrupted but are obsolete,
+    // and flushed changes are no longer in any WAL file. So ask RocksDB what it recovers.
     let recovered = RocksDb::open_read_only(database, options)?;
     let first_live = recovered.first_live_wal()?;
     let live = scans.partition_point(|scan| scan.number < first_live);
     if let Some(damaged) = first_damage(&scans[live..]) {
         let detail = match damaged.cut_at {
             Some(offset) => format!(
-                "the record at byte {offset} does not match its checksum, though whole records follow it"
+                "the record at byte {offset} does not match its checksum, although intact records follow it"
             ),
-            None => "records are missing between it and the next write-ahead file".to_owned(),
+            None => "records are missing between it and the next write-ahead log file".to_owned(),
         };
         return Err(OpenError::Corrupt {
             file: damaged.path.clone(),
@@ -94,18 +95,19 @@ pub(crate) fn check(
     let Some(synced) = synced else {
         return Ok(());
     };
-    // RocksDB notes which file it goes on with, though not every time it begins one.
+    // RocksDB records the current WAL file, but not every time it starts a new one.
     let lost = if newest.number < first_live {
         let missing = database.join(format!("{first_live:06}.log"));
         format!("{} is missing", missing.display())
     } else {
         let newest = newest.path.display();
-        format!("the end of {newest} is lost, or a newer write-ahead file is missing")
+        format!("the end of {newest} is lost, or a newer write-ahead log file is missing")
     };
     check_end(database, recovered.last_change(), synced, &lost)
 }
 
-/// Refuses a database that ends with the change `found`, though more was `synced`: what is `lost`.
+/// Refuses a database whose last change `found` is before the watermark `synced`. `lost` describes
+/// what is missing.
 pub(crate) fn check_end(
     database: &Path,
     found: u64,
@@ -123,7 +125,7 @@ pub(crate) fn check_end(
     })
 }
 
-/// Reads all write-ahead files, in order.
+/// Scans all WAL files, ordered by number.
 fn scan_all(database: &Path) -> Result<Vec<Scan>, OpenError> {
     let mut scans = Vec::new();
     let found = files(database);
@@ -135,8 +137,7 @@ fn scan_all(database: &Path) -> Result<Vec<Scan>, OpenError> {
     Ok(scans)
 }
 
-/// The number after the last change that recovery reads from these files, if there is no
-/// doubt about it; less otherwise.
+/// A lower bound for the sequence number that follows the last change recoverable from these files.
 fn readable_end(scans: &[Scan]) -> u64 {
     let mut end = 0;
     for scan in scans {
@@ -153,7 +154,7 @@ fn readable_end(scans: &[Scan]) -> u64 {
     end
 }
 
-/// The write-ahead files of a database, with their numbers.
+/// The WAL files of a database, with their numbers.
 pub(crate) fn files(database: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(database)? {
@@ -167,8 +168,8 @@ pub(crate) fn files(database: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
     Ok(found)
 }
 
-/// The first file, if any, behind whose readable part more whole batches follow, there
-/// and in later files, than a crash leaves.
+/// Finds the first damaged file. A file is damaged if more intact batches follow its readable part,
+/// in it and in later files, than a crash can leave.
 fn first_damage(scans: &[Scan]) -> Option<&Scan> {
     let (mut last, mut damaged, mut lost) = (None::<&Scan>, None, 0);
     for scan in scans {
@@ -196,7 +197,7 @@ fn scan(path: &Path, number: u64) -> io::Result<Scan> {
     let mut file = BufReader::with_capacity(8 * BLOCK_BYTES, File::open(path)?);
     let mut block = Vec::with_capacity(BLOCK_BYTES);
     let mut block_at = 0;
-    // The beginning of a batch counts only with its end.
+    // A batch counts only once its last record has been read.
     let mut head = None;
     loop {
         block.clear();
@@ -214,8 +215,8 @@ fn scan(path: &Path, number: u64) -> io::Result<Scan> {
 /// A batch's sequence number and count.
 type Batch = (u64, u64);
 
-/// `head` is what has come of the header of a batch that began in an earlier record: the first may
-/// hold less than all of it.
+/// Scans one block. `head` collects the header of the current batch, which may span several
+/// records.
 fn scan_block(scan: &mut Scan, block: &[u8], block_at: u64, head: &mut Option<Vec<u8>>) {
     let mut at = 0;
     while block.len() - at >= HEADER_BYTES {
@@ -243,8 +244,9 @@ fn scan_block(scan: &mut Scan, block: &[u8], block_at: u64, head: &mut Option<Ve
             Record::Damaged { length } => {
                 *head = None;
                 let cut_at = *scan.cut_at.get_or_insert(block_at + at as u64);
-                // Its length may be what is damaged, so that a record can begin anywhere behind.
-                // Later blocks begin with one, and most often with those of an older file.
+                // In the block with the first damage, the length may be wrong too, so try every
+                // byte. Later blocks start with a record, usually left over from before the file
+                // was recycled, so skip whole records there.
                 let step = if cut_at < block_at { length } else { 1 };
                 at = block.len().min(at + step);
             }
@@ -270,14 +272,14 @@ impl Scan {
     }
 }
 
-/// Whether nothing follows in a block because no head fits into what is left of it.
+/// Whether the rest of the block is padding, because no record header fits.
 pub(crate) fn is_padding(block: &[u8], at: usize) -> bool {
     let rest = &block[at..];
     let no_head_fits = block.len() == BLOCK_BYTES && rest.len() < RECYCLABLE_HEADER_BYTES;
     no_head_fits && rest.iter().all(|byte| *byte == 0)
 }
 
-/// The same kind of record in a file that is not made to be overwritten.
+/// Maps a recyclable record type to its non-recyclable equivalent.
 pub(crate) fn plain(kind: u8) -> u8 {
     match kind {
         RECYCLABLE_FULL..=RECYCLABLE_LAST => kind - RECYCLABLE_FULL + FULL,
@@ -285,7 +287,7 @@ pub(crate) fn plain(kind: u8) -> u8 {
     }
 }
 
-/// The head of such a record.
+/// Builds the header of a non-recyclable record.
 pub(crate) fn header(kind: u8, content: &[u8]) -> [u8; HEADER_BYTES] {
     let checksum = mask(crc32c::crc32c_append(crc32c::crc32c(&[kind]), content));
     let length = u16::try_from(content.len()).expect("a record fits a block");
@@ -302,11 +304,11 @@ pub(crate) enum Record<'a> {
         content: &'a [u8],
         length: usize,
     },
-    /// Not a record of this file; skip so many bytes.
+    /// Not a valid record of this file. Skip `length` bytes.
     Damaged { length: usize },
 }
 
-/// What begins here, in the file of this number.
+/// Parses the record at the start of `bytes`, in WAL file number `file_number`.
 pub(crate) fn record(bytes: &[u8], file_number: u64) -> Record<'_> {
     let header = &bytes[..HEADER_BYTES];
     let expected = u32::from_le_bytes(header[..4].try_into().expect("four bytes"));
@@ -348,8 +350,8 @@ pub(crate) fn record(bytes: &[u8], file_number: u64) -> Record<'_> {
     }
 }
 
-/// RocksDB stores checksums masked, because it also stores checksums
-/// of data that contains checksums.
+/// Masks a checksum as RocksDB does. It masks them because it also computes checksums over data
+/// that contains checksums.
 fn mask(checksum: u32) -> u32 {
     checksum.rotate_right(15).wrapping_add(0xa282_ead8)
 }
@@ -365,8 +367,8 @@ fn batch_header(content: &[u8]) -> Option<Batch> {
 mod tests {
     use super::*;
 
-    /// A write-ahead file as RocksDB writes it, of batches of one change each: their sequence
-    /// numbers and lengths.
+    /// Builds a WAL file in RocksDB's format. Each batch has one change, and is given as its
+    /// sequence number and length.
     fn written(number: u64, batches: &[(u64, usize)]) -> Vec<u8> {
         let mut file = Vec::new();
         for (sequence, length) in batches {
@@ -403,7 +405,7 @@ mod tests {
     fn a_batch_is_found_wherever_in_a_block_it_begins() {
         let dir = tempfile::tempdir().unwrap();
         for left in 0..40 {
-            // The last of the first file begins so many bytes before the end of a block.
+            // The first file's last batch starts `left` bytes before the end of a block.
             let first = BLOCK_BYTES - RECYCLABLE_HEADER_BYTES - left;
             let files = [
                 written(1, &[(1, first), (2, 100)]),

@@ -1,8 +1,10 @@
-//! The writer thread: everything that changes the disk, of every group, in one order.
+//! The writer thread, which performs all database writes of all groups in one order.
 //!
-//! It takes what waits in the queue into one batch, writes and syncs it once, and calls back in
-//! order. Invariants: a callback says `Ok` only after the sync of its batch; after the first
-//! failure every waiting and later operation is told why.
+//! It does group commit: it collects the queued operations into one batch, writes and syncs it
+//! once, and runs the callbacks in order.
+//!
+//! Invariant: a callback receives `Ok` only after its batch is synced. After the first failure, all
+//! queued and later operations receive that error.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,24 +16,24 @@ use crate::batch::{Batcher, Wrote};
 use crate::operation::Operation;
 use crate::store::Core;
 
-/// Committed indexes reach the disk at most this often, and at least this often while
-/// there are new ones: they spare a restart some asking, so they are worth bytes now and
-/// then, but no sync of their own.
+/// The interval at which new committed indexes are written. They let a restarted node apply its log
+/// without waiting for the leader. That is worth a few bytes, but not a sync of their own.
 const LAZY_WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How far the log has come is noted at most this often, and whenever there was no work for as long
-/// as committed indexes wait. After each sync it would slow the next one down: the system has one
-/// more file to keep up with.
+/// The minimum interval between updates of the sync watermark. It is also updated when the writer
+/// has been idle for [`COMMITTED_WRITE_INTERVAL`]. Updating it after every sync would slow down the
+/// next sync, because the kernel would have one more dirty file.
 const NOTE_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Writer {
     core: Arc<Core>,
     queue: Receiver<Operation>,
     batcher: Batcher,
-    /// The operations of the batch being built; kept between batches for its memory.
+    /// The operations of the current batch. The vector is reused between batches.
     taken: Vec<Operation>,
     last_lazy_write: Instant,
-    /// The last change that is known to be synced, and what of that was noted when.
+    /// The last synced change, the last change recorded in the watermark, and the time of that
+    /// update.
     synced: u64,
     noted: u64,
     last_note: Instant,
@@ -61,7 +63,7 @@ impl Writer {
         self.note();
     }
 
-    /// Notes how far the log has come.
+    /// Updates the sync watermark if more changes have been synced.
     fn note(&mut self) {
         if self.synced > self.noted {
             self.core.on_synced(self.synced);
@@ -69,11 +71,11 @@ impl Writer {
         }
     }
 
-    /// Waits for an operation; while waiting, writes the committed indexes that are due.
+    /// Waits for the next operation. While waiting, it writes the committed indexes that are due.
     fn next(&mut self) -> Option<Operation> {
         loop {
-            // While there was work a moment ago there will be commits in a moment: nobody
-            // needs to wake this thread for them.
+            // Recent writes are soon followed by new committed indexes. Waiting with a timeout
+            // picks them up without a wake-up.
             match self.queue.recv_timeout(LAZY_WRITE_INTERVAL) {
                 Ok(operation) => return Some(operation),
                 Err(RecvTimeoutError::Disconnected) => return None,
@@ -83,8 +85,8 @@ impl Writer {
                 self.run_batch(None);
                 continue;
             }
-            // Told to sleep first and looked at again after: whoever saves a committed
-            // index does it the other way round.
+            // Set `asleep` first, then check `dirty_committed` again. `save_committed` does the two
+            // in the opposite order, so no wake-up is lost.
             self.core.asleep.store(true, Ordering::SeqCst);
             let received = match self.core.lazy.load(Ordering::SeqCst) {
                 0 => Some(self.queue.recv().ok()),
@@ -97,8 +99,8 @@ impl Writer {
         }
     }
 
-    /// Writes `operation`, everything else that waits, and the committed indexes if
-    /// they are due; then calls back.
+    /// Writes `operation`, the other queued operations, and the committed indexes if they are due.
+    /// Then runs the callbacks.
     fn run_batch(&mut self, operation: Option<Operation>) {
         let queue = &self.queue;
         let mut gathered = self
@@ -129,8 +131,8 @@ impl Writer {
     }
 }
 
-/// Stops the store for good if the writer's thread dies in a callback: waiting callers must not
-/// wait for ever for a dead thread.
+/// Faults the store if the writer thread panics in a callback, so that callers do not wait for
+/// ever.
 struct PanicGuard(Arc<Core>);
 
 impl Drop for PanicGuard {
@@ -140,6 +142,6 @@ impl Drop for PanicGuard {
         }
         self.0
             .fault
-            .get_or_init(|| "the writer's thread panicked".into());
+            .get_or_init(|| "the writer thread panicked".into());
     }
 }

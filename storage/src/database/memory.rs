@@ -1,10 +1,12 @@
-//! A disk that a simulation plays: ordered maps in memory instead of RocksDB.
+//! A simulated disk: ordered maps in memory that replace RocksDB.
 //!
-//! What is written is visible at once, and survives the process; what is synced survives a power
-//! failure too, and of the rest a prefix of whole batches does, as many as the simulation wants:
-//! RocksDB's write-ahead file ends, when it is read again, before the first record whose
-//! checksum fails. Invariant: a process that is gone changes nothing any more, and nothing here
-//! depends on a clock or on chance.
+//! A written batch is visible at once and survives a process crash. A synced batch also survives a
+//! power failure. Of the unsynced batches, a power failure keeps a prefix whose length the
+//! simulation chooses. This matches RocksDB, which recovers its write-ahead log (WAL) up to the
+//! first record with a bad checksum.
+//!
+//! Invariant: a process that has ended can no longer change the disk. Nothing here depends on a
+//! clock or on randomness.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -16,60 +18,60 @@ use bytes::Bytes;
 use crate::record::log_key;
 use crate::{GROUPS_MAX, GroupId};
 
-/// The place of a family among all: the groups' logs, then what is kept beside them.
+/// The number of a column family. The groups' logs come first, then the metadata.
 pub(crate) type FamilyNumber = usize;
 
 pub(crate) const META: FamilyNumber = GROUPS_MAX as usize;
 
-/// Entries that go with one table file when flows are forgotten: few, so that simulations see
-/// forgotten entries both gone and still there.
+/// Entries per simulated table file, the unit that retention deletes. It is small, so that
+/// simulations see both deleted entries and expired entries that are still on disk.
 const FILE_ENTRIES: u64 = 64;
 
-/// Bytes free on a disk that is not full.
+/// The free bytes reported by a disk that is not full.
 const FREE_BYTES: u64 = 1 << 40;
 
-/// The family of `group`'s entries.
+/// The column family of `group`'s entries.
 pub(crate) fn log(group: GroupId) -> FamilyNumber {
     usize::from(group.0)
 }
 
-/// The disk of one simulated node. Clones are the same disk. It outlives the processes that use it:
-/// each [`crate::Store::open_simulated`] begins a new one and ends the one before.
+/// The disk of one simulated node. Clones share the same disk. It outlives the processes that use
+/// it: each [`crate::Store::open_simulated`] starts a new process and ends the previous one.
 #[derive(Clone, Default)]
 pub struct SimulatedDisk {
     platter: Arc<Mutex<Platter>>,
 }
 
-/// What was on a disk at some time.
+/// A copy of a disk's content at one point in time.
 pub struct DiskImage(Content);
 
 impl DiskImage {
-    /// How many changes had led to it.
+    /// The number of changes that the image contains.
     pub fn changes(&self) -> u64 {
         self.0.changes
     }
 }
 
-/// A process that uses a disk, told when it is over.
+/// A simulated process that uses a disk. The disk notifies it when it ends.
 pub(crate) trait Life: Send + Sync {
-    /// Forgets what was still to be done, and frees the data directory.
+    /// Drops all pending work and unlocks the data directory.
     fn end(&self);
 }
 
 #[derive(Default)]
 struct Platter {
-    /// Counts the processes: only the last one writes.
+    /// The number of the current process. Writes from earlier processes are ignored.
     life: u64,
     full: bool,
-    /// Whether a database was ever made here.
+    /// Whether a database was ever created on this disk.
     has_database: bool,
-    /// What a power failure leaves.
+    /// The content that survives a power failure.
     durable: Content,
-    /// What is written.
+    /// The content including unsynced writes.
     written: Content,
-    /// The batches between the two, oldest first.
+    /// The batches that are written but not durable, oldest first.
     unsynced: VecDeque<Changes>,
-    /// How many batches this process has made durable.
+    /// The number of batches that the current process has synced.
     synced: u64,
     process: Option<Weak<dyn Life>>,
 }
@@ -77,7 +79,7 @@ struct Platter {
 #[derive(Default, Clone)]
 struct Content {
     families: BTreeMap<FamilyNumber, BTreeMap<Vec<u8>, Bytes>>,
-    /// How many changes have led to it.
+    /// The number of changes applied so far.
     changes: u64,
 }
 
@@ -87,21 +89,22 @@ impl Content {
     }
 }
 
-/// What a full disk says.
+/// The error of a write or sync on a full disk.
 #[derive(Debug, thiserror::Error)]
 #[error("IO error: No space left on device: the simulated disk is full")]
 pub(crate) struct DiskFull;
 
 impl SimulatedDisk {
-    /// A blank disk with space enough.
+    /// Creates an empty disk with plenty of space.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The power fails: of the batches written but not synced (their number is given to `keep`),
-    /// the first `keep(number)` are found again, and what a batch holds is found whole or not at
-    /// all. The process that used the disk is gone: nothing it does reaches the disk any more, its
-    /// callbacks are never called, and its data directory is free.
+    /// Simulates a power failure. `keep` receives the number of unsynced batches and returns how
+    /// many of the oldest survive. A batch survives completely or not at all.
+    ///
+    /// The process that used the disk ends: its writes are ignored, its callbacks are never called,
+    /// and its data directory is unlocked.
     pub fn crash(&self, keep: impl FnOnce(usize) -> usize) {
         let mut platter = self.platter();
         platter.settle(keep);
@@ -111,14 +114,14 @@ impl SimulatedDisk {
         end(process);
     }
 
-    /// Lets writes and syncs fail for want of space, or no more. What was written before stays, and
-    /// a store that failed once stays failed.
+    /// Sets whether writes and syncs fail because the disk is full. Existing data is kept, and a
+    /// store that has faulted stays faulted.
     pub fn set_full(&self, full: bool) {
         self.platter().full = full;
     }
 
-    /// Begins a new process; what an earlier one wrote counts as synced, for opening a
-    /// database writes it to table files.
+    /// Starts a new process and returns its number. The previous process's writes become durable,
+    /// because RocksDB flushes them to table files when it opens.
     pub(crate) fn begin_process(&self) -> u64 {
         let mut platter = self.platter();
         platter.settle(|written| written);
@@ -130,27 +133,27 @@ impl SimulatedDisk {
         life
     }
 
-    /// Makes the process known that was begun.
+    /// Registers the process that was just started.
     pub(crate) fn enter(&self, process: Weak<dyn Life>) {
         self.platter().process = Some(process);
     }
 
-    /// How many changes it has.
+    /// The number of changes on the disk, including unsynced ones.
     pub(crate) fn last_change(&self) -> u64 {
         self.platter().written.changes
     }
 
-    /// How many changes a power failure would leave at least.
+    /// The number of changes that are guaranteed to survive a power failure.
     pub fn synced_changes(&self) -> u64 {
         self.platter().durable.changes
     }
 
-    /// What is on the disk now, synced or not, to be [put back](SimulatedDisk::put_back).
+    /// Copies the disk's content, including unsynced writes, for [`SimulatedDisk::restore`].
     pub fn image(&self) -> DiskImage {
         DiskImage(self.platter().written.clone())
     }
 
-    /// The disk of a node that does not run has lost everything since `image` was taken.
+    /// Resets the disk of a stopped node to `image`. Everything written since is lost.
     pub fn put_back(&self, image: &DiskImage) {
         let mut platter = self.platter();
         platter.durable = image.0.clone();
@@ -158,12 +161,12 @@ impl SimulatedDisk {
         platter.unsynced.clear();
     }
 
-    /// Whether a database was made on this disk.
+    /// Whether a database was created on this disk.
     pub(crate) fn has_database(&self) -> bool {
         self.platter().has_database
     }
 
-    /// Makes an empty database, whatever there was.
+    /// Replaces the disk's content with an empty database.
     pub(crate) fn make_database(&self) {
         let mut platter = self.platter();
         platter.has_database = true;
@@ -176,7 +179,8 @@ impl SimulatedDisk {
     }
 }
 
-/// Not under the platter's lock: what a process forgets may hold handles of its store.
+/// Ends a process. The disk's lock must not be held, because the dropped work may hold handles of
+/// the store.
 fn end(process: Option<Weak<dyn Life>>) {
     if let Some(process) = process.and_then(|process| process.upgrade()) {
         process.end();
@@ -184,7 +188,7 @@ fn end(process: Option<Weak<dyn Life>>) {
 }
 
 impl Platter {
-    /// Decides what of the batches not synced is found again.
+    /// Makes the first `keep(count)` unsynced batches durable and discards the rest.
     fn settle(&mut self, keep: impl FnOnce(usize) -> usize) {
         if self.unsynced.is_empty() {
             keep(0);
@@ -203,7 +207,7 @@ impl Platter {
     }
 }
 
-/// A disk as one process uses it.
+/// One process's view of a simulated disk.
 pub(crate) struct Memory {
     disk: SimulatedDisk,
     life: u64,
@@ -211,7 +215,8 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// The disk in the process `life`; messages call it `path`.
+    /// Creates the view for process number `process_number`. Error messages call the database
+    /// `path`.
     pub(crate) fn new(disk: SimulatedDisk, life: u64, path: PathBuf) -> Self {
         Self { disk, life, path }
     }
@@ -220,12 +225,12 @@ impl Memory {
         &self.path
     }
 
-    /// The process this belongs to.
+    /// The number of the process that owns this view.
     pub(crate) fn life(&self) -> u64 {
         self.life
     }
 
-    /// Whether the process is over.
+    /// Whether the process has ended.
     pub(crate) fn is_over(&self) -> bool {
         self.disk.platter().life != self.life
     }
@@ -250,12 +255,12 @@ impl Memory {
         Ok(())
     }
 
-    /// How many changes the disk has, synced or not.
+    /// The number of changes on the disk, including unsynced ones.
     pub(super) fn last_change(&self) -> u64 {
         self.disk.last_change()
     }
 
-    /// How many batches this process has written.
+    /// The number of batches that this process has written.
     pub(crate) fn written(&self) -> u64 {
         let platter = self.disk.platter();
         platter.synced + platter.unsynced.len() as u64
@@ -292,7 +297,7 @@ impl Memory {
         }
     }
 
-    /// Files are dropped for good at once, whether a batch was synced since or not.
+    /// Deleting table files is durable at once, without a sync.
     pub(super) fn drop_files_below(&self, group: GroupId, index: u64) {
         let Some(mut platter) = self.living() else {
             return;
@@ -313,7 +318,7 @@ impl Memory {
     }
 }
 
-/// A batch.
+/// A write batch for the simulated disk.
 #[derive(Default)]
 pub(crate) struct Changes {
     changes: Vec<Change>,
@@ -386,7 +391,7 @@ impl Change {
             }
             Self::DeleteRange { family, from, to } => {
                 let range = (Bound::Included(from), Bound::Excluded(to));
-                // A range that is empty or upside down is no range of a map.
+                // `BTreeMap` does not accept an inverted range.
                 if from < to {
                     let family = content.family(*family);
                     family.extract_if(range, |_, _| true).for_each(drop);
@@ -396,7 +401,7 @@ impl Change {
     }
 }
 
-/// Walks over a family. What is written meanwhile may be seen or not.
+/// An iterator over a column family. It may or may not see concurrent writes.
 pub(crate) struct Cursor<'a> {
     memory: &'a Memory,
     family: FamilyNumber,

@@ -1,8 +1,8 @@
-//! Where keys and values lie: in RocksDB, or, in a simulation, in memory that plays a disk.
-//! Everything above works on either in the same way.
+//! The key-value database: RocksDB, or a simulated disk in memory. The rest of the crate uses both
+//! through the same interface.
 //!
-//! Invariant: whatever a crash cuts off, what is found afterwards is a prefix of the batches
-//! written, of all families together.
+//! Invariant: after a crash, the database holds a prefix of the written batches, across all column
+//! families.
 
 #[cfg(feature = "simulation")]
 mod memory;
@@ -20,18 +20,17 @@ pub(crate) use rocks::RocksDb;
 
 use crate::GroupId;
 
-/// First allocation of a batch, in bytes: enough for most.
+/// The initial capacity of a batch, in bytes. Most batches fit.
 const BATCH_CAPACITY_BYTES: usize = 16 << 10;
 
-/// An open database: one family of keys for each group's entries, one
-/// for the state kept beside them.
+/// An open database. It has one column family for each group's entries, and one for metadata.
 pub(crate) enum Database {
     Rocks(RocksDb),
     #[cfg(feature = "simulation")]
     Memory(Memory),
 }
 
-/// One family of keys. Looked up once for many keys.
+/// A handle of a column family. It is looked up once and used for many keys.
 #[derive(Clone, Copy)]
 pub(crate) enum Family<'a> {
     Rocks(&'a ColumnFamily),
@@ -39,14 +38,14 @@ pub(crate) enum Family<'a> {
     Memory(memory::FamilyNumber),
 }
 
-/// Changes that reach the disk together or not at all.
+/// Changes that are written atomically.
 pub(crate) enum Batch {
     Rocks(WriteBatch),
     #[cfg(feature = "simulation")]
     Memory(memory::Changes),
 }
 
-/// Walks over the keys of a family in order.
+/// An iterator over a column family, in key order.
 pub(crate) enum Cursor<'a> {
     Rocks(DBRawIterator<'a>),
     #[cfg(feature = "simulation")]
@@ -64,7 +63,7 @@ pub(crate) enum BatchError {
 }
 
 impl Database {
-    /// Where it is, for messages.
+    /// The database's path, for error messages.
     pub(crate) fn path(&self) -> &Path {
         match self {
             Self::Rocks(rocks) => rocks.path(),
@@ -73,7 +72,7 @@ impl Database {
         }
     }
 
-    /// The entries of `group`, which must be below [`crate::GROUPS_MAX`].
+    /// The column family of `group`'s entries. `group` must be below [`crate::GROUPS_MAX`].
     pub(crate) fn log(&self, group: GroupId) -> Family<'_> {
         match self {
             Self::Rocks(rocks) => Family::Rocks(rocks.log(group)),
@@ -82,7 +81,7 @@ impl Database {
         }
     }
 
-    /// The state kept beside them.
+    /// The metadata column family.
     pub(crate) fn meta(&self) -> Family<'_> {
         match self {
             Self::Rocks(rocks) => Family::Rocks(rocks.meta()),
@@ -91,7 +90,7 @@ impl Database {
         }
     }
 
-    /// A batch for this database, empty.
+    /// Creates an empty batch for this database.
     pub(crate) fn batch(&self) -> Batch {
         match self {
             Self::Rocks(_) => Batch::Rocks(WriteBatch::with_capacity_bytes(BATCH_CAPACITY_BYTES)),
@@ -100,8 +99,8 @@ impl Database {
         }
     }
 
-    /// Writes `batch`, and waits for the disk if `sync`. In memory that plays a disk the sync is a
-    /// step of its own, which whoever drives the simulation takes.
+    /// Writes `batch`, and syncs it if `sync` is set. On a simulated disk, the sync is a separate
+    /// step that the simulation performs.
     pub(crate) fn write(&self, batch: Batch, sync: bool) -> Result<(), BatchError> {
         match (self, batch) {
             (Self::Rocks(rocks), Batch::Rocks(batch)) => Ok(rocks.write(batch, sync)?),
@@ -112,7 +111,7 @@ impl Database {
         }
     }
 
-    /// The number of the last change written, which grows with each for as long as there is this
+    /// The sequence number of the last change written. It increases for the lifetime of the
     /// database.
     pub(crate) fn last_change(&self) -> u64 {
         match self {
@@ -122,7 +121,7 @@ impl Database {
         }
     }
 
-    /// The value at `key` of the state kept beside the entries.
+    /// Reads a metadata value.
     pub(crate) fn get_meta(&self, key: &[u8]) -> Result<Option<Vec<u8>>, rocksdb::Error> {
         match self {
             Self::Rocks(rocks) => rocks.get_meta(key),
@@ -131,7 +130,7 @@ impl Database {
         }
     }
 
-    /// The value at `key` of the entries of `group`.
+    /// Reads a value from `group`'s entries.
     pub(crate) fn get_log(
         &self,
         group: GroupId,
@@ -144,8 +143,8 @@ impl Database {
         }
     }
 
-    /// A cursor that stands nowhere yet. Bounds in `options` spare RocksDB work, and memory does
-    /// without: the caller checks the keys.
+    /// Creates an unpositioned cursor. Bounds in `options` are only an optimization for RocksDB.
+    /// The simulated disk ignores them, so the caller must check the keys.
     pub(crate) fn cursor(&self, family: Family<'_>, options: ReadOptions) -> Cursor<'_> {
         match (self, family) {
             (Self::Rocks(rocks), Family::Rocks(family)) => {
@@ -158,8 +157,8 @@ impl Database {
         }
     }
 
-    /// Deletes the table files of `group` that hold nothing but entries below `index`,
-    /// which must be forgotten already.
+    /// Deletes `group`'s table files that contain only entries below `index`. Retention must
+    /// already have removed these entries from the log.
     pub(crate) fn drop_files_below(
         &self,
         group: GroupId,
@@ -197,7 +196,7 @@ impl Batch {
         }
     }
 
-    /// Deletes the keys from `from` to before `to`.
+    /// Deletes the keys in `from..to`.
     pub(crate) fn delete_range(&mut self, family: Family<'_>, from: &[u8], to: &[u8]) {
         match (self, family) {
             (Self::Rocks(batch), Family::Rocks(family)) => batch.delete_range_cf(family, from, to),
@@ -226,7 +225,7 @@ impl Batch {
 }
 
 impl Cursor<'_> {
-    /// Goes to the first key that is not below `key`.
+    /// Moves to the first key at or after `key`.
     pub(crate) fn seek(&mut self, key: &[u8]) {
         match self {
             Self::Rocks(cursor) => cursor.seek(key),
@@ -235,7 +234,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// Goes to the last key that is not above `key`.
+    /// Moves to the last key at or before `key`.
     pub(crate) fn seek_for_prev(&mut self, key: &[u8]) {
         match self {
             Self::Rocks(cursor) => cursor.seek_for_prev(key),
@@ -244,7 +243,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// Goes to the next key.
+    /// Moves to the next key.
     pub(crate) fn next(&mut self) {
         match self {
             Self::Rocks(cursor) => cursor.next(),
@@ -253,7 +252,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// The key and value it stands at; `None` past the end, and after an error.
+    /// The current key and value. `None` past the end and after an error.
     pub(crate) fn item(&self) -> Option<(&[u8], &[u8])> {
         match self {
             Self::Rocks(cursor) => cursor.item(),
@@ -262,7 +261,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// Whether it ended for want of keys, or for an error.
+    /// The error that stopped the cursor, if any.
     pub(crate) fn status(&self) -> Result<(), rocksdb::Error> {
         match self {
             Self::Rocks(cursor) => cursor.status(),

@@ -1,5 +1,7 @@
-//! RocksDB as this crate uses it. Invariant: whatever a crash cuts off the write-ahead files,
-//! recovery keeps a prefix of the batches written, of all column families together.
+//! The RocksDB wrapper and its configuration.
+//!
+//! Invariant: wherever a crash truncates the write-ahead log (WAL), recovery keeps a prefix of the
+//! written batches, across all column families.
 
 use std::path::{Path, PathBuf};
 
@@ -14,21 +16,22 @@ use crate::{GROUPS_MAX, GroupId, OpenError, Options};
 
 const META: &str = "meta";
 
-/// Memtables of one column family: one being filled, the rest waiting for their flush.
+/// Memtables per column family. One is active, and the others wait to be flushed.
 const MEMTABLES_MAX: i32 = 4;
-/// Uncompressed bytes of a block: big, because the log is read in runs.
+/// The uncompressed block size. It is large because the log is read sequentially.
 const LOG_BLOCK_BYTES: usize = 32 << 10;
-/// Bytes after which a table file being written is handed to the disk, so that a flush does not
-/// delay a synced write at its end.
+/// A table file is synced incrementally after this many bytes. One large sync at the end of a flush
+/// would delay WAL syncs.
 const BACKGROUND_SYNC_BYTES: u64 = 1 << 20;
-/// A memtable grows by this part of what all may hold together: small, because every group has one.
+/// A memtable's arena block is the total memtable budget divided by this. Blocks must be small
+/// because every group has a memtable.
 const ARENA_BLOCK_PART: usize = 512;
 
-/// An open RocksDB: one column family for each group's entries, one for the state kept beside them.
+/// An open RocksDB. It has one column family for each group's entries, and one for metadata.
 pub(crate) struct RocksDb {
     db: DB,
     path: PathBuf,
-    /// The names of the groups' families, by group.
+    /// The names of the log column families, indexed by group.
     logs: Vec<String>,
 }
 
@@ -47,14 +50,13 @@ impl RocksDb {
         })
     }
 
-    /// Opens the database without changing a byte of it; the write-ahead
-    /// files are replayed into memory.
+    /// Opens the database without modifying any file. The WAL is replayed into memory.
     pub(crate) fn open_read_only(path: &Path, options: &Options) -> Result<Self, OpenError> {
         Self::read_only(path, options, &general_options(options))
     }
 
-    /// The same, whatever is damaged: whoever reads what is there learns of it. The write-ahead
-    /// files are those in `wal_dir`, if it is given.
+    /// Opens the database read-only without integrity checks, so that corruption is reported only
+    /// when it is read. `wal_dir` overrides the directory of the WAL files.
     pub(crate) fn open_damaged(
         path: &Path,
         options: &Options,
@@ -83,7 +85,8 @@ impl RocksDb {
         })
     }
 
-    /// The first write-ahead file that recovery reads; older ones wait to be overwritten.
+    /// The number of the first WAL file that recovery reads. Older files are only kept for
+    /// recycling.
     pub(crate) fn first_live_wal(&self) -> Result<u64, OpenError> {
         let found = self
             .db
@@ -93,8 +96,8 @@ impl RocksDb {
         Ok(found.unwrap_or(0))
     }
 
-    /// The number of the last change: RocksDB counts them, and goes on after those that recovery
-    /// has found.
+    /// RocksDB's latest sequence number. After a restart it continues from the last recovered
+    /// change.
     pub(crate) fn last_change(&self) -> u64 {
         self.db.latest_sequence_number()
     }
@@ -103,28 +106,28 @@ impl RocksDb {
         &self.path
     }
 
-    /// The entries of `group`, which must be below [`GROUPS_MAX`].
+    /// The column family of `group`'s entries. `group` must be below [`GROUPS_MAX`].
     pub(crate) fn log(&self, group: GroupId) -> &ColumnFamily {
         let name = &self.logs[usize::from(group.0)];
         self.db.cf_handle(name).expect("opened with this family")
     }
 
-    /// The state kept beside them.
+    /// The metadata column family.
     pub(crate) fn meta(&self) -> &ColumnFamily {
         self.db.cf_handle(META).expect("opened with this family")
     }
 
-    /// Writes `batch`, and waits for the disk if `sync`.
+    /// Writes `batch`, and syncs it if `sync` is set.
     pub(crate) fn write(&self, batch: WriteBatch, sync: bool) -> Result<(), rocksdb::Error> {
         self.db.write_opt(batch, &write_options(sync))
     }
 
-    /// The value at `key` of the state kept beside the entries.
+    /// Reads a metadata value.
     pub(crate) fn get_meta(&self, key: &[u8]) -> Result<Option<Vec<u8>>, rocksdb::Error> {
         self.db.get_cf(self.meta(), key)
     }
 
-    /// The value at `key` of a group's entries.
+    /// Reads a value from a group's entries.
     pub(crate) fn get_log(
         &self,
         group: GroupId,
@@ -133,13 +136,13 @@ impl RocksDb {
         self.db.get_cf(self.log(group), key)
     }
 
-    /// A cursor that stands nowhere yet.
+    /// Creates an unpositioned cursor.
     pub(crate) fn cursor(&self, family: &ColumnFamily, options: ReadOptions) -> DBRawIterator<'_> {
         self.db.raw_iterator_cf_opt(family, options)
     }
 
-    /// Deletes the table files of `group` that hold nothing but entries below `index`,
-    /// which must be forgotten already.
+    /// Deletes `group`'s table files that contain only entries below `index`. Retention must
+    /// already have removed these entries from the log.
     pub(crate) fn drop_files_below(
         &self,
         group: GroupId,
@@ -150,9 +153,11 @@ impl RocksDb {
         self.db.delete_file_in_range_cf(self.log(group), from, to)
     }
 
-    /// Fills two write-ahead files with `bytes` of padding each and retires them, so that from now
-    /// on write-ahead files are overwritten in place. Padding enters no memtable and so no table
-    /// file. Files of an earlier process are not reused by RocksDB, hence at every open.
+    /// Fills two WAL files with `bytes` of padding each and retires them. RocksDB then recycles
+    /// them, so later writes overwrite a file instead of growing it. The padding never reaches a
+    /// memtable or a table file.
+    ///
+    /// This runs at every open, because RocksDB does not recycle the files of an earlier process.
     pub(crate) fn warm(&self, bytes: usize) -> Result<(), OpenError> {
         const PIECE: usize = 1 << 20;
         if bytes == 0 {
@@ -168,7 +173,8 @@ impl RocksDb {
                 batch.put_log_data(&padding);
                 let last = piece + 1 == bytes.div_ceil(PIECE);
                 if last {
-                    // A flush of empty memtables would not change the file.
+                    // Write a real key, because flushing empty memtables would not switch the WAL
+                    // file.
                     batch.put_cf(self.meta(), WARM_KEY, b"");
                 }
                 self.db
@@ -183,10 +189,10 @@ impl RocksDb {
     }
 }
 
-/// A key of no group (groups' keys are longer), rewritten when the write-ahead files are warmed.
+/// The key that warming the WAL writes. It is shorter than any group's key, so it cannot collide.
 const WARM_KEY: &[u8] = b"w";
 
-/// Options of a write that waits for the disk, or not.
+/// The options for a synced or unsynced write.
 fn write_options(sync: bool) -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(sync);
@@ -195,14 +201,12 @@ fn write_options(sync: bool) -> WriteOptions {
 
 fn general_options(options: &Options) -> rocksdb::Options {
     let mut general = rocksdb::Options::default();
-    // A crash may cut the newest write-ahead file anywhere; what is recovered is then a
-    // prefix, never one with a hole.
+    // A crash may truncate the newest WAL file anywhere. This mode recovers a prefix without holes.
     general.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    // A whole write-ahead file that vanished or shrank is noticed at open.
+    // Detect a missing or truncated WAL file when opening.
     general.set_track_and_verify_wals_in_manifest(true);
     general.set_recycle_log_file_num(options.recycled_wals);
-    // All families go to table files together: a write-ahead file is then free for reuse as
-    // soon as its memtables are flushed.
+    // Flush all column families together, so that one flush frees a WAL file for recycling.
     general.set_atomic_flush(true);
     general.set_db_write_buffer_size(options.memtable_bytes);
     general.set_paranoid_checks(true);
@@ -214,8 +218,8 @@ fn general_options(options: &Options) -> rocksdb::Options {
     general
 }
 
-/// Takes what RocksDB has to say into the node's log; no diary of its own lies among the data. A
-/// warning is often no more than the end of a file that a crash cut.
+/// Forwards RocksDB's messages to the node's log, instead of a `LOG` file in the data directory.
+/// Warnings are logged as info, because they often only report a WAL file that a crash truncated.
 fn on_message(level: LogLevel, message: &str) {
     match level {
         LogLevel::Error | LogLevel::Fatal => tracing::error!(message, "RocksDB"),
@@ -236,15 +240,19 @@ fn families(options: &Options) -> Vec<ColumnFamilyDescriptor> {
     logs.chain([meta]).collect()
 }
 
-/// The log is appended to at the end of each group and deleted at the beginning. With a family for
-/// each group, the table files of a family follow one another and never overlap: RocksDB moves
-/// them down its levels without rewriting them, and retention deletes them whole. An entry is
-/// written twice in all, to the write-ahead file and to a table file. With one family for all
-/// groups every flushed file overlaps every other, and entries are merged two to three times more
-/// (this crate's bench measures it).
+/// The options of a log column family.
+///
+/// Each group's log is appended at the end and deleted from the start. With one column family per
+/// group, its table files never overlap. RocksDB therefore moves them between levels without
+/// rewriting them, and retention deletes whole files. Each entry is written twice in total: to the
+/// WAL and to a table file.
+///
+/// With one column family for all groups, every flushed file would overlap every other, and
+/// compaction would rewrite each entry two to three more times. This crate's benchmark measures
+/// that.
 fn log_options(options: &Options, cache: &Cache) -> rocksdb::Options {
     let mut log = rocksdb::Options::default();
-    // One group may fill what all share.
+    // A single group may use the whole shared memtable budget.
     log.set_write_buffer_size(options.memtable_bytes);
     log.set_arena_block_size(options.memtable_bytes / ARENA_BLOCK_PART);
     log.set_max_write_buffer_number(MEMTABLES_MAX);

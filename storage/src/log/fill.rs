@@ -1,9 +1,8 @@
-//! What a log lacks because a snapshot took its place, and how it comes in
-//! later, from a log that has it.
+//! Gaps that installing a snapshot leaves in a log, and backfilling them from another node's log.
 //!
-//! Invariant: readers are shown an entry that was brought in only once it is durable, and
-//! a gap is smaller on disk only if what filled it is there: a crash in between costs no
-//! more than bringing it in again.
+//! Invariant: a backfilled entry becomes visible only after it is durable, and a gap shrinks on
+//! disk only after its entries are stored. After a crash in between, the entries are just fetched
+//! again.
 
 use std::ops::Range;
 
@@ -17,18 +16,19 @@ use crate::record::gap_key;
 use crate::{GroupId, WriteError};
 
 impl GroupLog {
-    /// Indexes whose entries a snapshot took the place of here, in order, ends exclusive. Other
-    /// logs may have them. What retention has passed is not among them.
+    /// The index ranges that are missing because a snapshot was installed over them, in order.
+    /// Other nodes may have these entries. Ranges that retention has already passed are not
+    /// included.
     pub fn gaps(&self) -> Vec<Range<u64>> {
         let state = self.group.state();
         state.gaps.iter().map(|gap| gap.0..gap.1 + 1).collect()
     }
 
-    /// The same, when all that was brought in until now is durable. Blocks:
+    /// Like [`GroupLog::gaps`], but waits until all backfills so far are durable. This blocks, so
     /// call it from a background thread.
     ///
     /// # Errors
-    /// If the store takes no writes.
+    /// The store does not accept writes.
     pub fn durable_gaps(&self) -> Result<Vec<Range<u64>>, WriteError> {
         self.writable()?;
         let gaps = self.gaps();
@@ -38,17 +38,17 @@ impl GroupLog {
         Ok(gaps)
     }
 
-    /// Brings in committed entries that are lacking, `values` from `first_index` on. Does nothing
-    /// where not all of them lie in one gap, as when retention has passed meanwhile. Blocks until
-    /// they are durable and can be read: call it from a background thread.
+    /// Backfills the committed entries `values`, starting at `first_index`. Does nothing unless
+    /// they all lie in one gap, for example because retention has passed them meanwhile. This
+    /// blocks until they are durable and readable, so call it from a background thread.
     ///
     /// # Errors
-    /// If the store takes no writes, or this write fails.
+    /// The store does not accept writes, or this write fails.
     pub fn fill(&self, first_index: u64, values: Vec<Bytes>) -> Result<(), WriteError> {
         self.writable()?;
         let filled = first_index..first_index + values.len() as u64;
-        // The entries first: nobody looks for them in a gap. Then the gap closes over them, unless
-        // the log was changed meanwhile.
+        // Write the entries first. Readers do not look inside a gap, so they stay invisible. Then
+        // shrink the gap, unless the log has changed meanwhile.
         let Some(epoch) = self.put_into_gap(first_index, values)? else {
             return Ok(());
         };
@@ -67,7 +67,8 @@ impl GroupLog {
         self.wait(&durable)
     }
 
-    /// Has entries that lie in a gap written, and says in which epoch; `None` if they do not.
+    /// Durably writes entries into a gap and returns the log's epoch. Returns `None` if they do not
+    /// lie in one gap.
     fn put_into_gap(
         &self,
         first_index: u64,
@@ -95,14 +96,14 @@ impl GroupLog {
     }
 }
 
-/// Which of the gaps all of these indexes lie in, if there are any.
+/// The position of the gap that contains all of `filled`. `None` if `filled` is empty.
 fn gap_around(state: &LogState, filled: &Range<u64>) -> Option<usize> {
     let is_around = |gap: &(u64, u64)| gap.0 <= filled.start && filled.end <= gap.1 + 1;
     let around = state.gaps.iter().position(is_around);
     around.filter(|_| !filled.is_empty())
 }
 
-/// Leaves of a gap what lies before and after `filled`, and says what that changes on disk.
+/// Removes `filled` from a gap and returns the edits to persist.
 fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> Vec<Edit> {
     let (first, last) = state.gaps[gap];
     let before = (first < filled.start).then(|| (first, filled.start - 1));
@@ -110,8 +111,8 @@ fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> 
     state
         .gaps
         .splice(gap..=gap, before.into_iter().chain(after));
-    // Memory has none of these. What it has of before them is durable, for it
-    // was appended before they were.
+    // The tail does not contain the filled entries, so reads of them must go to disk. Evicting
+    // older entries is safe: they were submitted earlier and are therefore durable.
     state.tail.let_go_before(filled.end);
     let mut edits = Vec::new();
     if before.is_none() {
@@ -127,7 +128,7 @@ fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> 
     edits
 }
 
-/// Says on disk which indexes, both inclusive, are lacking.
+/// The edit that persists a gap. Both bounds are inclusive.
 pub(super) fn put_gap(id: GroupId, (first, last): (u64, u64)) -> Edit {
     Edit::Put {
         key: gap_key(id, first).to_vec(),
@@ -140,7 +141,7 @@ mod tests {
     use super::*;
     use crate::{Identity, Options, Store};
 
-    /// What a log has and what it lacks, written out.
+    /// Formats a log's stored ranges and gaps.
     fn parts(log: &GroupLog) -> String {
         format!("{:?} without {:?}", log.runs(), log.gaps())
     }

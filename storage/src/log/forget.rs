@@ -1,7 +1,7 @@
-//! What leaves a log for good: flows too old to be kept, and what a snapshot takes the place of.
+//! Permanent removal of entries: by retention, and before installing a snapshot.
 //!
-//! Invariant: that something is gone is durable before its space is given back, and a
-//! crash in between costs only space.
+//! Invariant: a removal is durable before its disk space is freed. A crash in between only wastes
+//! space.
 
 use bytes::Bytes;
 use crossbeam::channel::{self, Receiver};
@@ -14,14 +14,16 @@ use crate::record::gap_key;
 use crate::{GroupId, WriteError};
 
 impl GroupLog {
-    /// Retention: forgets the flows below `index`. They are gone for every reader at once;
-    /// table files that hold nothing else are deleted, and what lies in a file with later
-    /// flows goes with that file. Nothing is written but the new first index: a deletion of
-    /// every entry would have RocksDB rewrite the group's log. Blocks until it is durable:
-    /// call it from a background thread.
+    /// Deletes the entries below `index` for retention. They disappear for all readers at once.
+    ///
+    /// Only the new first index is written, because deleting each key would make RocksDB rewrite
+    /// the group's log. Table files that contain only deleted entries are removed. A file that also
+    /// has later entries is removed by a later call.
+    ///
+    /// This blocks until the change is durable, so call it from a background thread.
     ///
     /// # Errors
-    /// If `index` is above the floor (Raft may still need what is there), or the write fails.
+    /// `index` is above the floor, where Raft may still need the entries, or the write fails.
     pub fn forget_below(&self, index: u64) -> Result<(), WriteError> {
         self.writable()?;
         let id = self.group.id;
@@ -30,7 +32,7 @@ impl GroupLog {
             let _order = self.group.ordered();
             let mut state = self.group.state();
             if index > state.raft_first() {
-                return Err(self.across_floor("forgetting below", index, &state));
+                return Err(self.across_floor("deleting below", index, &state));
             }
             if state.first.is_none_or(|first| first >= index) {
                 return Ok(());
@@ -41,19 +43,21 @@ impl GroupLog {
         }
         self.wait(&durable)?;
         if let Err(error) = self.inner.core.database.drop_files_below(id, index) {
-            // They are forgotten already; their space comes back with the next call.
-            tracing::warn!(group = id.0, %error, "table files of forgotten flows could not be dropped at once");
+            // The entries are already invisible. The next call frees their space.
+            tracing::warn!(group = id.0, %error, "cannot delete the table files of expired flows; the next retention run retries");
         }
         Ok(())
     }
 
-    /// A snapshot that reaches up to `through` is about to be kept: if the log does not reach as
-    /// far, removes the entries that were never saved as committed, for others may have been
-    /// committed in their places. Blocks until that is durable, and every truncation before it:
-    /// call it from a background thread.
+    /// Prepares for installing a snapshot up to `through`. If the log ends before that index, this
+    /// removes the entries that were never saved as committed, because the leader may have
+    /// committed different ones.
+    ///
+    /// This blocks until the removal and all earlier truncations are durable, so call it from a
+    /// background thread.
     ///
     /// # Errors
-    /// If the store takes no writes, or this write fails.
+    /// The store does not accept writes, or this write fails.
     pub fn make_way(&self, through: u64) -> Result<(), WriteError> {
         self.writable()?;
         let (done, durable) = awaited();
@@ -64,7 +68,8 @@ impl GroupLog {
                 return Ok(());
             }
             let kept_end = state.vouched_end.max(state.raft_first());
-            // Also where a truncation has left nothing: its own write may still be on its way.
+            // Write a deletion even if nothing is left, because an earlier truncation may still be
+            // queued.
             let edits = truncate(&mut state, self.group.id, kept_end).unwrap_or_else(|| {
                 vec![Edit::DeleteEntries {
                     from: kept_end,
@@ -78,12 +83,13 @@ impl GroupLog {
         self.wait(&durable)
     }
 
-    /// A snapshot that reaches up to `through` is kept now: if the log does not reach as far,
-    /// has it go on from there, as [`GroupLog::purge`] does. Blocks until that is durable:
-    /// call it from a background thread.
+    /// Finishes installing a snapshot up to `through`. If the log ends before that index, it
+    /// continues after the snapshot, as with [`GroupLog::purge`].
+    ///
+    /// This blocks until the change is durable, so call it from a background thread.
     ///
     /// # Errors
-    /// If the store takes no writes, or this write fails.
+    /// The store does not accept writes, or this write fails.
     pub fn go_on_after(&self, through: u64, marker: Bytes) -> Result<(), WriteError> {
         let reaches = self.group.state().end.is_some_and(|end| end > through);
         if reaches {
@@ -95,8 +101,8 @@ impl GroupLog {
         self.wait(&durable)
     }
 
-    /// Waits for a callback. A simulation, which has no writer's thread, writes
-    /// and syncs everything that waits.
+    /// Waits for a callback. A simulation has no writer thread, so there this call writes and syncs
+    /// all queued operations itself.
     pub(super) fn wait(
         &self,
         durable: &Receiver<Result<(), WriteError>>,
@@ -106,17 +112,17 @@ impl GroupLog {
     }
 }
 
-/// A callback, and where its result arrives.
+/// Creates a callback and a channel that receives its result.
 pub(super) fn awaited() -> (Done, Receiver<Result<(), WriteError>>) {
     let (sender, receiver) = channel::bounded(1);
     let done = Box::new(move |result| {
-        // Nobody listens any more only if the caller's thread is gone.
+        // Sending fails only if the caller's thread has ended.
         let _ = sender.send(result);
     });
     (done, receiver)
 }
 
-/// Removes the flows below `index` from the state and says what that changes on disk.
+/// Removes the entries below `index` from the state and returns the edits to persist.
 fn forget(state: &mut LogState, id: GroupId, index: u64) -> Vec<Edit> {
     let mut edits = Vec::new();
     let mut rest = None;
@@ -130,7 +136,7 @@ fn forget(state: &mut LogState, id: GroupId, index: u64) -> Vec<Edit> {
         state.gaps.insert(0, rest);
         edits.push(put_gap(id, rest));
     }
-    // What follows a gap is the first flow, when nothing before the gap is left.
+    // If the log now starts with a gap, the first entry is the one after that gap.
     let gap = state.gaps.first().filter(|gap| gap.0 == index);
     let first = gap.map_or(index, |gap| gap.1 + 1);
     state.first = Some(first).filter(|first| state.end.is_some_and(|end| *first < end));

@@ -1,7 +1,10 @@
-//! The log of one group as its owner sees it.
+//! The API of one group's log.
 //!
-//! Invariant: what a call returns from is visible to readers at once, and reaches the disk in the
-//! order of the calls. One task should own a group's changes; readers may be many.
+//! The *floor* is the last index that Raft has purged. Entries at or below it stay readable as
+//! flows until retention deletes them.
+//!
+//! Invariant: a change is visible to readers when its call returns, and changes reach the disk in
+//! call order. Only one task should modify a group's log. Any number may read it.
 
 mod fill;
 mod forget;
@@ -20,7 +23,7 @@ use crate::record::{Kind, index_and_marker, meta_key};
 use crate::store::Inner;
 use crate::{GroupId, ReadError, WriteError};
 
-/// The log of one group. Clones share it, and keep the store open.
+/// The log of one group. Clones share the log and keep the store open.
 #[derive(Clone)]
 pub struct GroupLog {
     inner: Arc<Inner>,
@@ -32,15 +35,17 @@ impl GroupLog {
         Self { inner, group }
     }
 
-    /// Which group this is.
+    /// The group's id.
     pub fn group(&self) -> GroupId {
         self.group.id
     }
 
-    /// Appends `values` from `first_index` on, which must follow the last entry (or the floor; a
-    /// log never written may begin anywhere). They are readable on return; `done` is told when they
-    /// are durable, or why they are not. Blocks while the writer's queue is full. After a failure
-    /// the entries may or may not be found at the next open.
+    /// Appends `values` starting at `first_index`, which must directly follow the last entry or the
+    /// floor. A log that was never written may start at any index.
+    ///
+    /// The entries are readable when this returns. `done` is called when they are durable or the
+    /// write has failed. After a failure, the next open may or may not find them. This blocks while
+    /// the writer's queue is full.
     pub fn append(&self, first_index: u64, values: Vec<Bytes>, done: Done) {
         if let Err(error) = self.writable() {
             return self.refuse(done, error);
@@ -79,12 +84,13 @@ impl GroupLog {
         });
     }
 
-    /// Removes the entries after `last_kept` (`None`: all above the floor). Readers see it at once;
-    /// it becomes durable in order with what follows it, so nothing later can be durable without
-    /// it. Blocks while the writer's queue is full.
+    /// Removes the entries after `last_kept`, or all entries above the floor if it is `None`.
+    ///
+    /// Readers see the change at once. It is written in order, so no later operation can be durable
+    /// without it. This blocks while the writer's queue is full.
     ///
     /// # Errors
-    /// If `last_kept` is below the floor, or the store takes no writes.
+    /// `last_kept` is below the floor, or the store does not accept writes.
     pub fn truncate_after(&self, last_kept: impl Into<Option<u64>>) -> Result<(), WriteError> {
         let last_kept = last_kept.into();
         self.writable()?;
@@ -103,14 +109,17 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Raises the floor that Raft sees to `through` and keeps `marker` with it. Flows stay readable
-    /// below it. A floor beyond the last entry (a snapshot took the place of what was missing)
-    /// leaves an empty log that goes on at `through + 1`; entries that were never saved as
-    /// committed are removed then, for nobody will ever say that they were. A floor that is not
-    /// higher changes nothing. Durability as with [`GroupLog::truncate_after`].
+    /// Raises the floor to `through` and stores `marker` with it. The entries below the floor stay
+    /// readable as flows. Does nothing if the floor is already as high.
+    ///
+    /// A floor beyond the last entry means that a snapshot was installed. Raft's log is then empty
+    /// and continues at `through + 1`. Entries that were never saved as committed are removed,
+    /// because they can no longer be confirmed.
+    ///
+    /// The change becomes durable as with [`GroupLog::truncate_after`].
     ///
     /// # Errors
-    /// If the store takes no writes.
+    /// The store does not accept writes.
     pub fn purge(&self, through: u64, marker: Bytes) -> Result<(), WriteError> {
         self.writable()?;
         let _order = self.group.ordered();
@@ -142,40 +151,42 @@ impl GroupLog {
         Ok(())
     }
 
-    /// The last purged index and its marker.
+    /// The floor: the last purged index, with its marker.
     pub fn floor(&self) -> Option<(u64, Bytes)> {
         self.group.state().floor.clone()
     }
 
-    /// Whether nothing is held but perhaps a vote and a tombstone: no entry, no floor, no committed
-    /// index.
+    /// Whether the log has no entry, no floor and no committed index. It may still have a vote or a
+    /// tombstone.
     pub fn is_empty(&self) -> bool {
         let state = self.group.state();
         state.end.is_none() && state.committed.is_none()
     }
 
-    /// The first flow physically present; retention moves it.
+    /// The index of the first stored entry. Retention advances it.
     pub fn first_index(&self) -> Option<u64> {
         self.group.state().first
     }
 
-    /// The last entry above the floor.
+    /// The index of the last entry above the floor.
     pub fn last_index(&self) -> Option<u64> {
         self.group.state().last()
     }
 
-    /// The runs of consecutive entries physically present, ends exclusive. More than one if a
-    /// snapshot was ever installed over missing entries.
+    /// The contiguous ranges of stored entries. There is more than one if installing a snapshot
+    /// left a gap.
     pub fn runs(&self) -> Vec<Range<u64>> {
         self.group.state().runs()
     }
 
-    /// Entries from `from` to before `to_exclusive`, consecutive, until about `bytes_max` bytes, at
-    /// least one if there is one at `from`; fewer than asked for says nothing about what follows.
-    /// From memory if they are new, otherwise from the disk with their checksums verified.
+    /// Reads consecutive entries in `from..to_exclusive`, up to about `bytes_max` bytes. Returns at
+    /// least one entry if `from` exists. A short result does not mean that the log ends there.
+    ///
+    /// Recent entries come from memory. Older ones are read from disk, and their checksums are
+    /// verified.
     ///
     /// # Errors
-    /// If an entry is damaged or missing where it should be: it is named, and never skipped.
+    /// An entry is damaged or unexpectedly missing. The error names it, and it is never skipped.
     pub fn read(
         &self,
         from: u64,
@@ -203,7 +214,7 @@ impl GroupLog {
                 Err(RunError::Read(error)) => return Err(error),
                 Err(RunError::Missing(index)) => {
                     let state = self.group.state();
-                    // Retention or a truncation may have come in between: look again.
+                    // Retention or a truncation may have removed the entry meanwhile. If so, retry.
                     if state.epoch == epoch && state.run_from(from).is_some() {
                         return Err(reader::corrupt(
                             database,
@@ -217,16 +228,16 @@ impl GroupLog {
         }
     }
 
-    /// The entry at `index` by itself, where [`GroupLog::read`] says that something is damaged:
-    /// that may be another that lies near.
+    /// Reads a single entry from disk. Use it when [`GroupLog::read`] reports damage, which may be
+    /// in a neighbouring entry.
     ///
     /// # Errors
-    /// If it is damaged or missing.
+    /// The entry is damaged or missing.
     pub fn read_one(&self, index: u64) -> Result<Bytes, ReadError> {
         reader::read_one(&self.inner.core.database, self.group.id, index)
     }
 
-    /// Stores Raft's vote, in order with appends; `done` is told when it is durable.
+    /// Stores Raft's vote, in order with appends. `done` is called when it is durable.
     pub fn save_vote(&self, vote: Bytes, done: Done) {
         if let Err(error) = self.writable() {
             return self.refuse(done, error);
@@ -240,24 +251,24 @@ impl GroupLog {
         self.submit_change(vec![edit], None, Some(done));
     }
 
-    /// Up to where this log was joined from several, if it was: what came before is of other
-    /// shards, and only a snapshot has what it came to.
+    /// If this log was merged from several former logs, the index at which the merge took place.
+    /// Entries up to there cover only some shards, so only a snapshot has the complete state.
     pub fn joined_up_to(&self) -> Option<u64> {
         let old = self.inner.core.directory.identity().old_logs?;
         (self.group.id == GroupId(0) && old.is_joined).then(|| old.last_index())
     }
 
-    /// The vote as last saved.
+    /// The last saved vote.
     pub fn vote(&self) -> Option<Bytes> {
         self.group.state().vote.clone()
     }
 
-    /// How far the log had come when an older program deleted it, as its group left the node.
+    /// The log's last position, if an older version deleted the log when its group left this node.
     pub fn tombstone(&self) -> Option<Bytes> {
         self.group.state().tombstone.clone()
     }
 
-    /// For tests: writes a tombstone as those programs did.
+    /// Writes a tombstone as older versions did. For tests only.
     #[cfg(feature = "simulation")]
     pub fn save_tombstone(&self, tombstone: Bytes) {
         let _order = self.group.ordered();
@@ -269,9 +280,9 @@ impl GroupLog {
         self.submit_change(vec![edit], None, None);
     }
 
-    /// Notes how far the log is committed. Cheap: it rides in a later batch, or is written
-    /// without a sync within about 50 ms, never ahead of its entries. An index at which there is
-    /// no entry yet is kept in memory only.
+    /// Saves the committed index. This is cheap: the index is added to a later batch, or written
+    /// without a sync within about 50 ms. It is never written before its entries. An index that has
+    /// no entry yet is kept only in memory.
     pub fn save_committed(&self, index: u64, marker: Bytes) {
         let mut state = self.group.state();
         state.committed = Some((index, marker));
@@ -285,7 +296,7 @@ impl GroupLog {
         }
     }
 
-    /// The committed index as last saved.
+    /// The last saved committed index.
     pub fn committed(&self) -> Option<(u64, Bytes)> {
         self.group.state().committed.clone()
     }
@@ -311,7 +322,7 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Whether the writer's queue is at most half full: a few calls from now on do not block.
+    /// Whether the writer's queue is at most half full, so that the next few calls will not block.
     pub fn has_room(&self) -> bool {
         let queue = self.inner.queue.read();
         let queue = queue.unwrap_or_else(PoisonError::into_inner);
@@ -322,7 +333,7 @@ impl GroupLog {
         queue.as_ref().is_none_or(has_room)
     }
 
-    /// Tells an operation at once that it was not taken.
+    /// Fails an operation immediately.
     fn refuse(&self, done: Done, error: WriteError) {
         if self.inner.is_over() {
             return;
@@ -339,7 +350,7 @@ impl GroupLog {
         });
     }
 
-    /// Hands an operation to the writer; an operation it cannot take is told so.
+    /// Queues an operation for the writer, or fails it if the queue is closed.
     fn submit(&self, operation: Operation) {
         if self.inner.is_over() {
             return;
@@ -360,8 +371,8 @@ impl GroupLog {
         self.inner.on_queued();
     }
 
-    /// Tells the writer that the committed index waits, without a
-    /// wake-up unless it sleeps for good.
+    /// Flags this group's committed index for writing. Wakes the writer only if it is sleeping
+    /// without a timeout.
     fn mark_lazy(&self) {
         let core = &self.inner.core;
         core.lazy.fetch_or(1 << self.group.id.0, Ordering::SeqCst);
@@ -373,14 +384,15 @@ impl GroupLog {
                 .unwrap_or_else(PoisonError::into_inner)
                 .as_ref()
         {
-            // A full queue wakes the writer as well.
+            // If the queue is full, the writer has work and wakes up anyway.
             let _ = queue.try_send(Operation::Wake);
         }
         self.inner.on_queued();
     }
 }
 
-/// Ends the log at `kept_end` and says what that changes on disk; `None` if it goes no further.
+/// Truncates the state at `kept_end` and returns the edits to persist. Returns `None` if there is
+/// nothing to remove.
 fn truncate(state: &mut LogState, id: GroupId, kept_end: u64) -> Option<Vec<Edit>> {
     let end = state.end.filter(|end| *end > kept_end)?;
     let mut edits = vec![Edit::DeleteEntries {
@@ -403,7 +415,7 @@ fn truncate(state: &mut LogState, id: GroupId, kept_end: u64) -> Option<Vec<Edit
     Some(edits)
 }
 
-/// Ends the log at `end`.
+/// Moves the end of the log back to `end` and starts a new epoch.
 fn cut(state: &mut LogState, end: u64) {
     state.end = Some(end);
     state.tail.truncate(end);
@@ -412,8 +424,8 @@ fn cut(state: &mut LogState, end: u64) {
     state.epoch += 1;
 }
 
-/// Moves the end of the log forward to `end`, over indexes that will never be written, and removes
-/// what is not known to be committed.
+/// Moves the end of the log forward to `end`, leaving a gap. Removes the entries that are not known
+/// to be committed.
 fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<Edit>) {
     let kept_end = state.vouched_end.max(state.raft_first());
     if let Some(old_end) = state.end.filter(|old_end| *old_end > kept_end) {
@@ -427,7 +439,7 @@ fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<Edit>) {
         edits.push(put_first(id, end));
     }
     let gap_first = state.end.map_or(kept_end, |old_end| old_end.min(kept_end));
-    // A gap that reaches the end already grows instead.
+    // If an existing gap is adjacent, extend it.
     let gap_first = state
         .gaps
         .pop_if(|gap| gap.1 + 1 == gap_first)
@@ -436,17 +448,17 @@ fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<Edit>) {
     state.gaps.push(gap);
     edits.push(fill::put_gap(id, gap));
     state.end = Some(end);
-    // What was kept may still be on its way to the disk: the tail goes on holding it, and it counts
-    // as durable only when the writer says so.
+    // The kept entries may not be durable yet. They stay in the tail until the writer reports them
+    // durable.
     state.tail.truncate(kept_end);
     state.tail.skip_to(end);
     state.vouched_end = end;
     state.epoch += 1;
 }
 
-/// Says on disk where the flows begin. Once a log has a floor this is never taken back,
-/// only moved up, at most to where the next append goes: entries below do not count even if
-/// a table file still holds them.
+/// The edit that persists the first index. Entries below it count as deleted, even if a table file
+/// still contains them. Once a log has a floor, this value is never removed. It is at most the
+/// index of the next append.
 fn put_first(id: GroupId, first: u64) -> Edit {
     Edit::Put {
         key: meta_key(id, Kind::First).to_vec(),

@@ -1,15 +1,17 @@
-//! One snapshot file: written once, read in order.
+//! The format of a snapshot file, which is written once and read sequentially.
 //!
 //! ```text
 //! header   "QIANGSNP", version u32, group u16, index u64, length of meta u32, meta,
-//!          checksum u32 of all that
-//! block*   length u32 (never 0), checksum u32 of (number of the block u64, data), data
-//! end      0 u32, checksum u32 of (number of blocks u64, bytes in all u64), bytes in all u64
-//! name     whose it is, in a file that is kept: see `name`
+//!          checksum u32 of the preceding header bytes
+//! block*   length u32 (never 0), checksum u32 of (block number u64, data), data
+//! end      0 u32, checksum u32 of (block count u64, total bytes u64), total bytes u64
+//! owner    the owner tag, only in a file stored on a node: see `owner_tag`
 //! ```
-//! Integers are little-endian, checksums CRC-32C. Invariant: a byte changed, a block lost, moved or
-//! repeated, a file cut or prolonged anywhere is noticed before its content is handed out, or at
-//! the latest when its end is reached.
+//! Integers are little-endian, and checksums are CRC-32C.
+//!
+//! Invariant: a changed byte, a lost, moved or repeated block, and a truncated or extended file are
+//! all detected. That happens before the affected content is returned, or at the latest at the end
+//! of the file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, Write};
@@ -24,23 +26,23 @@ use crate::{GroupId, SnapshotError};
 
 const MAGIC: &[u8; 8] = b"QIANGSNP";
 const VERSION: u32 = 1;
-/// Bytes of header before the meta: magic, version, group, index, length.
+/// The size of the header before the meta: magic, version, group, index and length.
 const HEADER_BYTES: usize = 8 + 4 + 2 + 8 + 4;
-/// Bytes of content in a block.
+/// The maximum content of a block, in bytes.
 const BLOCK_BYTES: usize = 64 << 10;
-/// Bytes before a block's content: length and checksum.
+/// The size of the frame before a block's content: length and checksum.
 const FRAME_BYTES: usize = 8;
-/// Longest meta accepted, so that a damaged length asks for no absurd memory.
+/// The maximum size of the meta, so that a damaged length cannot cause a huge allocation.
 const META_BYTES_MAX: usize = 16 << 20;
 
-/// Writes a snapshot. Dropped before [`SnapshotWriter::finish`], it leaves nothing behind.
+/// Writes a snapshot. If it is dropped before [`SnapshotWriter::finish`], it deletes its file.
 pub struct SnapshotWriter {
     file: File,
-    /// `None` once the file has its final name.
+    /// The temporary path. `None` once the file has its final name.
     unfinished: Option<PathBuf>,
     path: PathBuf,
     index: u64,
-    /// A frame to be filled in, then content.
+    /// The current block: space for the frame, followed by content.
     block: Vec<u8>,
     blocks: u64,
     content_bytes: u64,
@@ -89,11 +91,11 @@ impl SnapshotWriter {
         Ok(writer)
     }
 
-    /// Writes what is left and the end, syncs the file, gives it its name and syncs the
-    /// directory: only then it exists.
+    /// Writes the last block and the trailer, syncs the file, renames it and syncs the directory.
+    /// The snapshot exists only after this returns.
     ///
     /// # Errors
-    /// If any of it fails; the snapshot does not exist then, and nothing is left behind.
+    /// Any of these steps failed. The unfinished file is then deleted.
     pub fn finish(mut self) -> Result<SnapshotInfo, SnapshotError> {
         self.try_finish()
             .map_err(|error| SnapshotError::from_io("writing", &self.path, error))?;
@@ -151,7 +153,7 @@ impl Write for SnapshotWriter {
         Ok(taken.len())
     }
 
-    /// Nothing to do: content is durable only once the snapshot is finished.
+    /// Does nothing. The content becomes durable when the snapshot is finished.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -162,14 +164,14 @@ impl Drop for SnapshotWriter {
         if let Some(unfinished) = self.unfinished.take()
             && let Err(error) = fs::remove_file(&unfinished)
         {
-            tracing::warn!(path = %unfinished.display(), %error, "an unfinished snapshot could not be removed");
+            tracing::warn!(path = %unfinished.display(), %error, "cannot delete an unfinished snapshot; the next start retries");
         }
     }
 }
 
-/// Reads a snapshot's content. Damage is an error of kind `InvalidData`
-/// (`UnexpectedEof` for a cut file) that names the file; the end of the content is
-/// reported only after the file's end was verified.
+/// Reads a snapshot's content. Damage is an `InvalidData` error, or `UnexpectedEof` for a truncated
+/// file, and the error names the file. The end of the content is reported only after the file's
+/// trailer has been verified.
 pub struct SnapshotReader {
     file: BufReader<File>,
     path: PathBuf,
@@ -177,20 +179,20 @@ pub struct SnapshotReader {
     index: u64,
     meta: Vec<u8>,
     block: Vec<u8>,
-    /// How much of `block` was handed out.
+    /// The number of bytes of `block` that have been returned.
     taken: usize,
     blocks: u64,
     content_bytes: u64,
     ended: bool,
-    /// Where the snapshot itself ends in the file, once it was read so far.
+    /// The file offset at which the snapshot ends and the owner tag starts. 0 until it is reached.
     end_at: u64,
 }
 
 impl SnapshotReader {
-    /// Opens a file, whatever its group.
+    /// Opens a snapshot file of any group.
     ///
     /// # Errors
-    /// If it is not there, or its header is damaged.
+    /// The file is missing, or its header is damaged.
     pub fn open(path: &Path) -> Result<Self, SnapshotError> {
         let fail = |error| SnapshotError::from_io("reading", path, error);
         let mut file = BufReader::with_capacity(BLOCK_BYTES, File::open(path).map_err(fail)?);
@@ -211,7 +213,7 @@ impl SnapshotReader {
         })
     }
 
-    /// What [`super::SnapshotDir::create`] was given.
+    /// The meta that was passed to [`super::SnapshotDir::create`].
     pub fn meta(&self) -> &[u8] {
         &self.meta
     }
@@ -221,33 +223,34 @@ impl SnapshotReader {
         self.index
     }
 
-    /// Whose snapshot it is.
+    /// The group that the snapshot belongs to.
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// The file.
+    /// The file's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The file at `path` for another node, and how many of its bytes are the snapshot itself:
-    /// whose it is here, which follows them, is nothing to others.
+    /// Opens the file at `path` for sending to another node. Also returns the number of bytes to
+    /// send, which excludes the owner tag.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// The file cannot be read.
     pub fn to_send(path: &Path) -> io::Result<(File, u64)> {
         let file = File::open(path)?;
         let (_, bytes) = name::read(&file)?;
         Ok((file, bytes))
     }
 
-    /// Whose the file says it is.
+    /// The owner in the file's tag, if it has one.
     pub(super) fn owner(&self) -> io::Result<Option<Owner>> {
         Ok(name::read(self.file.get_ref())?.0)
     }
 
-    /// How many bytes of the file are the snapshot itself, if that is whole, whatever follows it.
+    /// Verifies the snapshot and returns its length in bytes. Whatever follows it in the file is
+    /// ignored.
     pub(super) fn whole_bytes(path: &Path) -> Result<u64, SnapshotError> {
         let mut reader = Self::open(path)?;
         let fail = |error| SnapshotError::from_io("verifying", path, error);
@@ -260,8 +263,7 @@ impl SnapshotReader {
         Ok(reader.end_at)
     }
 
-    /// Reads the whole file once more from its beginning and verifies it, without
-    /// touching this reader's position.
+    /// Verifies the whole file with a separate reader, so this reader's position does not change.
     ///
     /// # Errors
     /// The first damage found.
@@ -314,7 +316,7 @@ impl SnapshotReader {
             || u64::from_le_bytes(total) != self.content_bytes
         {
             return Err(invalid(format!(
-                "its end after {} blocks does not match its checksum",
+                "its trailer after {} blocks does not match its checksum",
                 self.blocks
             )));
         }
@@ -324,7 +326,7 @@ impl SnapshotReader {
         self.file.by_ref().take(longest).read_to_end(&mut rest)?;
         let is_name = name::parse(&rest).is_some_and(|(_, bytes)| bytes == rest.len());
         if !rest.is_empty() && !is_name {
-            return Err(invalid("it goes on after its end".into()));
+            return Err(invalid("it has unexpected data after its trailer".into()));
         }
         self.ended = true;
         Ok(())
@@ -352,7 +354,7 @@ impl Read for SnapshotReader {
     }
 }
 
-/// A name of its own for a file that will be `path`, beside it.
+/// A unique temporary path in the same directory as `path`.
 pub(super) fn unfinished_path(path: &Path) -> PathBuf {
     static NUMBER: AtomicU64 = AtomicU64::new(0);
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -378,18 +380,18 @@ fn header(group: GroupId, index: u64, meta: &[u8]) -> Vec<u8> {
 fn read_header(file: &mut impl Read) -> io::Result<(GroupId, u64, Vec<u8>)> {
     let mut fixed = [0; HEADER_BYTES];
     file.read_exact(&mut fixed)?;
-    let (magic, rest) = fixed.split_first_chunk::<8>().expect("its length");
-    let (version, rest) = rest.split_first_chunk::<4>().expect("its length");
-    let (group, rest) = rest.split_first_chunk::<2>().expect("its length");
-    let (index, rest) = rest.split_first_chunk::<8>().expect("its length");
-    let length = rest.first_chunk::<4>().expect("its length");
+    let (magic, rest) = fixed.split_first_chunk::<8>().expect("the header has a fixed length");
+    let (version, rest) = rest.split_first_chunk::<4>().expect("the header has a fixed length");
+    let (group, rest) = rest.split_first_chunk::<2>().expect("the header has a fixed length");
+    let (index, rest) = rest.split_first_chunk::<8>().expect("the header has a fixed length");
+    let length = rest.first_chunk::<4>().expect("the header has a fixed length");
     if magic != MAGIC {
         return Err(invalid("it is not a snapshot file".into()));
     }
     let version = u32::from_le_bytes(*version);
     if version > VERSION {
         return Err(invalid(format!(
-            "it has version {version}, this program reads versions up to {VERSION}"
+            "it has version {version}, but this binary reads only versions up to {VERSION}"
         )));
     }
     let length = u32::from_le_bytes(*length) as usize;
@@ -422,8 +424,7 @@ fn invalid(detail: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, detail)
 }
 
-/// Adds the file's name to an error that will travel without it. What the disk cannot read is as
-/// damaged as what it has changed.
+/// Adds the file's path to an error. A read error of the disk (`EIO`) counts as corruption.
 fn in_file(path: &Path, error: &io::Error) -> io::Error {
     let is_unreadable = error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
     let kind = if is_unreadable {
@@ -432,7 +433,7 @@ fn in_file(path: &Path, error: &io::Error) -> io::Error {
         error.kind()
     };
     let detail = match error.kind() {
-        io::ErrorKind::UnexpectedEof => "it is cut short".to_owned(),
+        io::ErrorKind::UnexpectedEof => "it is truncated".to_owned(),
         _ => error.to_string(),
     };
     io::Error::new(kind, format!("{}: {detail}", path.display()))

@@ -1,5 +1,7 @@
-//! The snapshot files of one group. Invariant: a file under its final name was written to its end
-//! and synced; whether it still is what was written, its checksums say.
+//! The snapshot files of one group.
+//!
+//! Invariant: a file with its final name was completely written and synced. Its checksums detect
+//! later corruption.
 
 mod file;
 mod name;
@@ -26,11 +28,11 @@ pub struct SnapshotDir {
     group: GroupId,
     good: Arc<KnownGood>,
     owner: Arc<Owner>,
-    /// Whether every file must name the owner: not in a directory of an older version.
+    /// Whether every file must have an owner tag. Directories in older formats have none.
     is_named: bool,
 }
 
-/// The index of the snapshot of a group that this process has written or verified last.
+/// The index of the snapshot that this process last wrote or verified for a group.
 #[derive(Debug, Default)]
 pub(crate) struct KnownGood(Mutex<Option<u64>>);
 
@@ -50,9 +52,9 @@ impl KnownGood {
 pub struct SnapshotInfo {
     /// The last index it contains.
     pub index: u64,
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
-    /// Its length, framing included.
+    /// The file's size, including the framing.
     pub bytes: u64,
 }
 
@@ -73,10 +75,10 @@ impl SnapshotDir {
         }
     }
 
-    /// The finished snapshots, oldest first, good or bad.
+    /// Lists the finished snapshots, oldest first, without verifying them.
     ///
     /// # Errors
-    /// If the directory cannot be read.
+    /// The directory cannot be read.
     pub fn list(&self) -> Result<Vec<SnapshotInfo>, SnapshotError> {
         let fail = |error| SnapshotError::from_io("listing", &self.dir, error);
         let entries = match fs::read_dir(&self.dir) {
@@ -94,9 +96,10 @@ impl SnapshotDir {
                         let bytes = metadata.len();
                         found.push(SnapshotInfo { index, path, bytes });
                     }
-                    // Deleted since, as the oldest is when there is a new one.
+                    // The file was deleted after the listing, as happens when a new snapshot
+                    // replaces the oldest.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    Err(error) => return Err(SnapshotError::from_io("looking at", &path, error)),
+                    Err(error) => return Err(SnapshotError::from_io("inspecting", &path, error)),
                 }
             }
         }
@@ -104,11 +107,12 @@ impl SnapshotDir {
         Ok(found)
     }
 
-    /// Begins a snapshot of everything up to `index`. `meta` is opaque and kept in the header. It
-    /// exists once [`SnapshotWriter::finish`] has returned; one of the same index is replaced then.
+    /// Starts a snapshot of the state up to `index`. The opaque `meta` is stored in the header. The
+    /// snapshot exists once [`SnapshotWriter::finish`] returns, and then replaces any snapshot with
+    /// the same index.
     ///
     /// # Errors
-    /// If the file cannot be made.
+    /// The file cannot be created.
     pub fn create(&self, index: u64, meta: &[u8]) -> Result<SnapshotWriter, SnapshotError> {
         let path = self.path(index);
         fs::create_dir_all(&self.dir)
@@ -117,11 +121,10 @@ impl SnapshotDir {
         SnapshotWriter::create(&path, self.group, index, meta, good, owner)
     }
 
-    /// Opens the snapshot at `index`. Every block is verified as it is read,
-    /// and the end when it is reached.
+    /// Opens the snapshot at `index`. Each block and the trailer are verified as they are read.
     ///
     /// # Errors
-    /// If it is not there, or its header is damaged.
+    /// The file is missing, or its header is damaged.
     pub fn open(&self, index: u64) -> Result<SnapshotReader, SnapshotError> {
         let reader = SnapshotReader::open(&self.path(index))?;
         self.check_group(&reader)?;
@@ -129,7 +132,7 @@ impl SnapshotDir {
         if reader.index() == index {
             Ok(reader)
         } else {
-            let detail = format!("its name says index {index}, its header {}", reader.index());
+            let detail = format!("its file name has index {index}, but its header has {}", reader.index());
             Err(SnapshotError::Corrupt {
                 path: self.path(index),
                 detail,
@@ -137,11 +140,11 @@ impl SnapshotDir {
         }
     }
 
-    /// The newest good snapshot, of which only the header is read if this process has found it good
-    /// before: Raft asks for it again and again while another node is away.
+    /// The newest valid snapshot. If this process has already verified it, only its header is read,
+    /// because Raft requests it repeatedly while another node is down.
     ///
     /// # Errors
-    /// If the directory cannot be read.
+    /// The directory cannot be read.
     pub fn newest(&self) -> Result<Option<SnapshotReader>, SnapshotError> {
         let newest = self.list()?.pop();
         let known = newest.filter(|newest| self.good.has(newest.index));
@@ -151,11 +154,11 @@ impl SnapshotDir {
         }
     }
 
-    /// The newest snapshot that verifies to its last byte. Bad ones are passed over
-    /// with a warning that names them.
+    /// The newest snapshot that passes a full verification. Damaged snapshots are skipped with a
+    /// warning.
     ///
     /// # Errors
-    /// If the directory cannot be read.
+    /// The directory cannot be read.
     pub fn newest_good(&self) -> Result<Option<SnapshotReader>, SnapshotError> {
         for snapshot in self.list()?.into_iter().rev() {
             let verified = self
@@ -167,17 +170,17 @@ impl SnapshotDir {
                     return Ok(Some(reader));
                 }
                 Err(error) => {
-                    tracing::warn!(group = self.group.0, %error, "a snapshot is passed over");
+                    tracing::warn!(group = self.group.0, %error, "skipping an unusable snapshot");
                 }
             }
         }
         Ok(None)
     }
 
-    /// Deletes all but the newest `count` snapshots.
+    /// Deletes all but the newest `count` snapshots, oldest first.
     ///
     /// # Errors
-    /// If one cannot be deleted; older ones are then deleted already.
+    /// A file cannot be deleted. The older ones are already gone then.
     pub fn keep_newest(&self, count: usize) -> Result<(), SnapshotError> {
         let found = self.list()?;
         let surplus = found.len().saturating_sub(count);
@@ -192,12 +195,12 @@ impl SnapshotDir {
         Ok(())
     }
 
-    /// Removes every snapshot file of the group, also damaged and unfinished ones, for the group
-    /// has left this node: durable on return. A snapshot that is being written meanwhile fails.
-    /// After a crash in between some may be left.
+    /// Durably removes all of the group's snapshot files, including damaged and unfinished ones. A
+    /// snapshot that is being written at the same time fails. A crash during the call may leave
+    /// some files.
     ///
     /// # Errors
-    /// If one cannot be removed.
+    /// A file cannot be removed.
     pub fn clear(&self) -> Result<(), SnapshotError> {
         let clear = || -> io::Result<()> {
             match fs::remove_dir_all(&self.dir) {
@@ -209,10 +212,10 @@ impl SnapshotDir {
         clear().map_err(|error| SnapshotError::from_io("removing", &self.dir, error))
     }
 
-    /// Verifies a file that came from elsewhere to its end.
+    /// Fully verifies a snapshot file from another node.
     ///
     /// # Errors
-    /// If it is damaged or of another group.
+    /// The file is damaged or belongs to another group.
     pub fn verify(&self, path: &Path) -> Result<SnapshotReader, SnapshotError> {
         let reader = SnapshotReader::open(path)?;
         self.check_group(&reader)?;
@@ -220,12 +223,12 @@ impl SnapshotDir {
         Ok(reader)
     }
 
-    /// Takes in a snapshot file that came from another replica: verifies it to its end, then moves
-    /// it here, or copies it if `path` is on another file system, and writes into it whose it is
-    /// now. `path` is gone afterwards only if it was moved.
+    /// Imports a snapshot file from another replica. The file is verified, moved into this
+    /// directory, and given this node's owner tag. If `path` is on another file system, it is
+    /// copied instead and stays in place.
     ///
     /// # Errors
-    /// If it is damaged or of another group; nothing is taken then.
+    /// The file is damaged or belongs to another group. Nothing is imported then.
     pub fn import(&self, path: &Path) -> Result<SnapshotInfo, SnapshotError> {
         let reader = self.verify(path)?;
         let target = self.path(reader.index());
@@ -244,7 +247,7 @@ impl SnapshotDir {
             sync_directory(&self.dir)?;
             Ok(fs::metadata(&target)?.len())
         };
-        let bytes = take().map_err(|error| SnapshotError::from_io("taking in", &target, error))?;
+        let bytes = take().map_err(|error| SnapshotError::from_io("importing", &target, error))?;
         self.good.note(reader.index());
         Ok(SnapshotInfo {
             index: reader.index(),
@@ -266,7 +269,7 @@ impl SnapshotDir {
             None if !self.is_named => Ok(()),
             None => Err(SnapshotError::Corrupt {
                 path: path.to_path_buf(),
-                detail: "it does not end with the name of its node".to_owned(),
+                detail: "its owner tag is missing or damaged".to_owned(),
             }),
             Some(owner) => Err(SnapshotError::Foreign {
                 path: path.to_path_buf(),
@@ -289,7 +292,7 @@ impl SnapshotDir {
     }
 }
 
-/// Removes what writers that were killed left behind, under the directory of all groups' snapshots.
+/// Deletes the unfinished files that killed processes left in any group's snapshot directory.
 pub(crate) fn remove_unfinished(snapshots: &Path) -> io::Result<()> {
     let is_unfinished = |path: &PathBuf| {
         path.extension()
@@ -299,19 +302,20 @@ pub(crate) fn remove_unfinished(snapshots: &Path) -> io::Result<()> {
     unfinished.try_for_each(fs::remove_file)
 }
 
-/// Refuses a directory of all groups' snapshots if one of them belongs to somebody else than
-/// `owner`. Damaged ones are passed over, here as everywhere.
+/// Checks that the snapshots of all groups belong to `owner`. Damaged snapshots are skipped, as
+/// they are everywhere else.
 pub(crate) fn check_owner(snapshots: &Path, owner: &Owner) -> Result<(), OpenError> {
     let files = files(snapshots);
     let files = files.map_err(|error| OpenError::from_io("listing", snapshots, &error))?;
     for path in files.iter().filter(|path| index_of(path).is_some()) {
         match File::open(path).and_then(|file| name::read(&file)) {
             Ok((Some(found), _)) => owner.check(path, &found)?,
-            // One of an older version ends where the snapshot does; anything else is damage.
+            // An intact snapshot without a tag comes from an older version. Any other ending is
+            // damage.
             Ok((None, length)) if SnapshotReader::whole_bytes(path).ok() == Some(length) => {
                 return Err(OpenError::Foreign {
                     file: path.clone(),
-                    found: "a node that it does not name".to_owned(),
+                    found: "an unknown node (it has no owner tag)".to_owned(),
                     expected: owner.to_string(),
                 });
             }
@@ -321,7 +325,7 @@ pub(crate) fn check_owner(snapshots: &Path, owner: &Owner) -> Result<(), OpenErr
     Ok(())
 }
 
-/// Has every good snapshot say that it is `owner`'s: those of an older version do not.
+/// Adds the owner tag to every intact snapshot. Snapshots from older versions have none.
 pub(crate) fn name_all(snapshots: &Path, owner: &Owner) -> io::Result<()> {
     for path in files(snapshots)? {
         if index_of(&path).is_some()
@@ -333,7 +337,7 @@ pub(crate) fn name_all(snapshots: &Path, owner: &Owner) -> io::Result<()> {
     Ok(())
 }
 
-/// The files of all groups.
+/// The snapshot files of all groups, including unfinished ones.
 fn files(snapshots: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for group in fs::read_dir(snapshots)? {

@@ -1,12 +1,12 @@
-//! The name behind the end of a snapshot that is kept: whose it is.
+//! The owner tag at the end of a stored snapshot file.
 //!
 //! ```text
-//! name     cluster id, node u64, length of the cluster id u32, checksum u32 of all that,
-//!          "QIANGOWN"
+//! tag      cluster id, node id u64, length of the cluster id u32,
+//!          checksum u32 of the preceding tag bytes, "QIANGOWN"
 //! ```
-//! Integers are little-endian, the checksum CRC-32C. A snapshot on its way to another node has
-//! none: whoever takes it in writes its own. Invariant: what is in front of the name is the
-//! same with it and without.
+//! Integers are little-endian, and the checksum is CRC-32C. A snapshot is sent to other nodes
+//! without its tag, and the receiver appends its own. The bytes before the tag are the same with or
+//! without it.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -16,9 +16,9 @@ use std::path::Path;
 use crate::owner::Owner;
 
 const MAGIC: &[u8; 8] = b"QIANGOWN";
-/// Bytes behind the cluster id: node, length, checksum, magic.
+/// The bytes that follow the cluster id: node id, length, checksum and magic.
 const FIXED_BYTES: usize = 8 + 4 + 4 + 8;
-/// Longest name looked for, so that a damaged length asks for no absurd memory.
+/// The maximum size of a tag, so that a damaged length cannot cause a huge allocation.
 pub(super) const NAME_BYTES_MAX: usize = 4096;
 
 fn encode(owner: &Owner) -> Vec<u8> {
@@ -31,7 +31,7 @@ fn encode(owner: &Owner) -> Vec<u8> {
     name
 }
 
-/// The owner that `bytes` end with, and how many of them name it.
+/// Parses the tag at the end of `bytes`. Returns the owner and the tag's length.
 pub(super) fn parse(bytes: &[u8]) -> Option<(Owner, usize)> {
     let (rest, magic) = bytes.split_last_chunk::<8>()?;
     let (rest, checksum) = rest.split_last_chunk::<4>()?;
@@ -49,8 +49,7 @@ pub(super) fn parse(bytes: &[u8]) -> Option<(Owner, usize)> {
     Some((owner, length + FIXED_BYTES))
 }
 
-/// The owner that a file names, and how many bytes come before that name; all of
-/// them if there is none.
+/// Reads a file's tag. Returns the owner, if there is a tag, and the file's length without the tag.
 pub(super) fn read(file: &File) -> io::Result<(Option<Owner>, u64)> {
     let length = file.metadata()?.len();
     let from = length.saturating_sub(NAME_BYTES_MAX as u64);
@@ -62,7 +61,7 @@ pub(super) fn read(file: &File) -> io::Result<(Option<Owner>, u64)> {
     })
 }
 
-/// Ends a file, whose snapshot has so many bytes, with the owner's name; durable on return.
+/// Durably replaces everything after the first `snapshot_bytes` of a file with the owner's tag.
 pub(super) fn put(path: &Path, snapshot_bytes: u64, owner: &Owner) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     file.set_len(snapshot_bytes)?;
@@ -70,7 +69,7 @@ pub(super) fn put(path: &Path, snapshot_bytes: u64, owner: &Owner) -> io::Result
     file.sync_all()
 }
 
-/// Writes the owner's name behind the end of a snapshot; how many bytes it has.
+/// Appends the owner's tag and returns its length.
 pub(super) fn append(file: &mut impl Write, owner: &Owner) -> io::Result<u64> {
     let name = encode(owner);
     file.write_all(&name)?;

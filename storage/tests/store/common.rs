@@ -1,5 +1,5 @@
-//! Words shared by the tests of the store. Invariant: what an entry holds follows from its group
-//! and index, so that every reader can check what it reads.
+//! Helpers for the store's tests. An entry's content is derived from its group and index, so every
+//! read can be verified.
 
 use std::path::Path;
 use std::sync::mpsc;
@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use qiang_storage::{Bytes, Done, GroupId, GroupLog, Identity, Options, Store, WriteError};
 
-/// Longer than any write may take; a test that waits so long has failed.
+/// The timeout for any write. A test that waits this long has failed.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
 pub fn identity() -> Identity {
     Identity::new("sale-2026", 7, 4)
 }
 
-/// Small files, so that little data goes through flushes, merges and recycled files.
+/// Options with small files, so that little data triggers flushes, compactions and WAL recycling.
 pub fn small() -> Options {
     Options {
         memtable_bytes: 256 << 10,
@@ -32,7 +32,7 @@ pub fn log(store: &Store, group: u16) -> GroupLog {
     store.log(GroupId(group)).unwrap()
 }
 
-/// What the entry at `index` holds: its place, then bytes whose number and values follow from it.
+/// The content of an entry: its group and index, followed by filler derived from the index.
 pub fn value(group: u16, index: u64) -> Bytes {
     let filler = usize::try_from(index % 90).unwrap();
     let mut text = format!("{group}/{index}/").into_bytes();
@@ -44,7 +44,7 @@ pub fn values(group: u16, range: std::ops::Range<u64>) -> Vec<Bytes> {
     range.map(|index| value(group, index)).collect()
 }
 
-/// A callback, and where its answer arrives.
+/// Creates a callback and a channel that receives its result.
 pub fn awaited() -> (Done, mpsc::Receiver<Result<(), WriteError>>) {
     let (sender, receiver) = mpsc::channel();
     (
@@ -66,14 +66,14 @@ pub fn save_vote(log: &GroupLog, vote: &str) -> Result<(), WriteError> {
     answer.recv_timeout(DEADLINE).unwrap()
 }
 
-/// Waits until everything handed over before is on disk.
+/// Waits until all earlier operations are on disk.
 pub fn settle(log: &GroupLog) {
     let (done, answer) = awaited();
     log.append(0, Vec::new(), done);
     answer.recv_timeout(DEADLINE).unwrap().unwrap();
 }
 
-/// Reads all of `range` in pieces of `bytes_max` and checks every entry.
+/// Reads `range` in pieces of `bytes_max` bytes and verifies every entry.
 pub fn check(log: &GroupLog, range: std::ops::Range<u64>, bytes_max: usize) {
     let group = log.group().0;
     let mut at = range.start;
@@ -100,7 +100,7 @@ pub fn copy_dir(from: &Path, to: &Path) {
         if entry.file_type().unwrap().is_dir() {
             copy_dir(&entry.path(), &target);
         } else {
-            // RocksDB may delete a file that it no longer needs between the listing and the copy.
+            // RocksDB may delete an obsolete file between the listing and the copy.
             match std::fs::copy(entry.path(), target) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => panic!("{error}"),
                 _ => {}
@@ -109,7 +109,7 @@ pub fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Name and content of every file under `dir`, to see whether anything changed.
+/// The path and content of every file under `dir`, to detect changes.
 pub fn content(dir: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
@@ -124,7 +124,7 @@ pub fn content(dir: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
     found
 }
 
-/// The newest write-ahead file.
+/// The newest write-ahead log (WAL) file.
 pub fn newest_wal(dir: &Path) -> std::path::PathBuf {
     let files = std::fs::read_dir(dir.join("db")).unwrap();
     let wals = files.map(|entry| entry.unwrap().path());

@@ -1,5 +1,5 @@
-//! A disk that gives back something else than was written: it is named, and nothing
-//! is skipped or silently dropped.
+//! Corrupted data on disk. The error must name the damage, and nothing may be skipped or silently
+//! dropped.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::common::{
     value,
 };
 
-/// The database of a closed store, opened behind the store's back.
+/// Opens the RocksDB of a closed store directly and applies `change`.
 pub fn raw(dir: &Path, change: impl FnOnce(&DB)) {
     let mut options = rocksdb::Options::default();
     options.set_atomic_flush(true);
@@ -167,7 +167,7 @@ fn damaged_state_is_named() {
 #[test]
 fn a_damaged_table_file_is_named() {
     let dir = used();
-    // Opening moves everything from the write-ahead file into a table file.
+    // Reopening flushes the WAL into a table file.
     drop(open(dir.path()));
     let place = |table: &PathBuf| {
         let bytes = fs::read(table).unwrap();
@@ -204,7 +204,7 @@ fn a_damaged_table_file_is_named() {
     );
 }
 
-/// A store that was killed after writing `batches` batches of its own each, in an old directory.
+/// The crash image of a store that wrote `batches` entries, each in its own batch.
 pub fn killed(options: &Options, batches: u64) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let image = tempfile::tempdir().unwrap();
@@ -217,7 +217,7 @@ pub fn killed(options: &Options, batches: u64) -> tempfile::TempDir {
     image
 }
 
-/// Where the record of entry `index` of group 1 lies in a write-ahead file.
+/// The offset of group 1's entry `index` in a WAL file.
 pub fn record_at(wal: &[u8], index: u64) -> usize {
     let value = value(1, index);
     wal.windows(value.len())
@@ -235,7 +235,7 @@ fn a_record_whose_head_is_damaged_hides_none_of_those_behind_it() {
         let opened = Store::open(image.path(), &identity(), &small());
         assert!(matches!(opened, Err(OpenError::Corrupt { .. })), "{what}");
     };
-    // In the last block, where no later one tells that something is missing.
+    // Damage the last block, where no later block reveals the loss.
     let entry = record_at(&good, 580);
     for at in entry - 64..entry {
         let mut bytes = good.clone();
@@ -251,10 +251,10 @@ fn a_record_whose_head_is_damaged_hides_none_of_those_behind_it() {
 
 const BLOCK_BYTES: usize = 32 << 10;
 
-/// Bytes of a record, so that one begins wherever a block does.
+/// A record size that divides the block size, so that every block starts with a record.
 const RECORD_BYTES: usize = 1 << 10;
 
-/// Where records of a write-ahead file's first block begin, and the last ends.
+/// The record boundaries in the first block of a WAL file.
 fn records(wal: &Path) -> Vec<usize> {
     let bytes = fs::read(wal).unwrap();
     let mut ends = vec![0];
@@ -267,8 +267,8 @@ fn records(wal: &Path) -> Vec<usize> {
     ends
 }
 
-/// A killed store of a hundred entries. Records begin wherever its newest
-/// write-ahead file goes on for so many bytes more than whole kilobytes.
+/// The crash image of a store with a hundred entries. In its newest WAL file, records start
+/// `beyond` bytes after each multiple of 1 KiB.
 fn killed_in_step(beyond: usize) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let image = tempfile::tempdir().unwrap();
@@ -279,7 +279,7 @@ fn killed_in_step(beyond: usize) -> tempfile::TempDir {
         log.append(index, vec![Bytes::from(vec![7; bytes])], done);
         answer.recv().unwrap().unwrap();
     };
-    // The first has more beside it.
+    // The first batch also contains metadata, so use the second to measure the overhead.
     put(0, 500);
     put(1, 500);
     let known = records(&newest_wal(dir.path()));
@@ -355,7 +355,7 @@ fn a_write_ahead_file_damaged_in_its_middle_is_refused_and_left_alone() {
     }
 }
 
-/// A crash between two flushes: several write-ahead files hold what no table file has yet.
+/// The image of a crash between two flushes, with unflushed data in several WAL files.
 fn killed_with_several_wals() -> tempfile::TempDir {
     let dir = used();
     let image = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! A power failure cuts the newest write-ahead file anywhere: what is found then is a prefix
-//! of what was written, in order.
+//! A power failure can truncate the newest write-ahead log (WAL) file anywhere. Recovery must yield
+//! a prefix of the writes, in order.
 
 use std::fs;
 
@@ -11,8 +11,8 @@ use crate::common::{append, check, copy_dir, identity, log, newest_wal, save_vot
 
 const CUTS: usize = 60;
 
-/// Every step is a batch of its own: an entry, a vote that names it, and now and then a
-/// truncation of it, a floor, other groups.
+/// Each step writes, in separate batches, an entry, a vote with the step's number, and an entry of
+/// a second group. Every tenth step adds a truncation and a purge.
 fn write(store: &Store, steps: u64) {
     let (first, second) = (log(store, 1), log(store, 2));
     for step in 0..steps {
@@ -20,8 +20,7 @@ fn write(store: &Store, steps: u64) {
         save_vote(&first, &step.to_string()).unwrap();
         append(&second, step..step + 1).unwrap();
         if step % 10 == 9 {
-            // The entry comes back at once, so the log is the same; only a lost
-            // truncation or a hole would show.
+            // The truncation removes these entries again, so they remain only if it is lost.
             append(&second, step + 1..step + 3).unwrap();
             second.truncate_after(step).unwrap();
             first
@@ -37,8 +36,8 @@ fn any_cut_of_the_newest_write_ahead_file_leaves_a_prefix_in_order() {
         .map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
     println!("QIANG_STORAGE_TEST_SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
-    // Once a file that grows, once one that is overwritten in place.
-    // Memtables so large that everything is in that one file.
+    // Test a growing file and a recycled one. The memtables are so large that all writes stay in
+    // that one file.
     let growing = Options {
         memtable_bytes: 16 << 20,
         ..small()
@@ -51,14 +50,14 @@ fn any_cut_of_the_newest_write_ahead_file_leaves_a_prefix_in_order() {
         let dir = tempfile::tempdir().unwrap();
         let image = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), &identity(), &options).unwrap();
-        // The system has not written the page since: all this proves is that the store was opened.
+        // Keep the initial watermark, as if the kernel had not written back any later update.
         let note = fs::read(dir.path().join("synced")).unwrap();
         write(&store, 150);
         copy_dir(dir.path(), image.path());
         drop(store);
         fs::write(image.path().join("synced"), note).unwrap();
         let full = fs::read(newest_wal(image.path())).unwrap();
-        // Behind the last entry comes no more than a few small batches.
+        // Only a few small batches follow the last entry.
         let last = full
             .windows(6)
             .rposition(|bytes| bytes == b"1/149/")
@@ -71,7 +70,7 @@ fn any_cut_of_the_newest_write_ahead_file_leaves_a_prefix_in_order() {
             } else {
                 random.random_range(0..=used)
             };
-            // Cut short, or with zeros where the disk had not written yet.
+            // Either truncate the file, or leave zeros where the disk had not written yet.
             let torn = random.random::<bool>();
             let image_of_cut = tempfile::tempdir().unwrap();
             copy_dir(image.path(), image_of_cut.path());
@@ -91,7 +90,7 @@ fn any_cut_of_the_newest_write_ahead_file_leaves_a_prefix_in_order() {
     }
 }
 
-/// Checks that the store holds some prefix of the steps, and gives its length.
+/// Checks that the store holds a prefix of the steps, and returns its length.
 fn check_prefix(store: &Store, what: &str) -> u64 {
     let (first, second) = (log(store, 1), log(store, 2));
     let end = first
@@ -107,8 +106,8 @@ fn check_prefix(store: &Store, what: &str) -> u64 {
     );
     let second_end = second.last_index().map_or(0, |last| last + 1);
     check(&second, 0..second_end, 1000);
-    // The second group's entry is written after the vote; only at every tenth step it runs
-    // ahead by two until the truncation.
+    // The second group's entry is written after the vote. At every tenth step, that group is two
+    // entries ahead until the truncation.
     let ahead = if end % 10 == 0 { 2 } else { 0 };
     assert!(
         second_end + 1 >= vote && second_end <= vote + ahead,
@@ -120,7 +119,7 @@ fn check_prefix(store: &Store, what: &str) -> u64 {
             "{what}: floor {floor}"
         );
     }
-    // It goes on from there.
+    // The recovered log accepts further appends.
     append(&first, end..end + 5).unwrap();
     end
 }

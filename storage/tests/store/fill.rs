@@ -1,11 +1,11 @@
-//! What a snapshot took the place of comes in later: from any side, in any order,
-//! and as far as it is still wanted.
+//! Backfilling the gaps that snapshots leave: from either side, in any order, and only where
+//! retention still needs the entries.
 
 use qiang_storage::{Bytes, GroupLog};
 
 use crate::common::{append, check, log, open, values};
 
-/// What a log has and what it lacks, written out.
+/// Formats a log's stored ranges and gaps.
 fn parts(log: &GroupLog) -> String {
     format!("{:?} without {:?}", log.runs(), log.gaps())
 }
@@ -54,7 +54,7 @@ fn a_replica_that_began_at_a_snapshot_gets_what_came_before() {
     let handle = log(&store, 1);
     handle.purge(499, Bytes::from("snapshot")).unwrap();
     assert_eq!(parts(&handle), "[] without [0..500]");
-    // Others have deleted what was before 100.
+    // The other nodes have deleted the entries before 100.
     fill(&handle, 100..200);
     assert_eq!(
         (handle.first_index(), handle.last_index()),
@@ -96,7 +96,7 @@ fn retention_passes_gaps_that_lie_among_old_flows_alone() {
     handle.save_committed(199, Bytes::from("c"));
     handle.purge(299, Bytes::from("snapshot")).unwrap();
     append(&handle, 300..310).unwrap();
-    // All that is here is new enough: what is lacking before it may be, too.
+    // Retention deletes no stored entry, so the gap before them may still be within retention.
     handle.forget_below(100).unwrap();
     assert_eq!(
         parts(&handle),

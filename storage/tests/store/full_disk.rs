@@ -1,8 +1,7 @@
-//! A disk that fills up: the store stops and says why, reads go on, and after space is made a
-//! restart finds everything acknowledged.
+//! A disk that fills up. The store must fault with the reason and keep serving reads. After space
+//! is freed, a restart must find every acknowledged write.
 //!
-//! The small disk is a tmpfs of its own, which needs root; without it
-//! these tests say so and do nothing.
+//! The tests mount a small tmpfs, which needs root. Without root, they print a notice and return.
 
 use std::fs;
 use std::path::Path;
@@ -66,7 +65,7 @@ fn a_full_disk_stops_writing_but_not_reading_and_loses_nothing_acknowledged() {
     };
     assert!(reason.contains("No space left on device"), "{reason}");
     assert_eq!(store.fault().as_deref(), Some(&**reason));
-    // Space alone does not wake it: what RocksDB holds in memory is not what the disk holds.
+    // Freeing space does not clear the fault, because RocksDB's memory may differ from the disk.
     fs::remove_file(&ballast).unwrap();
     let (done, answer) = awaited();
     handle.append(end + 20, vec![Bytes::from("later")], done);

@@ -1,4 +1,5 @@
-//! Which life of the cluster a directory belongs to: kept across openings, and never taken back.
+//! The incarnation (cluster epoch) and the other identity fields. They survive reopening, and the
+//! incarnation never decreases.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +10,7 @@ use qiang_storage::{
 
 use crate::common::{append, check, content, identity, log, open, small};
 
-/// The identity as it lies on disk.
+/// The parsed `identity.json`.
 fn on_disk(dir: &Path) -> serde_json::Value {
     serde_json::from_str(&fs::read_to_string(dir.join("identity.json")).unwrap()).unwrap()
 }
@@ -101,7 +102,7 @@ fn a_directory_of_the_first_format_opens_in_the_first_incarnation() {
     let text = r#"{"format": 1, "cluster_id": "sale-2026", "node_id": 7}"#;
     fs::write(dir.path().join("identity.json"), text).unwrap();
     let store = open(dir.path());
-    // Every shard had a log of its own then, and nobody joined.
+    // In format 1, each shard had its own log and no node had joined.
     let first = Identity {
         logs: 16,
         has_history: true,
@@ -138,7 +139,7 @@ fn a_format_is_raised_only_when_asked_and_stays_whatever_else_is_written() {
 fn what_an_interrupted_change_leaves_is_no_identity() {
     let dir = tempfile::tempdir().unwrap();
     append(&log(&open(dir.path()), 1), 0..5).unwrap();
-    // Cut after any number of bytes, before the rename.
+    // Simulate a crash before the rename, with a partly written file.
     for cut in [0, 20, 60] {
         let whole = fs::read(dir.path().join("identity.json")).unwrap();
         fs::write(dir.path().join("identity.json.next"), &whole[..cut]).unwrap();
@@ -149,8 +150,8 @@ fn what_an_interrupted_change_leaves_is_no_identity() {
     open(dir.path()).set_incarnation(2, None).unwrap();
     assert_eq!(open(dir.path()).identity(), of_incarnation(2));
 
-    // With the identity itself lost, it must not be taken for a creation to begin
-    // again, which would delete the log.
+    // If `identity.json` is lost, the leftover file must not look like an unfinished creation.
+    // Restarting the creation would delete the log.
     fs::rename(
         dir.path().join("identity.json"),
         dir.path().join("identity.json.next"),
@@ -166,7 +167,7 @@ fn what_an_interrupted_change_leaves_is_no_identity() {
 fn an_incarnation_that_cannot_be_written_is_an_error_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    // In the way of the file that would take the identity's place.
+    // A directory at this path makes writing the new identity fail.
     fs::create_dir(dir.path().join("identity.json.next")).unwrap();
     let error = store.set_incarnation(2, None).unwrap_err();
     assert!(matches!(error, IncarnationError::Io { .. }), "{error}");

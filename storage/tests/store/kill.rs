@@ -1,7 +1,7 @@
-//! `kill -9` at random moments: whatever was acknowledged is there afterwards.
+//! `kill -9` at random moments must not lose an acknowledged write.
 //!
-//! The test runs itself as a child, which writes and prints what was acknowledged; the parent kills
-//! it, opens the directory and checks.
+//! The test starts itself as a child process, which writes and prints each acknowledgement. The
+//! parent kills the child, opens the directory and checks it.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -20,11 +20,11 @@ const ROUNDS: usize = 20;
 const GROUPS: u16 = 4;
 const DIRECTORY: &str = "QIANG_STORAGE_TEST_KILL_DIRECTORY";
 const SEED: &str = "QIANG_STORAGE_TEST_SEED";
-/// Appends of one group on their way at a time.
+/// The maximum number of writes in flight per group.
 const PENDING_MAX: usize = 8;
 
 fn options() -> Options {
-    // Small enough that files are switched, overwritten and merged within a round.
+    // Small enough that each round switches, recycles and compacts files.
     Options {
         wal_warm_bytes: 256 << 10,
         ..small()
@@ -72,7 +72,8 @@ fn every_acknowledged_entry_and_vote_survives_kill_9() {
     }
 }
 
-/// The greatest number acknowledged per kind and group before the kill.
+/// Runs and kills the child. Returns the highest acknowledged number for each kind of write and
+/// group.
 fn run_and_kill(dir: &Path, after: Duration) -> BTreeMap<String, u64> {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "kill::child", "--ignored", "--nocapture"])
@@ -85,7 +86,7 @@ fn run_and_kill(dir: &Path, after: Duration) -> BTreeMap<String, u64> {
         let mut acknowledged = BTreeMap::new();
         let mut line = String::new();
         while lines.read_line(&mut line).unwrap() > 0 {
-            // The line that the kill cut does not count.
+            // Ignore a last line that the kill truncated.
             if let Some((what, number)) = line
                 .strip_suffix('\n')
                 .and_then(|line| line.strip_prefix("done ")?.rsplit_once(' '))
@@ -96,7 +97,7 @@ fn run_and_kill(dir: &Path, after: Duration) -> BTreeMap<String, u64> {
         }
         acknowledged
     });
-    // Not a wait for a condition: the moment is meant to be arbitrary.
+    // This sleep does not synchronize anything. It picks an arbitrary moment for the kill.
     std::thread::sleep(after);
     child.kill().unwrap();
     child.wait().unwrap();
@@ -126,7 +127,7 @@ fn write_for_ever(store: &Store, group: u16) {
         let pending = pending.clone();
         Box::new(move |result: Result<(), _>| {
             result.unwrap();
-            // One write, so that lines of the writer and a kill do not mix within a line.
+            // Print each line with a single write, so that lines stay intact.
             std::io::stdout()
                 .write_all(format!("done {what} {group} {number}\n").as_bytes())
                 .unwrap();

@@ -1,4 +1,4 @@
-//! The log of a group, as its owner uses it, and what is found of it after closing and opening.
+//! The API of a group's log, and what survives closing and reopening the store.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use crate::common::{
 };
 use qiang_storage::{Bytes, GroupId, GroupLog, Options, ReadError, Store, WriteError};
 
-/// The runs of a log, written out.
+/// Formats a log's stored ranges.
 fn runs(log: &GroupLog) -> String {
     format!("{:?}", log.runs())
 }
@@ -145,7 +145,7 @@ fn a_truncated_log_goes_on_with_other_entries_across_reopening() {
     let store = open(dir.path());
     let handle = log(&store, 1);
     assert_eq!(handle.last_index(), Some(59));
-    // Other content than before, shorter than what was cut.
+    // Append different entries, and fewer than were truncated.
     let (done, answer) = awaited();
     handle.append(60, vec![Bytes::from("new 60"), Bytes::from("new 61")], done);
     answer
@@ -243,7 +243,7 @@ fn what_a_snapshot_may_contradict_is_gone_for_good_before_it_is_kept() {
     );
     handle.make_way(20).unwrap();
     assert_eq!(runs(&handle), "[0..15]");
-    // What the next start finds, though nothing was written since.
+    // The removal survives a restart, although nothing was written after it.
     drop((handle, store));
     let store = open(dir.path());
     let handle = log(&store, 1);
@@ -284,7 +284,7 @@ fn a_floor_beyond_the_log_keeps_committed_flows_and_drops_the_rest() {
     assert_eq!(
         runs(&handle),
         "[0..15]",
-        "15 to 19 were never said to be committed"
+        "15 to 19 were never saved as committed"
     );
     let error = append(&handle, 20..21).unwrap_err();
     assert_eq!(
@@ -380,7 +380,7 @@ fn retention_deletes_flows_and_gives_their_space_back() {
         let files = std::fs::read_dir(dir.join("db")).unwrap();
         let paths = files.map(|entry| entry.unwrap().path());
         let tables = paths.filter(|path| path.extension().is_some_and(|found| found == "sst"));
-        // A merge may delete a file at any moment.
+        // A compaction may delete a file at any moment.
         tables
             .filter_map(|path| path.metadata().ok())
             .map(|found| found.len())
@@ -401,7 +401,7 @@ fn retention_deletes_flows_and_gives_their_space_back() {
             Err(WriteError::AcrossFloor { .. })
         ));
     }
-    // What merges run behind it may still be at work: wait for the space, not for a time.
+    // Background compactions may still be running, so poll until the space is freed.
     let deadline = Instant::now() + crate::common::DEADLINE;
     while tables(dir.path()) > before / 2 {
         assert!(
@@ -457,7 +457,7 @@ fn an_idle_writer_writes_the_committed_index_by_itself() {
     let handle = log(&store, 1);
     append(&handle, 0..5).unwrap();
     for (index, pause_ms) in [(2, 0), (3, 300), (4, 300)] {
-        // The longer pauses let the writer fall asleep, so that it has to be woken.
+        // After the longer pauses the writer is asleep and must be woken.
         std::thread::sleep(Duration::from_millis(pause_ms));
         handle.save_committed(index, Bytes::from("c"));
         let deadline = Instant::now() + crate::common::DEADLINE;
@@ -563,7 +563,7 @@ fn forgetting_up_to_an_entry_never_takes_that_entry() {
         append(&log, chunk * 100..chunk * 100 + 100).unwrap();
     }
     log.purge(29_999, Bytes::from("m")).unwrap();
-    // Wherever a table file ends, some of these meet its last entry.
+    // Some of these indexes may fall on the last entry of a table file.
     for below in (1..29_999).step_by(97) {
         log.forget_below(below).unwrap();
         check(&log, below..below + 1, 1);

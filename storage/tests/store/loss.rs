@@ -1,5 +1,5 @@
-//! A data directory that holds less than it had, or something of another one's: it is refused, the
-//! file is named, and nothing is changed.
+//! A data directory that has lost data or contains another node's files. It must be refused
+//! unchanged, with an error that names the file.
 
 use std::fs;
 use std::io::Write;
@@ -24,7 +24,8 @@ fn seeded() -> StdRng {
     StdRng::seed_from_u64(seed)
 }
 
-/// What opening the directory says is damaged, for use and offline; it must leave all as it was.
+/// Asserts that normal and offline opening fail with the same error and change nothing. Returns
+/// that error.
 fn refused(dir: &Path, what: &str) -> OpenError {
     let before = content(dir);
     let offline = Store::open_offline(dir).err();
@@ -36,8 +37,8 @@ fn refused(dir: &Path, what: &str) -> OpenError {
     error
 }
 
-/// A directory whose store was killed after so many entries of group 1, each synced by itself, and
-/// opened for the last time before the last `since`.
+/// The image of a store with `entries` entries in group 1, each synced separately. The store was
+/// reopened before the last `since` entries.
 fn killed(entries: u64, since: u64, options: &Options) -> tempfile::TempDir {
     let (dir, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let opened = || Store::open(dir.path(), &identity(), options).unwrap();
@@ -50,7 +51,7 @@ fn killed(entries: u64, since: u64, options: &Options) -> tempfile::TempDir {
     for index in entries - since..entries {
         append(&log(&store, 1), index..index + 1).unwrap();
     }
-    // How far the log has come is noted by then at the latest; the files are as a kill leaves them.
+    // Closing updates the watermark. It does not flush, so the files are as after a kill.
     store.close();
     copy_dir(dir.path(), image.path());
     image
@@ -163,7 +164,7 @@ fn a_note_of_how_far_the_log_had_come_that_is_lost_or_damaged_is_named() {
     named("missing");
     fs::write(&path, vec![0; good.len()]).unwrap();
     named("zeros");
-    // One that was being written when the power failed leaves the one before it.
+    // If a power failure tears one slot, the other slot is used.
     for place in [0, 512] {
         let mut torn = good.clone();
         torn[place] ^= 1;
@@ -178,7 +179,7 @@ fn snapshot(store: &Store, index: u64) -> std::path::PathBuf {
     writer.finish().unwrap().path
 }
 
-/// Stores of this node, of another node, and of another cluster, each with entries and a snapshot.
+/// Three stores with entries and a snapshot: this node's, another node's, and another cluster's.
 fn three() -> [tempfile::TempDir; 3] {
     let others = [
         identity(),

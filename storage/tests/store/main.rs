@@ -1,8 +1,8 @@
-//! Tests of the store against a real disk: one binary, one module per question.
+//! Tests of the store on a real disk, in one binary with one module per topic.
 
 #![expect(
     clippy::unwrap_used,
-    reason = "in a test, and in what tests share, a panic is the report"
+    reason = "in a test, and in test helpers, a panic reports the failure"
 )]
 
 mod common;

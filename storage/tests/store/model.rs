@@ -1,5 +1,5 @@
-//! Random operations against a model that keeps everything in maps: after each, and after
-//! every reopening, both say the same.
+//! Model-based tests. Random operations run against the store and against a simple in-memory model.
+//! The two must agree after every operation and every reopening.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -39,7 +39,7 @@ pub enum Step {
         group: u16,
         ahead: u64,
     },
-    /// Entries come in for a part of what is lacking.
+    /// Backfills part of a gap.
     Fill {
         group: u16,
         at: prop::sample::Index,
@@ -86,8 +86,8 @@ pub fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The last index in a snapshot that a log with this end makes way for, or goes on after: every
-/// other time the log reaches as far.
+/// Picks the last index of a snapshot for a log that ends at `end`. About half of the time, the log
+/// already contains that index.
 pub fn snapshot_at(end: u64, ahead: u64) -> u64 {
     (end + ahead).saturating_sub(4)
 }
@@ -100,11 +100,11 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step(), 1..120)
 }
 
-/// One group, naively.
+/// A naive model of one group's log.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub struct Model {
     entries: BTreeMap<u64, Bytes>,
-    /// What a snapshot took the place of, and neither retention nor a fill has passed.
+    /// The indexes in gaps: skipped by a snapshot, and neither backfilled nor passed by retention.
     lacking: BTreeSet<u64>,
     floor: Option<u64>,
     pub end: u64,
@@ -128,8 +128,8 @@ impl Model {
         runs_of(self.entries.keys())
     }
 
-    /// What comes in next if this is asked for: as much of a gap as there is, from
-    /// one of the indexes lacking on.
+    /// Picks a range to backfill. It starts at a missing index and has up to `length` entries
+    /// within that gap.
     pub fn fillable(&self, at: prop::sample::Index, length: u64) -> Range<u64> {
         let Some(first) = self.lacking.iter().nth(at.index(self.lacking.len().max(1))) else {
             return 0..0;
@@ -140,7 +140,7 @@ impl Model {
     }
 }
 
-/// Ascending indexes as runs of consecutive ones.
+/// Groups ascending indexes into contiguous ranges.
 fn runs_of<'a>(indexes: impl IntoIterator<Item = &'a u64>) -> Vec<Range<u64>> {
     let mut runs: Vec<Range<u64>> = Vec::new();
     for index in indexes {
@@ -152,26 +152,25 @@ fn runs_of<'a>(indexes: impl IntoIterator<Item = &'a u64>) -> Vec<Range<u64>> {
     runs
 }
 
-/// A store and what it should hold.
+/// A store and the model of its expected content.
 pub struct Pair {
     pub store: Option<Store>,
     dir: tempfile::TempDir,
     /// The disk, if it is a simulated one.
     disk: Option<SimulatedDisk>,
     pub models: Vec<Model>,
-    /// Counts the entries handed over; makes every entry differ from every other.
+    /// The number of entries submitted. It makes every entry's content unique.
     pub written: u64,
-    /// The last entry whose callback came.
+    /// The number of the last entry whose callback ran.
     pub acknowledged: Arc<AtomicU64>,
-    /// Whether every other append is waited for: the rest is still on its
-    /// way during the steps that follow.
+    /// Whether to wait for about half of the appends. The others stay in flight during the next
+    /// steps.
     pub waits: bool,
 }
 
 impl Pair {
     pub fn new(disk: Option<SimulatedDisk>) -> Self {
-        // What a power failure leaves is asked elsewhere, or of a simulated disk: here memory will
-        // do for a disk, where there is some.
+        // Other tests cover power failures, so a tmpfs is good enough here, if there is one.
         let memory = std::path::Path::new("/dev/shm");
         let dir = if memory.is_dir() {
             tempfile::tempdir_in(memory)
@@ -192,7 +191,7 @@ impl Pair {
         pair
     }
 
-    /// Opens the store, anew if it was open.
+    /// Opens or reopens the store.
     pub fn open(&mut self) {
         self.store = None;
         self.store = Some(match &self.disk {
@@ -207,8 +206,7 @@ impl Pair {
         log(self.store.as_ref().unwrap(), group)
     }
 
-    /// The log of a group goes on after a snapshot that it did not reach:
-    /// what was never committed is gone.
+    /// Models installing a snapshot beyond the end of the log. Uncommitted entries are removed.
     fn goes_on_after(&mut self, group: u16, through: u64) {
         let model = &mut self.models[usize::from(group)];
         let kept_end = model
@@ -225,7 +223,7 @@ impl Pair {
             Step::Append { group, ref lengths } => self.append(group, lengths),
             Step::Truncate { group, back } => {
                 let model = &mut self.models[usize::from(group)];
-                // Raft never truncates what is committed.
+                // Raft never truncates committed entries.
                 let lowest = model
                     .raft_first()
                     .max(model.committed.map_or(0, |committed| committed + 1));
@@ -279,7 +277,7 @@ impl Pair {
             Step::Forget { group, back } => {
                 let model = &mut self.models[usize::from(group)];
                 let below = model.raft_first().saturating_sub(back);
-                // What is lacking before the first flow may be as new as that.
+                // A gap before the first entry is kept unless retention also deletes that entry.
                 if model
                     .entries
                     .keys()
@@ -329,7 +327,7 @@ impl Pair {
         }
     }
 
-    /// An entry that differs from every other, somewhat longer than this.
+    /// A unique value that is slightly longer than `length`.
     fn value(&mut self, length: u16) -> Bytes {
         self.written += 1;
         let mut value = self.written.to_string().into_bytes();
@@ -375,7 +373,7 @@ impl Pair {
             .collect();
         assert!(
             run.starts_with(&found),
-            "{found:?} is no beginning of {run:?}"
+            "{found:?} is not a prefix of {run:?}"
         );
         assert_eq!(found.is_empty(), run.is_empty());
         assert!(found.len() <= 1 || found.iter().map(Bytes::len).sum::<usize>() <= bytes_max);

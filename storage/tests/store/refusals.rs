@@ -1,5 +1,5 @@
-//! Directories that a store refuses: each with its own error, which names the directory or
-//! file, and nothing in it changed.
+//! Directories that the store refuses to open. Each case has its own error, which names the
+//! directory or file, and leaves the directory unchanged.
 
 use std::fs;
 use std::path::Path;
@@ -26,7 +26,7 @@ fn offline_refusal(dir: &Path) -> OpenError {
     }
 }
 
-/// A data directory with something in it.
+/// A data directory with a few entries.
 fn used() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     append(&log(&open(dir.path()), 0), 0..10).unwrap();
@@ -224,7 +224,7 @@ fn a_directory_that_lost_its_database_or_identity() {
     }
 }
 
-/// Root writes whatever the permissions say, so the directory is mounted for reading.
+/// Root ignores file permissions, so the test mounts the directory read-only.
 #[test]
 fn a_directory_that_cannot_be_written() {
     let dir = used();

@@ -1,4 +1,4 @@
-//! What is whole in a damaged directory can be read, and what is not is named.
+//! Salvaging a damaged directory. Intact data must be readable, and damaged data must be reported.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use qiang_storage::{Bytes, GroupLog, Options, Store};
 use crate::common::{append, content, log, newest_wal, open, save_vote, small, value};
 use crate::corruption::{files, killed, raw, record_at};
 
-/// Which of so many entries cannot be read. The others must be what was written.
+/// The indexes below `count` that cannot be read. Asserts that all other entries are correct.
 fn missing(log: &GroupLog, count: u64) -> Vec<u64> {
     let group = log.group().0;
     let is_missing = |index: &u64| match log.read_one(*index) {
@@ -74,7 +74,7 @@ fn of_a_damaged_table_file_all_other_blocks_are_there() {
     append(&log(&store, 1), 0..2_000).unwrap();
     append(&log(&store, 2), 0..100).unwrap();
     drop(store);
-    // Opening moves everything from the write-ahead file into table files.
+    // Reopening flushes the WAL into table files.
     drop(open(dir.path()));
     let needle = &value(1, 1_000)[..];
     for table in files(dir.path(), "sst") {

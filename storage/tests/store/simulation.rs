@@ -1,5 +1,5 @@
-//! The simulated disk: what a power failure leaves of it, and what a process that
-//! is gone can still do (nothing).
+//! The simulated disk: what survives a power failure, and that a process has no effect after it has
+//! ended.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -18,7 +18,7 @@ fn open(dir: &Path, disk: &SimulatedDisk) -> Store {
     Store::open_simulated(dir, disk, &identity(), &small()).unwrap()
 }
 
-/// The callbacks that came, in their order.
+/// Records callbacks in the order in which they run.
 #[derive(Clone, Default)]
 struct Callbacks(Arc<Mutex<Vec<Callback>>>);
 
@@ -30,12 +30,12 @@ impl Callbacks {
         Box::new(move |result| came.lock().unwrap().push((name, result)))
     }
 
-    /// Those that came since the last look.
+    /// The callbacks that ran since the last call.
     fn take(&self) -> Vec<Callback> {
         std::mem::take(&mut self.0.lock().unwrap())
     }
 
-    /// The same, all of which must have gone well.
+    /// Like `take`, but asserts that all of them succeeded.
     fn take_good(&self) -> Vec<&'static str> {
         let came = self.take();
         came.into_iter()
@@ -121,7 +121,7 @@ fn a_power_failure_leaves_what_was_synced_and_a_prefix_of_the_rest() {
         let end = 10 + 10 * keep as u64;
         assert_eq!(log(&store, 1).runs().last().unwrap().end, end);
         check(&log(&store, 1), 0..end, 100);
-        // What was found again stays: opening made it durable.
+        // Opening made the recovered entries durable, so they survive another crash.
         disk.crash(|unsynced| unsynced);
         let store = open(dir.path(), &disk);
         assert_eq!(log(&store, 1).last_index(), Some(end - 1));
@@ -162,7 +162,7 @@ fn a_process_that_is_gone_writes_nothing_and_is_told_nothing() {
         if by_crash {
             disk.crash(|_| 0);
         }
-        // The old handles live on, and do not keep the directory.
+        // The old handles still exist, but no longer lock the directory.
         let new = open(dir.path(), &disk);
         let end = begin + if by_crash { 5 } else { 6 };
         assert_eq!(log(&new, 1).last_index(), Some(end - 1));
@@ -195,7 +195,7 @@ fn a_process_that_is_gone_writes_nothing_and_is_told_nothing() {
 fn a_full_disk_faults_the_store_and_loses_nothing_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     let disk = SimulatedDisk::new();
-    // Once it is full at the write, once only at the sync.
+    // The disk is full at the write in one case, and only at the sync in the other.
     for at_write in [true, false] {
         let store = open(dir.path(), &disk);
         let handle = log(&store, 1);
@@ -219,7 +219,7 @@ fn a_full_disk_faults_the_store_and_loses_nothing_acknowledged() {
             reason: reason.into(),
         });
         assert_eq!(came.take(), [("a", fault.clone()), ("b", fault.clone())]);
-        // Space alone does not wake it.
+        // Freeing space does not clear the fault.
         disk.set_full(false);
         append(&handle, 14..15, came.named("c"));
         assert_eq!(came.take(), [("c", fault.clone())]);
@@ -323,7 +323,7 @@ fn a_committed_index_waits_for_the_truncation_before_its_entry() {
     while let Some(batch) = store.simulated_write() {
         store.simulated_sync(&batch);
     }
-    // Fills the next batch, so that what follows is not in it.
+    // This fills the next batch, so that the following operations are not in it.
     append(&other, 0..100, Box::new(|_| ()));
     handle.truncate_after(49).unwrap();
     append(&handle, 50..70, Box::new(|_| ()));
@@ -352,13 +352,13 @@ fn where_a_log_goes_on_is_durable_when_it_is_said() {
 
 #[derive(Debug, Clone)]
 enum Turn {
-    /// An operation on the log, or an orderly restart.
+    /// An operation on the log, or a graceful restart.
     Do(Step),
-    /// Everything that waits is written.
+    /// Writes all queued operations.
     Write,
-    /// Of what is written and not synced, this and everything before it is synced.
+    /// Syncs the chosen unsynced batch and all earlier ones.
     Sync(prop::sample::Index),
-    /// The power fails, and of the batches not synced so many are found again.
+    /// A power failure that keeps the chosen number of unsynced batches.
     Crash(prop::sample::Index),
     /// The process is killed.
     Kill,
@@ -375,20 +375,20 @@ fn turns() -> impl Strategy<Value = Vec<Turn>> {
     prop::collection::vec(turn, 1..200)
 }
 
-/// What the store holds if everything up to some batch is found again.
+/// The expected content of the store if it recovers up to a certain batch.
 #[derive(Clone)]
 struct Point {
     models: Vec<Model>,
-    /// Entries handed over until then.
+    /// The number of entries submitted up to that batch.
     written: u64,
 }
 
 struct Simulation {
     pair: Pair,
     disk: SimulatedDisk,
-    /// What no failure takes back.
+    /// The state that survives any failure.
     durable: Point,
-    /// The batches after it.
+    /// The batches written after that state.
     unsynced: VecDeque<(Written, Point)>,
 }
 
@@ -423,9 +423,9 @@ impl Simulation {
                 self.pair.run(step);
                 let drives = match step {
                     Step::Reopen => true,
-                    // If there is nothing to forget, or nothing lacking, nothing is written.
+                    // These write nothing if there is nothing to delete or to backfill.
                     Step::Forget { .. } | Step::Fill { .. } => self.pair.models != before,
-                    // Nor if the log reaches as far as the snapshot.
+                    // These write nothing if the log already contains the snapshot's index.
                     Step::MakeWay { group, ahead } => {
                         let end = before[usize::from(*group)].end;
                         end > 0 && end <= snapshot_at(end, *ahead)
@@ -466,7 +466,7 @@ impl Simulation {
         let which = which.index(self.unsynced.len());
         let store = self.pair.store.as_ref().unwrap();
         store.simulated_sync(&self.unsynced[which].0);
-        // A batch that nobody waits for is not synced, unless a later one is.
+        // A batch that no caller waits for becomes durable only with a later synced batch.
         let synced = self.unsynced.range(..=which);
         let last = synced
             .map(|(written, _)| written.awaits_sync())
@@ -477,7 +477,7 @@ impl Simulation {
         }
     }
 
-    /// Opens the disk again, on which the first `kept` batches not synced are found.
+    /// Reopens the store after a failure that kept the first `kept` unsynced batches.
     fn recover(&mut self, kept: usize) {
         if let Some(last) = kept.checked_sub(1) {
             self.durable = self.unsynced[last].1.clone();

@@ -1,4 +1,4 @@
-//! Snapshot files: written whole or not at all, and never trusted when damaged.
+//! Snapshot files. They are written atomically, and a damaged file is never used.
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
@@ -7,7 +7,7 @@ use qiang_storage::{GroupId, SnapshotDir, SnapshotError, SnapshotReader};
 
 use crate::common::open;
 
-/// Three blocks and a half.
+/// Content that fills three and a half blocks.
 fn content() -> Vec<u8> {
     (0..230_000_u32).map(|at| (at / 7) as u8).collect()
 }
@@ -80,7 +80,7 @@ fn an_unfinished_snapshot_leaves_nothing() {
     drop(writer);
     assert_eq!(files(), 0);
 
-    // A killed process cannot clean up: the next open does.
+    // A killed process cannot clean up, so the next open does.
     std::mem::forget(snapshots.create(6, b"").unwrap());
     assert_eq!(files(), 1);
     store.close();
@@ -103,7 +103,7 @@ fn every_cut_and_every_changed_byte_is_noticed() {
         };
         assert_eq!(named, path);
         assert!(snapshots.newest_good().unwrap().is_none());
-        // Nor does a reader that trusts the stream get to its end.
+        // A streaming reader must also fail before it reaches the end.
         if let Ok(mut reader) = snapshots.open(5) {
             let error = reader.read_to_end(&mut Vec::new()).unwrap_err();
             assert!(matches!(
@@ -161,7 +161,7 @@ fn the_newest_good_one_is_found_behind_bad_ones() {
     fs::write(&paths[2], "nonsense").unwrap();
     fs::copy(&paths[0], &paths[1]).unwrap();
     let error = snapshots.open(6).err().unwrap();
-    assert!(error.to_string().contains("its header 5"), "{error}");
+    assert!(error.to_string().contains("its header has 5"), "{error}");
     let mut newest = snapshots.newest_good().unwrap().unwrap();
     assert_eq!(
         (newest.index(), read(&mut newest)),
