@@ -11,10 +11,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use crate::database::encoding::{Kind, index_and_marker, log_key, meta_key, seal_into};
 use crate::database::{Batch, Family};
-use crate::group::Group;
+use crate::log::state::Group;
 use crate::operation::{Edit, Operation};
-use crate::record::{Kind, index_and_marker, log_key, meta_key, seal_into};
 use crate::store::Core;
 use crate::{GroupId, WriteError};
 

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{OpenError, node_number};
+use crate::{OldLogs, OpenError, node_number};
 
 /// The newest data directory format that this binary reads.
 ///
@@ -68,37 +68,6 @@ pub struct Identity {
     /// Whether Raft groups were ever initialized here. If so, a directory without groups has lost
     /// data.
     pub has_history: bool,
-}
-
-/// The former logs of a cluster whose shards now share one log.
-///
-/// Their entries stay in place until retention deletes them. Group 0's log continues as the log of
-/// all shards. It resumes after the highest index of any former log, so indexes keep increasing.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct OldLogs {
-    /// The end of each log, indexed by log number.
-    pub logs: Vec<OldLog>,
-    /// Whether the merge is complete, so that group 0 can continue.
-    pub is_joined: bool,
-}
-
-/// The end of one former log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct OldLog {
-    /// The index of its last entry.
-    pub last_index: u64,
-    /// The indexes of its void (skipped) entries, in ascending order.
-    pub voids: Vec<u64>,
-}
-
-impl OldLogs {
-    /// The highest index in any of the former logs.
-    pub fn last_index(&self) -> u64 {
-        let last = self.logs.iter().map(|log| log.last_index);
-        last.max().unwrap_or(0)
-    }
 }
 
 impl Identity {

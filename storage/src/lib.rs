@@ -27,41 +27,33 @@ mod batch;
 mod database;
 mod directory;
 mod error;
-mod give;
-mod group;
 mod identity;
+mod legacy;
 mod log;
 mod node_id;
 mod operation;
 mod options;
-mod owner;
-mod reader;
-mod record;
-mod salvage;
+mod recovery;
 #[cfg(feature = "simulation")]
 mod simulation;
 mod snapshot;
 mod stats;
 mod store;
-mod synced;
-mod tail;
-mod wal_check;
 mod writer;
 
 pub use bytes::Bytes;
+pub use database::encoding::{GROUPS_MAX, GroupId};
 #[cfg(feature = "simulation")]
 pub use database::{DiskImage, SimulatedDisk};
+pub use directory::chown::give_to_owner;
 pub use error::{IncarnationError, OpenError, ReadError, SnapshotError, WriteError};
-pub use give::give_to_owner;
-pub use identity::{
-    FIRST_INCARNATION, FIRST_START_FORMAT, FORMAT_VERSION, Identity, OldLog, OldLogs,
-};
+pub use identity::{FIRST_INCARNATION, FIRST_START_FORMAT, FORMAT_VERSION, Identity};
+pub use legacy::{OldLog, OldLogs};
 pub use log::GroupLog;
 pub use node_id::{new_node_id, node_number};
 pub use operation::Done;
 pub use options::Options;
-pub use record::{GROUPS_MAX, GroupId};
-pub use salvage::Damage;
+pub use recovery::salvage::Damage;
 #[cfg(feature = "simulation")]
 pub use simulation::Written;
 pub use snapshot::{SnapshotDir, SnapshotInfo, SnapshotReader, SnapshotWriter};

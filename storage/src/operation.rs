@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::WriteError;
-use crate::group::Group;
-use crate::tail::Values;
+use crate::log::state::Group;
+use crate::log::tail::Values;
 
 /// Called once when an operation is durable or has failed. It runs on the writer thread, or on the
 /// caller's thread if the operation is rejected immediately. It must be short and must not wait for

@@ -17,8 +17,9 @@ use crate::batch::{Batcher, Content, Wrote};
 use crate::database::{BatchError, Database, Life, Memory};
 use crate::directory::Directory;
 use crate::operation::Operation;
+use crate::recovery::wal_check;
 use crate::store::{Core, Inner};
-use crate::{Identity, OpenError, Options, SimulatedDisk, Store, WriteError, snapshot, wal_check};
+use crate::{Identity, OpenError, Options, SimulatedDisk, Store, WriteError, snapshot};
 
 /// A batch that was written and waits for [`Store::simulated_sync`].
 #[derive(Debug)]

@@ -12,15 +12,15 @@ use crossbeam::channel::{self, Sender};
 
 use crate::batch::Batcher;
 use crate::database::{BatchError, Database, RocksDb};
+use crate::directory::watermark::Synced;
 use crate::directory::{self, Directory};
-use crate::group::Group;
+use crate::log::reader;
+use crate::log::state::Group;
 use crate::operation::Operation;
-use crate::reader;
-use crate::salvage::{self, Damage};
+use crate::recovery::salvage::{self, Damage};
+use crate::recovery::wal_check;
 use crate::snapshot::{self, KnownGood};
 use crate::stats::Counters;
-use crate::synced::Synced;
-use crate::wal_check;
 use crate::writer::Writer;
 use crate::{
     GROUPS_MAX, GroupId, GroupLog, Identity, IncarnationError, OldLogs, OpenError, Options,
@@ -303,7 +303,10 @@ impl Store {
     pub fn stop_writing(&self, why: &str) {
         let fault = &self.inner.core.fault;
         fault.get_or_init(|| {
-            tracing::error!(why, "storage fault; the store rejects all writes until the node is restarted");
+            tracing::error!(
+                why,
+                "storage fault; the store rejects all writes until the node is restarted"
+            );
             why.into()
         });
     }
@@ -401,7 +404,10 @@ impl Core {
     pub(crate) fn on_failure(&self, action: &'static str, error: &BatchError) -> WriteError {
         let path = self.database.path().display();
         let reason = format!("{action} {path} failed: {error}");
-        tracing::error!(reason, "storage fault; the store rejects all writes until the node is restarted");
+        tracing::error!(
+            reason,
+            "storage fault; the store rejects all writes until the node is restarted"
+        );
         WriteError::Faulted {
             reason: self.fault.get_or_init(|| reason.into()).clone(),
         }
@@ -430,19 +436,28 @@ impl Inner {
 
     /// Whether this store's simulated process has ended. Always false for a real store.
     #[cfg(not(feature = "simulation"))]
-    #[expect(clippy::unused_self, reason = "same signature as with the simulation feature")]
+    #[expect(
+        clippy::unused_self,
+        reason = "same signature as with the simulation feature"
+    )]
     pub(crate) fn is_over(&self) -> bool {
         false
     }
 
     /// Does nothing, because the real writer thread waits on the queue.
     #[cfg(not(feature = "simulation"))]
-    #[expect(clippy::unused_self, reason = "same signature as with the simulation feature")]
+    #[expect(
+        clippy::unused_self,
+        reason = "same signature as with the simulation feature"
+    )]
     pub(crate) fn on_queued(&self) {}
 
     /// Does nothing, because the real writer thread writes the queued operations.
     #[cfg(not(feature = "simulation"))]
-    #[expect(clippy::unused_self, reason = "same signature as with the simulation feature")]
+    #[expect(
+        clippy::unused_self,
+        reason = "same signature as with the simulation feature"
+    )]
     pub(crate) fn run_simulation(&self) {}
 
     fn stop(&self) {

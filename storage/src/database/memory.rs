@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 
-use crate::record::log_key;
+use crate::database::encoding::log_key;
 use crate::{GROUPS_MAX, GroupId};
 
 /// The number of a column family. The groups' logs come first, then the metadata.

@@ -4,6 +4,7 @@
 //! Invariant: after a crash, the database holds a prefix of the written batches, across all column
 //! families.
 
+pub(crate) mod encoding;
 #[cfg(feature = "simulation")]
 mod memory;
 mod rocks;

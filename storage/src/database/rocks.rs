@@ -11,7 +11,7 @@ use rocksdb::{
     WriteOptions,
 };
 
-use crate::record::log_key;
+use crate::database::encoding::log_key;
 use crate::{GROUPS_MAX, GroupId, OpenError, Options};
 
 const META: &str = "meta";

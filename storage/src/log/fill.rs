@@ -8,11 +8,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::forget::awaited;
+use super::retention::awaited;
 use super::{GroupLog, put_first};
-use crate::group::LogState;
+use crate::database::encoding::gap_key;
+use crate::log::state::LogState;
 use crate::operation::Edit;
-use crate::record::gap_key;
 use crate::{GroupId, WriteError};
 
 impl GroupLog {

@@ -7,7 +7,10 @@
 //! call order. Only one task should modify a group's log. Any number may read it.
 
 mod fill;
-mod forget;
+pub(crate) mod reader;
+mod retention;
+pub(crate) mod state;
+pub(crate) mod tail;
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -16,18 +19,18 @@ use std::sync::{Arc, PoisonError};
 use bytes::Bytes;
 use crossbeam::channel::Sender;
 
-use crate::group::{Group, LogState};
+use crate::database::encoding::{Kind, index_and_marker, meta_key};
+use crate::log::reader::RunError;
+use crate::log::state::{Group, LogState};
 use crate::operation::{Done, Edit, Operation};
-use crate::reader::{self, RunError};
-use crate::record::{Kind, index_and_marker, meta_key};
 use crate::store::Inner;
 use crate::{GroupId, ReadError, WriteError};
 
 /// The log of one group. Clones share the log and keep the store open.
 #[derive(Clone)]
 pub struct GroupLog {
-    inner: Arc<Inner>,
-    group: Arc<Group>,
+    pub(crate) inner: Arc<Inner>,
+    pub(crate) group: Arc<Group>,
 }
 
 impl GroupLog {
@@ -251,33 +254,9 @@ impl GroupLog {
         self.submit_change(vec![edit], None, Some(done));
     }
 
-    /// If this log was merged from several former logs, the index at which the merge took place.
-    /// Entries up to there cover only some shards, so only a snapshot has the complete state.
-    pub fn joined_up_to(&self) -> Option<u64> {
-        let old = self.inner.core.directory.identity().old_logs?;
-        (self.group.id == GroupId(0) && old.is_joined).then(|| old.last_index())
-    }
-
     /// The last saved vote.
     pub fn vote(&self) -> Option<Bytes> {
         self.group.state().vote.clone()
-    }
-
-    /// The log's last position, if an older version deleted the log when its group left this node.
-    pub fn tombstone(&self) -> Option<Bytes> {
-        self.group.state().tombstone.clone()
-    }
-
-    /// Writes a tombstone as older versions did. For tests only.
-    #[cfg(feature = "simulation")]
-    pub fn save_tombstone(&self, tombstone: Bytes) {
-        let _order = self.group.ordered();
-        let edit = Edit::Put {
-            key: meta_key(self.group.id, Kind::Tombstone).to_vec(),
-            payload: tombstone.to_vec(),
-        };
-        self.group.state().tombstone = Some(tombstone);
-        self.submit_change(vec![edit], None, None);
     }
 
     /// Saves the committed index. This is cheap: the index is added to a later batch, or written
@@ -341,7 +320,12 @@ impl GroupLog {
         done(Err(error));
     }
 
-    fn submit_change(&self, edits: Vec<Edit>, end: Option<(u64, u64)>, done: Option<Done>) {
+    pub(crate) fn submit_change(
+        &self,
+        edits: Vec<Edit>,
+        end: Option<(u64, u64)>,
+        done: Option<Done>,
+    ) {
         self.submit(Operation::Change {
             group: self.group.clone(),
             edits,

@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{KnownGood, SnapshotInfo, UNFINISHED, name};
+use super::{KnownGood, SnapshotInfo, UNFINISHED, owner_tag};
+use crate::directory::owner::Owner;
 use crate::directory::sync_directory;
-use crate::owner::Owner;
 use crate::{GroupId, SnapshotError};
 
 const MAGIC: &[u8; 8] = b"QIANGSNP";
@@ -115,7 +115,7 @@ impl SnapshotWriter {
         end.extend_from_slice(&total);
         self.file.write_all(&end)?;
         self.file_bytes += end.len() as u64;
-        self.file_bytes += name::append(&mut self.file, &self.owner)?;
+        self.file_bytes += owner_tag::append(&mut self.file, &self.owner)?;
         self.file.sync_all()?;
         if let Some(unfinished) = &self.unfinished {
             fs::rename(unfinished, &self.path)?;
@@ -240,18 +240,18 @@ impl SnapshotReader {
     /// The file cannot be read.
     pub fn to_send(path: &Path) -> io::Result<(File, u64)> {
         let file = File::open(path)?;
-        let (_, bytes) = name::read(&file)?;
+        let (_, bytes) = owner_tag::read(&file)?;
         Ok((file, bytes))
     }
 
     /// The owner in the file's tag, if it has one.
     pub(super) fn owner(&self) -> io::Result<Option<Owner>> {
-        Ok(name::read(self.file.get_ref())?.0)
+        Ok(owner_tag::read(self.file.get_ref())?.0)
     }
 
     /// Verifies the snapshot and returns its length in bytes. Whatever follows it in the file is
     /// ignored.
-    pub(super) fn whole_bytes(path: &Path) -> Result<u64, SnapshotError> {
+    pub(crate) fn whole_bytes(path: &Path) -> Result<u64, SnapshotError> {
         let mut reader = Self::open(path)?;
         let fail = |error| SnapshotError::from_io("verifying", path, error);
         while reader.end_at == 0 {
@@ -322,9 +322,9 @@ impl SnapshotReader {
         }
         self.end_at = self.file.stream_position()?;
         let mut rest = Vec::new();
-        let longest = name::NAME_BYTES_MAX as u64 + 1;
+        let longest = owner_tag::NAME_BYTES_MAX as u64 + 1;
         self.file.by_ref().take(longest).read_to_end(&mut rest)?;
-        let is_name = name::parse(&rest).is_some_and(|(_, bytes)| bytes == rest.len());
+        let is_name = owner_tag::parse(&rest).is_some_and(|(_, bytes)| bytes == rest.len());
         if !rest.is_empty() && !is_name {
             return Err(invalid("it has unexpected data after its trailer".into()));
         }
@@ -380,11 +380,21 @@ fn header(group: GroupId, index: u64, meta: &[u8]) -> Vec<u8> {
 fn read_header(file: &mut impl Read) -> io::Result<(GroupId, u64, Vec<u8>)> {
     let mut fixed = [0; HEADER_BYTES];
     file.read_exact(&mut fixed)?;
-    let (magic, rest) = fixed.split_first_chunk::<8>().expect("the header has a fixed length");
-    let (version, rest) = rest.split_first_chunk::<4>().expect("the header has a fixed length");
-    let (group, rest) = rest.split_first_chunk::<2>().expect("the header has a fixed length");
-    let (index, rest) = rest.split_first_chunk::<8>().expect("the header has a fixed length");
-    let length = rest.first_chunk::<4>().expect("the header has a fixed length");
+    let (magic, rest) = fixed
+        .split_first_chunk::<8>()
+        .expect("the header has a fixed length");
+    let (version, rest) = rest
+        .split_first_chunk::<4>()
+        .expect("the header has a fixed length");
+    let (group, rest) = rest
+        .split_first_chunk::<2>()
+        .expect("the header has a fixed length");
+    let (index, rest) = rest
+        .split_first_chunk::<8>()
+        .expect("the header has a fixed length");
+    let length = rest
+        .first_chunk::<4>()
+        .expect("the header has a fixed length");
     if magic != MAGIC {
         return Err(invalid("it is not a snapshot file".into()));
     }

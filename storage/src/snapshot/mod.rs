@@ -4,7 +4,7 @@
 //! later corruption.
 
 mod file;
-mod name;
+pub(crate) mod owner_tag;
 
 use std::fs::{self, File};
 use std::io;
@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 pub use file::{SnapshotReader, SnapshotWriter};
 
+use crate::directory::owner::Owner;
 use crate::directory::sync_directory;
-use crate::owner::Owner;
 use crate::{GroupId, OpenError, SnapshotError};
 
 const EXTENSION: &str = "snapshot";
@@ -132,7 +132,10 @@ impl SnapshotDir {
         if reader.index() == index {
             Ok(reader)
         } else {
-            let detail = format!("its file name has index {index}, but its header has {}", reader.index());
+            let detail = format!(
+                "its file name has index {index}, but its header has {}",
+                reader.index()
+            );
             Err(SnapshotError::Corrupt {
                 path: self.path(index),
                 detail,
@@ -241,8 +244,8 @@ impl SnapshotDir {
                 }
                 moved => moved?,
             }
-            let (_, snapshot_bytes) = name::read(&File::open(&unfinished)?)?;
-            name::put(&unfinished, snapshot_bytes, &self.owner)?;
+            let (_, snapshot_bytes) = owner_tag::read(&File::open(&unfinished)?)?;
+            owner_tag::put(&unfinished, snapshot_bytes, &self.owner)?;
             fs::rename(&unfinished, &target)?;
             sync_directory(&self.dir)?;
             Ok(fs::metadata(&target)?.len())
@@ -308,7 +311,7 @@ pub(crate) fn check_owner(snapshots: &Path, owner: &Owner) -> Result<(), OpenErr
     let files = files(snapshots);
     let files = files.map_err(|error| OpenError::from_io("listing", snapshots, &error))?;
     for path in files.iter().filter(|path| index_of(path).is_some()) {
-        match File::open(path).and_then(|file| name::read(&file)) {
+        match File::open(path).and_then(|file| owner_tag::read(&file)) {
             Ok((Some(found), _)) => owner.check(path, &found)?,
             // An intact snapshot without a tag comes from an older version. Any other ending is
             // damage.
@@ -325,20 +328,8 @@ pub(crate) fn check_owner(snapshots: &Path, owner: &Owner) -> Result<(), OpenErr
     Ok(())
 }
 
-/// Adds the owner tag to every intact snapshot. Snapshots from older versions have none.
-pub(crate) fn name_all(snapshots: &Path, owner: &Owner) -> io::Result<()> {
-    for path in files(snapshots)? {
-        if index_of(&path).is_some()
-            && let Ok(snapshot_bytes) = SnapshotReader::whole_bytes(&path)
-        {
-            name::put(&path, snapshot_bytes, owner)?;
-        }
-    }
-    Ok(())
-}
-
 /// The snapshot files of all groups, including unfinished ones.
-fn files(snapshots: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn files(snapshots: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for group in fs::read_dir(snapshots)? {
         let group = group?.path();
@@ -351,7 +342,7 @@ fn files(snapshots: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-fn index_of(path: &Path) -> Option<u64> {
+pub(crate) fn index_of(path: &Path) -> Option<u64> {
     let is_snapshot = path
         .extension()
         .is_some_and(|extension| extension == EXTENSION);

@@ -8,9 +8,9 @@ use crossbeam::channel::{self, Receiver};
 
 use super::fill::put_gap;
 use super::{GroupLog, put_first, truncate};
-use crate::group::LogState;
+use crate::database::encoding::gap_key;
+use crate::log::state::LogState;
 use crate::operation::{Done, Edit};
-use crate::record::gap_key;
 use crate::{GroupId, WriteError};
 
 impl GroupLog {

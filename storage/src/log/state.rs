@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use crate::GroupId;
-use crate::tail::Tail;
+use crate::log::tail::Tail;
 
 /// The state of one group, shared by callers and the writer.
 pub(crate) struct Group {

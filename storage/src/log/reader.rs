@@ -8,13 +8,13 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 use rocksdb::ReadOptions;
 
-use crate::database::{Cursor, Database};
-use crate::group::LogState;
-use crate::record::{
+use crate::database::encoding::{
     Kind, gap_key, hex, log_key, meta_key, open, parse_index_and_marker, parse_log_key,
     parse_meta_key,
 };
-use crate::tail::Tail;
+use crate::database::{Cursor, Database};
+use crate::log::state::LogState;
+use crate::log::tail::Tail;
 use crate::{GroupId, ReadError};
 
 /// The initial buffer size of a read, in bytes. All entries of one read share the buffer.
@@ -279,9 +279,12 @@ impl Piece<'_> {
         let Some(payload) = self.read()? else {
             return Ok(None);
         };
-        let index = payload[..]
-            .try_into()
-            .map_err(|_| self.corrupt(format!("it has an invalid length of {} bytes", payload.len())))?;
+        let index = payload[..].try_into().map_err(|_| {
+            self.corrupt(format!(
+                "it has an invalid length of {} bytes",
+                payload.len()
+            ))
+        })?;
         Ok(Some(u64::from_be_bytes(index)))
     }
 
@@ -289,8 +292,12 @@ impl Piece<'_> {
         let Some(payload) = self.read()? else {
             return Ok(None);
         };
-        let (index, marker) = parse_index_and_marker(&payload)
-            .ok_or_else(|| self.corrupt(format!("it has an invalid length of {} bytes", payload.len())))?;
+        let (index, marker) = parse_index_and_marker(&payload).ok_or_else(|| {
+            self.corrupt(format!(
+                "it has an invalid length of {} bytes",
+                payload.len()
+            ))
+        })?;
         Ok(Some((index, payload.slice_ref(marker))))
     }
 

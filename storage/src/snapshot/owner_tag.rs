@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::owner::Owner;
+use crate::directory::owner::Owner;
 
 const MAGIC: &[u8; 8] = b"QIANGOWN";
 /// The bytes that follow the cluster id: node id, length, checksum and magic.
@@ -62,7 +62,7 @@ pub(super) fn read(file: &File) -> io::Result<(Option<Owner>, u64)> {
 }
 
 /// Durably replaces everything after the first `snapshot_bytes` of a file with the owner's tag.
-pub(super) fn put(path: &Path, snapshot_bytes: u64, owner: &Owner) -> io::Result<()> {
+pub(crate) fn put(path: &Path, snapshot_bytes: u64, owner: &Owner) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     file.set_len(snapshot_bytes)?;
     file.write_all_at(&encode(owner), snapshot_bytes)?;

@@ -14,6 +14,10 @@
 //! - A directory that is refused is left unchanged.
 //! - The incarnation and the format version never decrease.
 
+pub(crate) mod chown;
+pub(crate) mod owner;
+pub(crate) mod watermark;
+
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,17 +28,17 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{FlockOperation, flock};
 
-use crate::give::give_to_owner;
+use crate::directory::chown::give_to_owner;
+use crate::directory::owner::Owner;
+use crate::directory::watermark::{self, Synced};
 use crate::identity::{self, CHECKED_FORMAT, FIRST_START_FORMAT, IDENTITY};
-use crate::owner::Owner;
-use crate::synced::{self, Synced};
-use crate::{Identity, IncarnationError, OldLogs, OpenError, snapshot};
+use crate::{Identity, IncarnationError, OldLogs, OpenError, legacy};
 
 const LOCK: &str = "lock";
 const IDENTITY_NEW: &str = "identity.json.new";
 /// This differs from the name used during creation. If `identity.json` is lost, a leftover file
 /// must not look like an unfinished creation, which would be restarted and delete the database.
-const IDENTITY_NEXT: &str = "identity.json.next";
+pub(crate) const IDENTITY_NEXT: &str = "identity.json.next";
 const DATABASE: &str = "db";
 /// A file that every RocksDB database has.
 const DATABASE_CURRENT: &str = "CURRENT";
@@ -303,7 +307,7 @@ impl Directory {
         if !self.is_checked() {
             return Ok(None);
         }
-        synced::read(&self.root, &self.identity()).map(Some)
+        watermark::read(&self.root, &self.identity()).map(Some)
     }
 
     pub(crate) fn database(&self) -> PathBuf {
@@ -328,17 +332,7 @@ impl Directory {
         if self.is_new() {
             self.finish_creation(&path).map_err(fail)?;
         } else {
-            let replace = |write: fn(&Path, &Identity, u64) -> io::Result<()>| -> io::Result<()> {
-                let unfinished = self.root.join(IDENTITY_NEXT);
-                write(&unfinished, &identity, FIRST_START_FORMAT)?;
-                sync_directory(&self.root)?;
-                fs::rename(&unfinished, &path)?;
-                sync_directory(&self.root)
-            };
-            // First, for an older program would take named snapshots for damaged ones.
-            replace(identity::write_becoming).map_err(fail)?;
-            snapshot::name_all(&self.snapshots(), &self.owner()).map_err(fail)?;
-            replace(identity::write).map_err(fail)?;
+            legacy::upgrade(self).map_err(fail)?;
         }
         Ok(synced)
     }

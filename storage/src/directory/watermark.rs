@@ -111,7 +111,8 @@ pub(crate) fn read(root: &Path, identity: &Identity) -> Result<u64, OpenError> {
         let found = crc32c::crc32c_append(owner, number);
         (found == u32::from_le_bytes(*checksum)).then(|| u64::from_le_bytes(*number))
     });
-    let detail = "none of its values matches its checksum, so it is corrupt or belongs to another node";
+    let detail =
+        "none of its values matches its checksum, so it is corrupt or belongs to another node";
     notes.max().ok_or_else(|| damaged(detail))
 }
 

@@ -15,12 +15,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::database::encoding::Kind;
 use crate::database::{Database, RocksDb};
-use crate::group::LogState;
-use crate::reader::{self, Piece};
-use crate::record::Kind;
-use crate::tail::Tail;
-use crate::wal_check::{self, BLOCK_BYTES, FIRST, FULL, HEADER_BYTES, LAST, Record};
+use crate::log::reader::{self, Piece};
+use crate::log::state::LogState;
+use crate::log::tail::Tail;
+use crate::recovery::wal_check::{self, BLOCK_BYTES, FIRST, FULL, HEADER_BYTES, LAST, Record};
 use crate::{GroupId, OpenError, Options, ReadError};
 
 const MIDDLE: u8 = 3;
