@@ -259,7 +259,7 @@ fn report_store(base: &Path, entries: u64) {
             log.append(first, values, Box::new(done));
         }
         let end = first + PER_APPEND;
-        if end.is_multiple_of(BITE) && end > KEPT {
+        if end.is_multiple_of(RETENTION_STEP) && end > KEPT {
             for log in &logs {
                 log.purge(end - KEPT, Bytes::from_static(b"marker"))
                     .expect("a healthy disk");
@@ -270,7 +270,7 @@ fn report_store(base: &Path, entries: u64) {
     while outstanding.load(Ordering::Relaxed) > 0 {
         std::thread::sleep(Duration::from_millis(1));
     }
-    settle_merges(dir.path());
+    wait_for_compaction(dir.path());
     let (took, written) = (begun.0.elapsed(), written_bytes() - begun.1);
     let read = Instant::now();
     let mut count = 0;
@@ -301,7 +301,7 @@ enum Style {
 }
 
 /// Retention runs each time this many entries per group have expired.
-const BITE: u64 = KEPT / 5;
+const RETENTION_STEP: u64 = KEPT / 5;
 
 /// Writes the same entries to plain RocksDB, with all groups in one column family and the given
 /// compaction style. Writes are not synced, because only bytes are measured.
@@ -321,9 +321,12 @@ fn report_style(base: &Path, style: Style, entries: u64) {
         }
         db.write_opt(batch, &unsynced).expect("a healthy disk");
         let end = first + PER_APPEND;
-        if end.is_multiple_of(BITE) && end > KEPT {
+        if end.is_multiple_of(RETENTION_STEP) && end > KEPT {
             for group in 0..GROUPS {
-                let (from, to) = (key(group, end - KEPT - BITE), key(group, end - KEPT));
+                let (from, to) = (
+                    key(group, end - KEPT - RETENTION_STEP),
+                    key(group, end - KEPT),
+                );
                 let mut batch = WriteBatch::default();
                 batch.delete_range(from, to);
                 db.write_opt(batch, &unsynced).expect("a healthy disk");
@@ -332,7 +335,7 @@ fn report_style(base: &Path, style: Style, entries: u64) {
             }
         }
     }
-    settle_merges(dir.path());
+    wait_for_compaction(dir.path());
     let (took, written) = (begun.0.elapsed(), written_bytes() - begun.1);
     let read = Instant::now();
     let mut count = 0_u64;
@@ -396,7 +399,7 @@ fn entry(index: u64) -> Vec<u8> {
 }
 
 /// Waits until flushes and compactions have written nothing for a second.
-fn settle_merges(dir: &Path) {
+fn wait_for_compaction(dir: &Path) {
     let mut before = (written_bytes(), disk_bytes(dir));
     loop {
         std::thread::sleep(Duration::from_secs(1));

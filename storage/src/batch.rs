@@ -11,36 +11,36 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::database::encoding::{Kind, index_and_marker, log_key, meta_key, seal_into};
-use crate::database::{Batch, Family};
-use crate::log::state::Group;
-use crate::operation::{Edit, Operation};
-use crate::store::Core;
+use crate::database::encoding::{MetaKind, encode_value_into, index_and_marker, log_key, meta_key};
+use crate::database::{DbBatch, Family};
+use crate::log::state::GroupState;
+use crate::operation::{LogEdit, WriteOperation};
+use crate::store::StoreCore;
 use crate::{GroupId, WriteError};
 
 /// The maximum number of operations in a batch. It limits the callbacks that run after one sync.
 const BATCH_OPERATIONS_MAX: usize = 4096;
 
 pub(crate) struct Batcher {
-    core: Arc<Core>,
+    core: Arc<StoreCore>,
     sync: bool,
     batch_bytes_max: usize,
     /// A reusable buffer for one value with its checksum.
-    sealed: Vec<u8>,
+    encoded: Vec<u8>,
     /// Whether the previous write was unsynced. At most one write in a row is unsynced, so that the
     /// WAL check can distinguish corruption from a crash.
     unsynced: bool,
 }
 
 /// A batch being built.
-pub(crate) struct Gathered {
-    batch: Batch,
-    pub(crate) content: Content,
+pub(crate) struct OpenBatch {
+    batch: DbBatch,
+    pub(crate) summary: BatchSummary,
 }
 
 /// A summary of a batch, for the statistics.
 #[derive(Default, Clone, Copy)]
-pub(crate) struct Content {
+pub(crate) struct BatchSummary {
     pub(crate) entries: u64,
     pub(crate) bytes: u64,
     /// Whether a caller waits for the batch to be durable.
@@ -49,54 +49,54 @@ pub(crate) struct Content {
 
 /// How a batch was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wrote {
+pub(crate) enum WriteStatus {
     /// The batch was empty.
-    Nothing,
+    Empty,
     /// Written without a sync, because no caller waits for it or syncing is disabled.
     Unsynced,
     Synced,
 }
 
 impl Batcher {
-    pub(crate) fn new(core: Arc<Core>, sync: bool, batch_bytes_max: usize) -> Self {
+    pub(crate) fn new(core: Arc<StoreCore>, sync: bool, batch_bytes_max: usize) -> Self {
         Self {
             core,
             sync,
             batch_bytes_max,
-            sealed: Vec::new(),
+            encoded: Vec::new(),
             unsynced: false,
         }
     }
 
     /// Builds a batch from `first` and the operations that `next` returns, until there are no more
     /// or the batch is full. The operations are moved to `taken`.
-    pub(crate) fn gather(
+    pub(crate) fn collect(
         &mut self,
-        taken: &mut Vec<Operation>,
-        first: Option<Operation>,
-        mut next: impl FnMut() -> Option<Operation>,
-    ) -> Gathered {
+        taken: &mut Vec<WriteOperation>,
+        first: Option<WriteOperation>,
+        mut next: impl FnMut() -> Option<WriteOperation>,
+    ) -> OpenBatch {
         let core = self.core.clone();
-        let mut gathered = Gathered {
+        let mut open_batch = OpenBatch {
             batch: core.database.batch(),
-            content: Content::default(),
+            summary: BatchSummary::default(),
         };
         let meta = core.database.meta();
         let mut waiting = first;
         while let Some(operation) = waiting {
-            self.add(&mut gathered, meta, &operation);
+            self.add(&mut open_batch, meta, &operation);
             taken.push(operation);
-            let full = gathered.batch.size_in_bytes() >= self.batch_bytes_max
+            let full = open_batch.batch.size_in_bytes() >= self.batch_bytes_max
                 || taken.len() >= BATCH_OPERATIONS_MAX;
             waiting = if full { None } else { next() };
         }
-        gathered
+        open_batch
     }
 
-    fn add(&mut self, gathered: &mut Gathered, meta: Family<'_>, operation: &Operation) {
-        let Gathered { batch, content } = gathered;
+    fn add(&mut self, open_batch: &mut OpenBatch, meta: Family<'_>, operation: &WriteOperation) {
+        let OpenBatch { batch, summary } = open_batch;
         match operation {
-            Operation::Append {
+            WriteOperation::Append {
                 group,
                 first,
                 values,
@@ -104,19 +104,19 @@ impl Batcher {
                 epoch,
                 ..
             } => {
-                content.awaited = true;
+                summary.awaited = true;
                 if *begins {
-                    let key = meta_key(group.id, Kind::First);
+                    let key = meta_key(group.id, MetaKind::First);
                     self.put(batch, meta, &key, &first.to_be_bytes());
                 }
-                content.bytes += self.put_entries(batch, group.id, *first, values);
-                content.entries += values.len() as u64;
+                summary.bytes += self.put_entries(batch, group.id, *first, values);
+                summary.entries += values.len() as u64;
                 group.on_written(*epoch, first + values.len() as u64);
             }
-            Operation::Change {
+            WriteOperation::Change {
                 group, edits, end, ..
             } => {
-                content.awaited = true;
+                summary.awaited = true;
                 for edit in edits {
                     self.add_edit(batch, meta, group, edit);
                 }
@@ -124,18 +124,24 @@ impl Batcher {
                     group.on_written(*epoch, *end);
                 }
             }
-            Operation::Wake => {}
+            WriteOperation::Wake => {}
         }
     }
 
-    fn add_edit(&mut self, batch: &mut Batch, meta: Family<'_>, group: &Group, edit: &Edit) {
+    fn add_edit(
+        &mut self,
+        batch: &mut DbBatch,
+        meta: Family<'_>,
+        group: &GroupState,
+        edit: &LogEdit,
+    ) {
         match edit {
-            Edit::Put { key, payload } => self.put(batch, meta, key, payload),
-            Edit::Delete { key } => batch.delete(meta, key),
-            Edit::PutEntries { first, values } => {
+            LogEdit::Put { key, payload } => self.put(batch, meta, key, payload),
+            LogEdit::Delete { key } => batch.delete(meta, key),
+            LogEdit::PutEntries { first, values } => {
                 self.put_entries(batch, group.id, *first, values);
             }
-            Edit::DeleteEntries { from, to } => batch.delete_range(
+            LogEdit::DeleteEntries { from, to } => batch.delete_range(
                 self.core.database.log(group.id),
                 &log_key(group.id, *from),
                 &log_key(group.id, *to),
@@ -145,9 +151,9 @@ impl Batcher {
 
     /// Adds the committed indexes that were saved since the last call. An index whose entry has not
     /// been written yet is left for a later batch.
-    pub(crate) fn add_lazy(&mut self, gathered: &mut Gathered) {
+    pub(crate) fn add_committed_indexes(&mut self, open_batch: &mut OpenBatch) {
         let core = self.core.clone();
-        let mut saved = core.lazy.swap(0, Ordering::SeqCst);
+        let mut saved = core.dirty_committed.swap(0, Ordering::SeqCst);
         if core.fault.get().is_some() {
             return;
         }
@@ -158,11 +164,11 @@ impl Batcher {
                 .get()
                 .expect("only a loaded group saves");
             if let Some((index, marker)) = group.written_committed() {
-                let key = meta_key(group.id, Kind::Committed);
+                let key = meta_key(group.id, MetaKind::Committed);
                 let payload = index_and_marker(index, &marker);
-                self.put(&mut gathered.batch, core.database.meta(), &key, &payload);
+                self.put(&mut open_batch.batch, core.database.meta(), &key, &payload);
             } else if group.state().committed.is_some() {
-                core.lazy.fetch_or(1 << number, Ordering::SeqCst);
+                core.dirty_committed.fetch_or(1 << number, Ordering::SeqCst);
             }
         }
     }
@@ -170,7 +176,7 @@ impl Batcher {
     /// Adds entries starting at index `first`, and returns their total size in bytes.
     fn put_entries(
         &mut self,
-        batch: &mut Batch,
+        batch: &mut DbBatch,
         group: GroupId,
         first: u64,
         values: &[Bytes],
@@ -185,24 +191,28 @@ impl Batcher {
         bytes
     }
 
-    fn put(&mut self, batch: &mut Batch, family: Family<'_>, key: &[u8], payload: &[u8]) {
-        seal_into(&mut self.sealed, key, payload);
-        batch.put(family, key, &self.sealed);
+    fn put(&mut self, batch: &mut DbBatch, family: Family<'_>, key: &[u8], payload: &[u8]) {
+        encode_value_into(&mut self.encoded, key, payload);
+        batch.put(family, key, &self.encoded);
     }
 
     /// Writes the batch, with a sync if it needs one.
-    pub(crate) fn write(&mut self, gathered: Gathered) -> Result<Wrote, WriteError> {
+    pub(crate) fn write(&mut self, open_batch: OpenBatch) -> Result<WriteStatus, WriteError> {
         self.core.check_fault()?;
-        let Gathered { batch, content } = gathered;
+        let OpenBatch { batch, summary } = open_batch;
         if batch.is_empty() {
-            return Ok(Wrote::Nothing);
+            return Ok(WriteStatus::Empty);
         }
-        let sync = self.sync && (content.awaited || self.unsynced);
+        let sync = self.sync && (summary.awaited || self.unsynced);
         self.unsynced = !sync;
         let database = &self.core.database;
         database
             .write(batch, sync)
             .map_err(|error| self.core.on_failure("writing", &error))?;
-        Ok(if sync { Wrote::Synced } else { Wrote::Unsynced })
+        Ok(if sync {
+            WriteStatus::Synced
+        } else {
+            WriteStatus::Unsynced
+        })
     }
 }

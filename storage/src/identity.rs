@@ -31,13 +31,13 @@ pub const FORMAT_VERSION: u64 = 13;
 pub const FIRST_START_FORMAT: u64 = 8;
 
 /// The first format with owner tags and a sync watermark.
-pub(crate) const CHECKED_FORMAT: u64 = 6;
+pub(crate) const INTEGRITY_MARKS_FORMAT: u64 = 6;
 
 /// The incarnation of a new cluster, and of directories that predate incarnations.
 pub const FIRST_INCARNATION: u64 = 1;
 
 /// The number of logs before format 3: one per shard.
-const LOGS_WITHOUT_SHARING: u16 = 16;
+const LOGS_BEFORE_FORMAT_3: u16 = 16;
 
 /// The file's name in the data directory.
 pub(crate) const IDENTITY: &str = "identity.json";
@@ -126,7 +126,7 @@ struct IdentityFile {
 }
 
 fn logs_without_sharing() -> u16 {
-    LOGS_WITHOUT_SHARING
+    LOGS_BEFORE_FORMAT_3
 }
 
 fn first_incarnation() -> u64 {
@@ -139,7 +139,7 @@ pub(crate) fn write(path: &Path, identity: &Identity, format: u64) -> io::Result
 }
 
 /// Like [`write()`], but marks the directory as being upgraded from an older format.
-pub(crate) fn write_becoming(path: &Path, identity: &Identity, format: u64) -> io::Result<()> {
+pub(crate) fn write_upgrading(path: &Path, identity: &Identity, format: u64) -> io::Result<()> {
     write_file(path, identity, format, true)
 }
 
@@ -191,7 +191,7 @@ pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
     }
     let file: IdentityFile = serde_json::from_str(&text).map_err(corrupt)?;
     let format = if file.is_becoming {
-        CHECKED_FORMAT - 1
+        INTEGRITY_MARKS_FORMAT - 1
     } else {
         format
     };

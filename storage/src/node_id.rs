@@ -7,26 +7,26 @@
 
 /// Set in generated ids. Other ids equal the node number: those of nodes that bootstrapped their
 /// cluster, and of nodes that joined before ids were generated.
-const IS_MADE: u64 = 1 << 63;
+const IS_GENERATED: u64 = 1 << 63;
 
 /// The number of random low bits in a generated id.
-const CHANCE_BITS: u32 = 31;
+const RANDOM_BITS: u32 = 31;
 
 /// Generates the id for the new data directory of a joining node, from its number and a random
 /// value. Returns `None` if the number does not fit in 32 bits.
 #[must_use]
-pub fn new_node_id(number: u64, chance: u64) -> Option<u64> {
+pub fn new_node_id(number: u64, random: u64) -> Option<u64> {
     let number = u64::from(u32::try_from(number).ok()?);
-    Some(IS_MADE | number << CHANCE_BITS | chance & ((1 << CHANCE_BITS) - 1))
+    Some(IS_GENERATED | number << RANDOM_BITS | random & ((1 << RANDOM_BITS) - 1))
 }
 
 /// Extracts the node number from an id.
 #[must_use]
 pub fn node_number(id: u64) -> u64 {
-    if id & IS_MADE == 0 {
+    if id & IS_GENERATED == 0 {
         id
     } else {
-        (id & !IS_MADE) >> CHANCE_BITS
+        (id & !IS_GENERATED) >> RANDOM_BITS
     }
 }
 
@@ -35,9 +35,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_found_again_in_every_id_that_was_made_for_it() {
+    fn a_generated_id_contains_the_node_number() {
         for number in [1, 7, u64::from(u32::MAX)] {
-            let ids = [0, 1, u64::MAX].map(|chance| new_node_id(number, chance).unwrap());
+            let ids = [0, 1, u64::MAX].map(|random| new_node_id(number, random).unwrap());
             assert_eq!(ids.map(node_number), [number; 3]);
             assert!(ids[0] != ids[1] && ids[1] != ids[2]);
         }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::WriteError;
-use crate::log::state::Group;
-use crate::log::tail::Values;
+use crate::log::state::GroupState;
+use crate::log::tail::SharedValues;
 
 /// Called once when an operation is durable or has failed. It runs on the writer thread, or on the
 /// caller's thread if the operation is rejected immediately. It must be short and must not wait for
@@ -16,7 +16,7 @@ use crate::log::tail::Values;
 pub type Done = Box<dyn FnOnce(Result<(), WriteError>) + Send>;
 
 /// A change other than an append.
-pub(crate) enum Edit {
+pub(crate) enum LogEdit {
     /// Stores a metadata value.
     Put { key: Vec<u8>, payload: Vec<u8> },
     /// Removes a metadata value.
@@ -28,19 +28,19 @@ pub(crate) enum Edit {
 }
 
 /// An item in the writer's queue.
-pub(crate) enum Operation {
+pub(crate) enum WriteOperation {
     Append {
-        group: Arc<Group>,
+        group: Arc<GroupState>,
         first: u64,
-        values: Values,
+        values: SharedValues,
         /// Whether `first` becomes the log's first stored entry.
         begins: bool,
         epoch: u64,
         done: Done,
     },
     Change {
-        group: Arc<Group>,
-        edits: Vec<Edit>,
+        group: Arc<GroupState>,
+        edits: Vec<LogEdit>,
         /// The new `(epoch, end)`, if the change moves the end of the log.
         end: Option<(u64, u64)>,
         done: Option<Done>,
@@ -49,7 +49,7 @@ pub(crate) enum Operation {
     Wake,
 }
 
-impl Operation {
+impl WriteOperation {
     /// Updates the log's durable end and runs the callback.
     pub(crate) fn finish(self, result: Result<(), WriteError>) {
         match self {

@@ -13,19 +13,19 @@ use std::time::Duration;
 
 use crossbeam::channel::{self, Receiver};
 
-use crate::batch::{Batcher, Content, Wrote};
-use crate::database::{BatchError, Database, Life, Memory};
-use crate::directory::Directory;
-use crate::operation::Operation;
+use crate::batch::{BatchSummary, Batcher, WriteStatus};
+use crate::database::{BatchError, Database, DiskUser, MemoryDb};
+use crate::directory::DataDirectory;
+use crate::operation::WriteOperation;
 use crate::recovery::wal_check;
-use crate::store::{Core, Inner};
+use crate::store::{StoreCore, StoreHandle};
 use crate::{Identity, OpenError, Options, SimulatedDisk, Store, WriteError, snapshot};
 
 /// A batch that was written and waits for [`Store::simulated_sync`].
 #[derive(Debug)]
 pub struct Written {
     /// The number of the process that wrote the batch.
-    life: u64,
+    process_number: u64,
     /// The batch's sequence number within that process, counting empty batches too.
     number: u64,
     awaits_sync: bool,
@@ -43,26 +43,26 @@ impl Written {
 type OnWork = Arc<dyn Fn() + Send + Sync>;
 
 /// The simulation's replacement for the writer thread.
-pub(crate) struct Simulation {
-    core: Arc<Core>,
+pub(crate) struct SimulatedWriter {
+    core: Arc<StoreCore>,
     state: Mutex<WriterState>,
     on_work: Mutex<Option<OnWork>>,
 }
 
 struct WriterState {
-    queue: Receiver<Operation>,
+    queue: Receiver<WriteOperation>,
     batcher: Batcher,
     /// Batches whose callbacks have not run yet, oldest first.
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingBatch>,
     /// The number of batches built so far.
     built: u64,
 }
 
-struct Pending {
+struct PendingBatch {
     number: u64,
-    operations: Vec<Operation>,
-    content: Content,
-    wrote: Result<Wrote, WriteError>,
+    operations: Vec<WriteOperation>,
+    summary: BatchSummary,
+    status: Result<WriteStatus, WriteError>,
     /// The numbers of batches and of changes on the disk after this batch was written.
     on_disk: u64,
     last_change: u64,
@@ -90,8 +90,8 @@ impl Store {
         options: &Options,
     ) -> Result<Self, OpenError> {
         // This comes first, because it unlocks the directory.
-        let life = disk.begin_process();
-        let directory = Directory::take(dir, identity, |_| Ok(disk.has_database()))?;
+        let process_number = disk.begin_process();
+        let directory = DataDirectory::acquire(dir, identity, |_| Ok(disk.has_database()))?;
         if directory.is_new() {
             disk.make_database();
         } else if let Some(synced) = directory.synced()? {
@@ -99,10 +99,10 @@ impl Store {
             let database = directory.database();
             wal_check::check_end(&database, disk.last_change(), synced, "its end is lost")?;
         }
-        let memory = Memory::new(disk.clone(), life, directory.database());
-        let core = Core::in_use(Database::Memory(memory), directory)?;
+        let memory = MemoryDb::new(disk.clone(), process_number, directory.database());
+        let core = StoreCore::writable(Database::Memory(memory), directory)?;
         let (sender, queue) = channel::unbounded();
-        let simulation = Arc::new(Simulation {
+        let simulation = Arc::new(SimulatedWriter {
             core: core.clone(),
             state: Mutex::new(WriterState {
                 queue,
@@ -112,9 +112,10 @@ impl Store {
             }),
             on_work: Mutex::new(None),
         });
-        let process: Weak<dyn Life> = Arc::downgrade(&(simulation.clone() as Arc<dyn Life>));
-        disk.enter(process);
-        let mut inner = Inner::new(core, Some(sender), None, options);
+        let process: Weak<dyn DiskUser> =
+            Arc::downgrade(&(simulation.clone() as Arc<dyn DiskUser>));
+        disk.register_process(process);
+        let mut inner = StoreHandle::new(core, Some(sender), None, options);
         inner.simulation = Some(simulation);
         Ok(Self {
             inner: Arc::new(inner),
@@ -145,12 +146,12 @@ impl Store {
     }
 }
 
-impl Inner {
+impl StoreHandle {
     /// Whether this store's simulated process has ended. Always false for a real store.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.simulation
             .as_ref()
-            .is_some_and(|simulation| simulation.memory().is_over())
+            .is_some_and(|simulation| simulation.memory().has_ended())
     }
 
     /// Notifies the simulation that an operation was queued. A real writer thread waits on the
@@ -158,7 +159,7 @@ impl Inner {
     pub(crate) fn on_queued(&self) {
         if let Some(simulation) = &self.simulation {
             let on_work = simulation.on_work().clone();
-            if let Some(on_work) = on_work.filter(|_| !simulation.memory().is_over()) {
+            if let Some(on_work) = on_work.filter(|_| !simulation.memory().has_ended()) {
                 on_work();
             }
         }
@@ -175,56 +176,56 @@ impl Inner {
         // Also sync the batches that the simulation wrote earlier and has not synced yet.
         let number = simulation.state().built;
         simulation.sync(&Written {
-            life: simulation.memory().life(),
+            process_number: simulation.memory().process_number(),
             number,
             awaits_sync: false,
         });
     }
 }
 
-impl Simulation {
+impl SimulatedWriter {
     fn write(&self) -> Option<Written> {
-        if self.memory().is_over() {
+        if self.memory().has_ended() {
             return None;
         }
         let mut state = self.state();
         let WriterState { queue, batcher, .. } = &mut *state;
         let mut operations = Vec::new();
         let first = queue.try_recv().ok();
-        let mut gathered = batcher.gather(&mut operations, first, || queue.try_recv().ok());
+        let mut open_batch = batcher.collect(&mut operations, first, || queue.try_recv().ok());
         // The real writer adds committed indexes on a timer. Here they go into every batch.
-        batcher.add_lazy(&mut gathered);
-        let content = gathered.content;
-        let wrote = batcher.write(gathered);
+        batcher.add_committed_indexes(&mut open_batch);
+        let summary = open_batch.summary;
+        let status = batcher.write(open_batch);
         // A faulted store returns an error even for an empty batch.
-        if operations.is_empty() && matches!(wrote, Ok(Wrote::Nothing) | Err(_)) {
+        if operations.is_empty() && matches!(status, Ok(WriteStatus::Empty) | Err(_)) {
             return None;
         }
         state.built += 1;
         let number = state.built;
-        let awaits_sync = wrote == Ok(Wrote::Synced);
-        state.pending.push_back(Pending {
+        let awaits_sync = status == Ok(WriteStatus::Synced);
+        state.pending.push_back(PendingBatch {
             number,
             operations,
-            content,
-            wrote,
+            summary,
+            status,
             on_disk: self.memory().written(),
             last_change: self.core.database.last_change(),
         });
         Some(Written {
-            life: self.memory().life(),
+            process_number: self.memory().process_number(),
             number,
             awaits_sync,
         })
     }
 
     fn sync(&self, written: &Written) {
-        if written.life != self.memory().life() {
+        if written.process_number != self.memory().process_number() {
             return;
         }
         // Take one batch at a time and release the lock, because a callback may submit an operation
         // or end the process.
-        while !self.memory().is_over()
+        while !self.memory().has_ended()
             && let Some(pending) = self.take_pending(written.number)
         {
             let result = self.sync_one(&pending);
@@ -234,31 +235,31 @@ impl Simulation {
         }
     }
 
-    fn take_pending(&self, number: u64) -> Option<Pending> {
+    fn take_pending(&self, number: u64) -> Option<PendingBatch> {
         self.state()
             .pending
             .pop_front_if(|oldest| oldest.number <= number)
     }
 
-    fn sync_one(&self, pending: &Pending) -> Result<(), WriteError> {
-        let wrote = pending.wrote.clone()?;
+    fn sync_one(&self, pending: &PendingBatch) -> Result<(), WriteError> {
+        let status = pending.status.clone()?;
         // An earlier batch may have failed after this one was written.
         self.core.check_fault()?;
-        if wrote == Wrote::Synced {
+        if status == WriteStatus::Synced {
             self.memory()
                 .sync(pending.on_disk)
                 .map_err(|error| self.core.on_failure("syncing", &BatchError::Memory(error)))?;
             self.core.on_synced(pending.last_change);
         }
-        let content = pending.content;
-        if content.awaited && wrote != Wrote::Nothing {
+        let summary = pending.summary;
+        if summary.awaited && status != WriteStatus::Empty {
             let stats = &self.core.stats;
-            stats.on_sync(Duration::ZERO, content.entries, content.bytes);
+            stats.on_sync(Duration::ZERO, summary.entries, summary.bytes);
         }
         Ok(())
     }
 
-    fn memory(&self) -> &Memory {
+    fn memory(&self) -> &MemoryDb {
         match &self.core.database {
             Database::Memory(memory) => memory,
             Database::Rocks(_) => unreachable!("a simulation is made with its memory"),
@@ -274,11 +275,11 @@ impl Simulation {
     }
 }
 
-impl Life for Simulation {
+impl DiskUser for SimulatedWriter {
     fn end(&self) {
         let mut state = self.state();
         let pending = std::mem::take(&mut state.pending);
-        let waiting: Vec<Operation> = state.queue.try_iter().collect();
+        let waiting: Vec<WriteOperation> = state.queue.try_iter().collect();
         drop(state);
         let on_work = self.on_work().take();
         if let Err(error) = self.core.directory.release() {

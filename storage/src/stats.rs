@@ -61,7 +61,7 @@ impl Histogram {
 
 /// The live counters behind [`Stats`].
 #[derive(Default)]
-pub(crate) struct Counters {
+pub(crate) struct WriterCounters {
     syncs: AtomicU64,
     entries: AtomicU64,
     bytes: AtomicU64,
@@ -69,7 +69,7 @@ pub(crate) struct Counters {
     batch: Buckets<14>,
 }
 
-impl Counters {
+impl WriterCounters {
     pub(crate) fn on_sync(&self, took: Duration, entries: u64, bytes: u64) {
         self.syncs.fetch_add(1, Ordering::Relaxed);
         self.entries.fetch_add(entries, Ordering::Relaxed);
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn observations_fall_into_their_buckets() {
-        let counters = Counters::default();
+        let counters = WriterCounters::default();
         for (us, entries) in [(50, 0), (51, 1), (5_000_000, 10_000)] {
             counters.on_sync(Duration::from_micros(us), entries, 10);
         }

@@ -12,16 +12,16 @@ use crossbeam::channel::{self, Sender};
 
 use crate::batch::Batcher;
 use crate::database::{BatchError, Database, RocksDb};
-use crate::directory::watermark::Synced;
-use crate::directory::{self, Directory};
+use crate::directory::watermark::SyncWatermark;
+use crate::directory::{self, DataDirectory};
 use crate::log::reader;
-use crate::log::state::Group;
-use crate::operation::Operation;
+use crate::log::state::GroupState;
+use crate::operation::WriteOperation;
 use crate::recovery::salvage::{self, Damage};
 use crate::recovery::wal_check;
-use crate::snapshot::{self, KnownGood};
-use crate::stats::Counters;
-use crate::writer::Writer;
+use crate::snapshot::{self, LastVerified};
+use crate::stats::WriterCounters;
+use crate::writer::WriterThread;
 use crate::{
     GROUPS_MAX, GroupId, GroupLog, Identity, IncarnationError, OldLogs, OpenError, Options,
     ReadError, SnapshotDir, Stats, WriteError,
@@ -30,15 +30,15 @@ use crate::{
 /// All durable data of one node. Clones share the store, and dropping the last one closes it.
 #[derive(Clone)]
 pub struct Store {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<StoreHandle>,
 }
 
 /// The state that store and log handles share. The writer has no reference to it, so dropping the
 /// last handle stops the writer.
-pub(crate) struct Inner {
-    pub(crate) core: Arc<Core>,
+pub(crate) struct StoreHandle {
+    pub(crate) core: Arc<StoreCore>,
     /// The writer's queue. `None` after closing, and in a store opened offline.
-    pub(crate) queue: RwLock<Option<Sender<Operation>>>,
+    pub(crate) queue: RwLock<Option<Sender<WriteOperation>>>,
     writer: Mutex<Option<JoinHandle<()>>>,
     pub(crate) read_only: bool,
     /// Whether the store was opened for salvage, where damaged metadata is skipped.
@@ -47,31 +47,31 @@ pub(crate) struct Inner {
     loading: Mutex<()>,
     /// The replacement for the writer thread in a simulation.
     #[cfg(feature = "simulation")]
-    pub(crate) simulation: Option<Arc<crate::simulation::Simulation>>,
+    pub(crate) simulation: Option<Arc<crate::simulation::SimulatedWriter>>,
 }
 
 /// The state that the handles share with the writer. The field order matters: the database must be
 /// dropped before the directory's lock.
-pub(crate) struct Core {
+pub(crate) struct StoreCore {
     pub(crate) database: Database,
-    pub(crate) groups: [OnceLock<Arc<Group>>; GROUPS_MAX as usize],
-    pub(crate) stats: Counters,
+    pub(crate) groups: [OnceLock<Arc<GroupState>>; GROUPS_MAX as usize],
+    pub(crate) stats: WriterCounters,
     /// The last verified snapshot of each group.
-    pub(crate) good_snapshots: [Arc<KnownGood>; GROUPS_MAX as usize],
+    pub(crate) good_snapshots: [Arc<LastVerified>; GROUPS_MAX as usize],
     /// Why the store rejects writes, once it has faulted.
     pub(crate) fault: OnceLock<Arc<str>>,
     /// One bit for each group whose committed index was saved but not yet written.
-    pub(crate) lazy: AtomicU64,
+    pub(crate) dirty_committed: AtomicU64,
     /// Whether the writer is blocked without a timeout, and so will not check `dirty_committed`.
     pub(crate) asleep: AtomicBool,
     /// The sync watermark file. `None` in a store opened offline.
-    synced: Option<Synced>,
-    pub(crate) directory: Directory,
+    watermark: Option<SyncWatermark>,
+    pub(crate) directory: DataDirectory,
 }
 
 const _: () = assert!(
     GROUPS_MAX as u32 <= u64::BITS,
-    "`lazy` has one bit per group"
+    "`dirty_committed` has one bit per group"
 );
 
 impl Store {
@@ -80,20 +80,20 @@ impl Store {
     /// # Errors
     /// See [`OpenError`]. A directory that is refused is left unchanged.
     pub fn open(dir: &Path, identity: &Identity, options: &Options) -> Result<Self, OpenError> {
-        let directory = Directory::take(dir, identity, directory::has_database)?;
+        let directory = DataDirectory::acquire(dir, identity, directory::has_database)?;
         let path = directory.database();
         if !directory.is_new() {
-            check_parts(&directory, options)?;
+            check_integrity(&directory, options)?;
         }
         let database = RocksDb::open(&path, options, directory.is_new())?;
         database.warm(options.wal_warm_bytes)?;
-        if !directory.is_checked() {
-            directory.owner().name_database(&path)?;
+        if !directory.has_integrity_marks() {
+            directory.owner().tag_database(&path)?;
         }
-        let core = Core::in_use(Database::Rocks(database), directory)?;
+        let core = StoreCore::writable(Database::Rocks(database), directory)?;
         let (sender, receiver) = channel::bounded(options.queue_operations_max);
         let batcher = Batcher::new(core.clone(), options.sync, options.batch_bytes_max);
-        let writer = Writer::new(core.clone(), receiver, batcher);
+        let writer = WriterThread::new(core.clone(), receiver, batcher);
         let thread = thread::Builder::new()
             .name("storage-writer".into())
             .spawn(move || writer.run())
@@ -108,12 +108,12 @@ impl Store {
     /// See [`OpenError`].
     pub fn open_offline(dir: &Path) -> Result<Self, OpenError> {
         let options = Options::default();
-        let directory = Directory::take_existing(dir)?;
+        let directory = DataDirectory::acquire_existing(dir)?;
         directory.check_database(directory::has_database)?;
-        check_parts(&directory, &options)?;
+        check_integrity(&directory, &options)?;
         let database = RocksDb::open_read_only(&directory.database(), &options)?;
         Ok(Self::from_parts(
-            Arc::new(Core::new(Database::Rocks(database), directory, None)),
+            Arc::new(StoreCore::new(Database::Rocks(database), directory, None)),
             None,
             None,
             &options,
@@ -128,9 +128,9 @@ impl Store {
     /// The directory cannot be read at all.
     pub fn open_damaged(dir: &Path) -> Result<(Self, Option<Damage>), OpenError> {
         let options = Options::default();
-        let directory = Directory::take_existing(dir)?;
+        let directory = DataDirectory::acquire_existing(dir)?;
         // The sync watermark itself may be damaged.
-        let (synced, note) = match directory.synced() {
+        let (synced, watermark_error) = match directory.synced() {
             Ok(synced) => (synced, None),
             Err(damage) => (None, Some(damage)),
         };
@@ -138,25 +138,25 @@ impl Store {
             Ok(()) => salvage::open(&directory.database(), &options, synced)?,
             Err(gone) => salvage::without_database(&options, &gone)?,
         };
-        let damage = damage.or(note.map(|error| Damage {
+        let damage = damage.or(watermark_error.map(|error| Damage {
             finding: error.finding(),
             is_end_lost: false,
         }));
-        let core = Core::new(Database::Rocks(database), directory, None);
-        let mut inner = Inner::new(Arc::new(core), None, None, &options);
+        let core = StoreCore::new(Database::Rocks(database), directory, None);
+        let mut inner = StoreHandle::new(Arc::new(core), None, None, &options);
         inner.is_damaged = true;
         let inner = Arc::new(inner);
         Ok((Self { inner }, damage))
     }
 
     fn from_parts(
-        core: Arc<Core>,
-        queue: Option<Sender<Operation>>,
+        core: Arc<StoreCore>,
+        queue: Option<Sender<WriteOperation>>,
         writer: Option<JoinHandle<()>>,
         options: &Options,
     ) -> Self {
         Self {
-            inner: Arc::new(Inner::new(core, queue, writer, options)),
+            inner: Arc::new(StoreHandle::new(core, queue, writer, options)),
         }
     }
 
@@ -280,7 +280,7 @@ impl Store {
         } else {
             reader::load(database, group, tail_bytes)?
         };
-        let loaded = slot.get_or_init(|| Arc::new(Group::new(group, state)));
+        let loaded = slot.get_or_init(|| Arc::new(GroupState::new(group, state)));
         Ok(GroupLog::new(self.inner.clone(), loaded.clone()))
     }
 
@@ -321,8 +321,14 @@ impl Store {
         let core = &self.inner.core;
         let good = core.good_snapshots[usize::from(group.0)].clone();
         let owner = Arc::new(core.directory.owner());
-        let is_named = core.synced.is_some() || core.directory.is_checked();
-        SnapshotDir::new(&core.directory.snapshots(), group, good, owner, is_named)
+        let requires_owner_tag = core.watermark.is_some() || core.directory.has_integrity_marks();
+        SnapshotDir::new(
+            &core.directory.snapshots(),
+            group,
+            good,
+            owner,
+            requires_owner_tag,
+        )
     }
 
     /// The bytes available to this user on the data directory's file system.
@@ -348,20 +354,23 @@ impl Store {
 }
 
 /// Refuses a directory that has lost data or contains another node's files.
-fn check_parts(directory: &Directory, options: &Options) -> Result<(), OpenError> {
+fn check_integrity(directory: &DataDirectory, options: &Options) -> Result<(), OpenError> {
     let database = directory.database();
     let synced = directory.synced()?;
-    if directory.is_checked() {
+    if directory.has_integrity_marks() {
         directory.owner().check_database(&database)?;
         snapshot::check_owner(&directory.snapshots(), &directory.owner())?;
     }
     wal_check::check(&database, options, synced)
 }
 
-impl Core {
+impl StoreCore {
     /// Creates the state of a writable store. This completes the directory and deletes unfinished
     /// snapshots.
-    pub(crate) fn in_use(database: Database, directory: Directory) -> Result<Arc<Self>, OpenError> {
+    pub(crate) fn writable(
+        database: Database,
+        directory: DataDirectory,
+    ) -> Result<Arc<Self>, OpenError> {
         let synced = directory.complete(database.last_change())?;
         let snapshots = directory.snapshots();
         snapshot::remove_unfinished(&snapshots)
@@ -369,24 +378,24 @@ impl Core {
         Ok(Arc::new(Self::new(database, directory, Some(synced))))
     }
 
-    fn new(database: Database, directory: Directory, synced: Option<Synced>) -> Self {
+    fn new(database: Database, directory: DataDirectory, watermark: Option<SyncWatermark>) -> Self {
         Self {
             database,
             groups: [const { OnceLock::new() }; GROUPS_MAX as usize],
-            stats: Counters::default(),
+            stats: WriterCounters::default(),
             fault: OnceLock::new(),
             good_snapshots: std::array::from_fn(|_| Arc::default()),
-            lazy: AtomicU64::new(0),
+            dirty_committed: AtomicU64::new(0),
             asleep: AtomicBool::new(false),
-            synced,
+            watermark,
             directory,
         }
     }
 
     /// Records in the sync watermark that everything up to `change` is durable.
     pub(crate) fn on_synced(&self, change: u64) {
-        if let Some(synced) = &self.synced {
-            synced.note(change);
+        if let Some(watermark) = &self.watermark {
+            watermark.advance(change);
         }
     }
 
@@ -414,10 +423,10 @@ impl Core {
     }
 }
 
-impl Inner {
+impl StoreHandle {
     pub(crate) fn new(
-        core: Arc<Core>,
-        queue: Option<Sender<Operation>>,
+        core: Arc<StoreCore>,
+        queue: Option<Sender<WriteOperation>>,
         writer: Option<JoinHandle<()>>,
         options: &Options,
     ) -> Self {
@@ -440,7 +449,7 @@ impl Inner {
         clippy::unused_self,
         reason = "same signature as with the simulation feature"
     )]
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         false
     }
 
@@ -480,7 +489,7 @@ impl Inner {
     }
 }
 
-impl Drop for Inner {
+impl Drop for StoreHandle {
     fn drop(&mut self) {
         self.stop();
     }

@@ -12,44 +12,48 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::{Receiver, RecvTimeoutError};
 
-use crate::batch::{Batcher, Wrote};
-use crate::operation::Operation;
-use crate::store::Core;
+use crate::batch::{Batcher, WriteStatus};
+use crate::operation::WriteOperation;
+use crate::store::StoreCore;
 
 /// The interval at which new committed indexes are written. They let a restarted node apply its log
 /// without waiting for the leader. That is worth a few bytes, but not a sync of their own.
-const LAZY_WRITE_INTERVAL: Duration = Duration::from_millis(50);
+const COMMITTED_WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The minimum interval between updates of the sync watermark. It is also updated when the writer
 /// has been idle for [`COMMITTED_WRITE_INTERVAL`]. Updating it after every sync would slow down the
 /// next sync, because the kernel would have one more dirty file.
-const NOTE_INTERVAL: Duration = Duration::from_millis(50);
+const WATERMARK_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(crate) struct Writer {
-    core: Arc<Core>,
-    queue: Receiver<Operation>,
+pub(crate) struct WriterThread {
+    core: Arc<StoreCore>,
+    queue: Receiver<WriteOperation>,
     batcher: Batcher,
     /// The operations of the current batch. The vector is reused between batches.
-    taken: Vec<Operation>,
-    last_lazy_write: Instant,
+    taken: Vec<WriteOperation>,
+    last_committed_write: Instant,
     /// The last synced change, the last change recorded in the watermark, and the time of that
     /// update.
     synced: u64,
-    noted: u64,
-    last_note: Instant,
+    watermark: u64,
+    last_watermark_update: Instant,
 }
 
-impl Writer {
-    pub(crate) fn new(core: Arc<Core>, queue: Receiver<Operation>, batcher: Batcher) -> Self {
+impl WriterThread {
+    pub(crate) fn new(
+        core: Arc<StoreCore>,
+        queue: Receiver<WriteOperation>,
+        batcher: Batcher,
+    ) -> Self {
         Self {
             core,
             queue,
             batcher,
             taken: Vec::new(),
-            last_lazy_write: Instant::now(),
+            last_committed_write: Instant::now(),
             synced: 0,
-            noted: 0,
-            last_note: Instant::now(),
+            watermark: 0,
+            last_watermark_update: Instant::now(),
         }
     }
 
@@ -60,35 +64,35 @@ impl Writer {
             self.run_batch(Some(operation));
         }
         self.run_batch(None);
-        self.note();
+        self.update_watermark();
     }
 
     /// Updates the sync watermark if more changes have been synced.
-    fn note(&mut self) {
-        if self.synced > self.noted {
+    fn update_watermark(&mut self) {
+        if self.synced > self.watermark {
             self.core.on_synced(self.synced);
-            (self.noted, self.last_note) = (self.synced, Instant::now());
+            (self.watermark, self.last_watermark_update) = (self.synced, Instant::now());
         }
     }
 
     /// Waits for the next operation. While waiting, it writes the committed indexes that are due.
-    fn next(&mut self) -> Option<Operation> {
+    fn next(&mut self) -> Option<WriteOperation> {
         loop {
             // Recent writes are soon followed by new committed indexes. Waiting with a timeout
             // picks them up without a wake-up.
-            match self.queue.recv_timeout(LAZY_WRITE_INTERVAL) {
+            match self.queue.recv_timeout(COMMITTED_WRITE_INTERVAL) {
                 Ok(operation) => return Some(operation),
                 Err(RecvTimeoutError::Disconnected) => return None,
-                Err(RecvTimeoutError::Timeout) => self.note(),
+                Err(RecvTimeoutError::Timeout) => self.update_watermark(),
             }
-            if self.core.lazy.load(Ordering::SeqCst) != 0 {
+            if self.core.dirty_committed.load(Ordering::SeqCst) != 0 {
                 self.run_batch(None);
                 continue;
             }
             // Set `asleep` first, then check `dirty_committed` again. `save_committed` does the two
             // in the opposite order, so no wake-up is lost.
             self.core.asleep.store(true, Ordering::SeqCst);
-            let received = match self.core.lazy.load(Ordering::SeqCst) {
+            let received = match self.core.dirty_committed.load(Ordering::SeqCst) {
                 0 => Some(self.queue.recv().ok()),
                 _ => None,
             };
@@ -101,30 +105,31 @@ impl Writer {
 
     /// Writes `operation`, the other queued operations, and the committed indexes if they are due.
     /// Then runs the callbacks.
-    fn run_batch(&mut self, operation: Option<Operation>) {
+    fn run_batch(&mut self, operation: Option<WriteOperation>) {
         let queue = &self.queue;
-        let mut gathered = self
+        let mut open_batch = self
             .batcher
-            .gather(&mut self.taken, operation, || queue.try_recv().ok());
-        if self.taken.is_empty() || self.last_lazy_write.elapsed() >= LAZY_WRITE_INTERVAL {
-            self.last_lazy_write = Instant::now();
-            self.batcher.add_lazy(&mut gathered);
+            .collect(&mut self.taken, operation, || queue.try_recv().ok());
+        if self.taken.is_empty() || self.last_committed_write.elapsed() >= COMMITTED_WRITE_INTERVAL
+        {
+            self.last_committed_write = Instant::now();
+            self.batcher.add_committed_indexes(&mut open_batch);
         }
-        let content = gathered.content;
+        let summary = open_batch.summary;
         let begun = Instant::now();
-        let wrote = self.batcher.write(gathered);
-        if wrote == Ok(Wrote::Synced) {
+        let status = self.batcher.write(open_batch);
+        if status == Ok(WriteStatus::Synced) {
             self.synced = self.core.database.last_change();
-            if self.last_note.elapsed() >= NOTE_INTERVAL {
-                self.note();
+            if self.last_watermark_update.elapsed() >= WATERMARK_INTERVAL {
+                self.update_watermark();
             }
         }
-        if content.awaited && matches!(wrote, Ok(Wrote::Unsynced | Wrote::Synced)) {
+        if summary.awaited && matches!(status, Ok(WriteStatus::Unsynced | WriteStatus::Synced)) {
             self.core
                 .stats
-                .on_sync(begun.elapsed(), content.entries, content.bytes);
+                .on_sync(begun.elapsed(), summary.entries, summary.bytes);
         }
-        let result = wrote.map(|_| ());
+        let result = status.map(|_| ());
         for operation in self.taken.drain(..) {
             operation.finish(result.clone());
         }
@@ -133,7 +138,7 @@ impl Writer {
 
 /// Faults the store if the writer thread panics in a callback, so that callers do not wait for
 /// ever.
-struct PanicGuard(Arc<Core>);
+struct PanicGuard(Arc<StoreCore>);
 
 impl Drop for PanicGuard {
     fn drop(&mut self) {

@@ -23,7 +23,7 @@ impl fmt::Display for GroupId {
 /// The kinds of metadata stored for each group. The numbers are part of the keys on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Kind {
+pub(crate) enum MetaKind {
     /// The index of the first stored entry.
     First = 1,
     /// The index and marker of the last purged entry.
@@ -40,7 +40,7 @@ pub(crate) enum Kind {
     Tombstone = 6,
 }
 
-impl Kind {
+impl MetaKind {
     /// The name used in messages.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -76,7 +76,7 @@ pub(crate) fn parse_log_key(key: &[u8]) -> Option<(GroupId, u64)> {
 }
 
 /// The key of a metadata value: `(group, kind)`. A gap's key also has the gap's first index.
-pub(crate) fn meta_key(group: GroupId, kind: Kind) -> [u8; 3] {
+pub(crate) fn meta_key(group: GroupId, kind: MetaKind) -> [u8; 3] {
     let [a, b] = group.0.to_be_bytes();
     [a, b, kind as u8]
 }
@@ -91,7 +91,7 @@ pub(crate) fn parse_meta_key(key: &[u8]) -> Option<(GroupId, u8)> {
 /// The key of a gap that begins at `first`.
 pub(crate) fn gap_key(group: GroupId, first: u64) -> [u8; 11] {
     let mut key = [0; 11];
-    key[..3].copy_from_slice(&meta_key(group, Kind::Gap));
+    key[..3].copy_from_slice(&meta_key(group, MetaKind::Gap));
     key[3..].copy_from_slice(&first.to_be_bytes());
     key
 }
@@ -102,7 +102,7 @@ fn checksum(key: &[u8], payload: &[u8]) -> u32 {
 
 /// Replaces the content of `out` with the checksum and `payload`. The caller reuses one buffer for
 /// all entries.
-pub(crate) fn seal_into(out: &mut Vec<u8>, key: &[u8], payload: &[u8]) {
+pub(crate) fn encode_value_into(out: &mut Vec<u8>, key: &[u8], payload: &[u8]) {
     out.clear();
     out.extend_from_slice(&checksum(key, payload).to_le_bytes());
     out.extend_from_slice(payload);
@@ -112,7 +112,7 @@ pub(crate) fn seal_into(out: &mut Vec<u8>, key: &[u8], payload: &[u8]) {
 ///
 /// # Errors
 /// A description of the damage.
-pub(crate) fn open<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], String> {
+pub(crate) fn decode_value<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], String> {
     let Some((expected, payload)) = stored.split_first_chunk::<CHECKSUM_BYTES>() else {
         return Err(format!(
             "the value has {} bytes, fewer than its checksum",
@@ -182,15 +182,15 @@ mod tests {
     fn a_value_is_bound_to_its_key_and_to_every_bit() {
         let key = log_key(GroupId(3), 7);
         let mut stored = Vec::new();
-        seal_into(&mut stored, &key, b"payload");
-        assert_eq!(open(&key, &stored), Ok(&b"payload"[..]));
-        assert!(open(&log_key(GroupId(3), 8), &stored).is_err());
+        encode_value_into(&mut stored, &key, b"payload");
+        assert_eq!(decode_value(&key, &stored), Ok(&b"payload"[..]));
+        assert!(decode_value(&log_key(GroupId(3), 8), &stored).is_err());
         for bit in 0..stored.len() * 8 {
             let mut damaged = stored.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(open(&key, &damaged).is_err(), "bit {bit}");
+            assert!(decode_value(&key, &damaged).is_err(), "bit {bit}");
         }
-        assert!(open(&key, &stored[..3]).is_err());
+        assert!(decode_value(&key, &stored[..3]).is_err());
         assert_eq!(hex(&key), "0x00030000000000000007");
     }
 }

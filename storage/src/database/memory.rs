@@ -39,11 +39,11 @@ pub(crate) fn log(group: GroupId) -> FamilyNumber {
 /// it: each [`crate::Store::open_simulated`] starts a new process and ends the previous one.
 #[derive(Clone, Default)]
 pub struct SimulatedDisk {
-    platter: Arc<Mutex<Platter>>,
+    state: Arc<Mutex<DiskState>>,
 }
 
 /// A copy of a disk's content at one point in time.
-pub struct DiskImage(Content);
+pub struct DiskImage(DiskContent);
 
 impl DiskImage {
     /// The number of changes that the image contains.
@@ -53,37 +53,37 @@ impl DiskImage {
 }
 
 /// A simulated process that uses a disk. The disk notifies it when it ends.
-pub(crate) trait Life: Send + Sync {
+pub(crate) trait DiskUser: Send + Sync {
     /// Drops all pending work and unlocks the data directory.
     fn end(&self);
 }
 
 #[derive(Default)]
-struct Platter {
+struct DiskState {
     /// The number of the current process. Writes from earlier processes are ignored.
-    life: u64,
+    process_number: u64,
     full: bool,
     /// Whether a database was ever created on this disk.
     has_database: bool,
     /// The content that survives a power failure.
-    durable: Content,
+    durable: DiskContent,
     /// The content including unsynced writes.
-    written: Content,
+    written: DiskContent,
     /// The batches that are written but not durable, oldest first.
-    unsynced: VecDeque<Changes>,
+    unsynced: VecDeque<MemoryBatch>,
     /// The number of batches that the current process has synced.
     synced: u64,
-    process: Option<Weak<dyn Life>>,
+    process: Option<Weak<dyn DiskUser>>,
 }
 
 #[derive(Default, Clone)]
-struct Content {
+struct DiskContent {
     families: BTreeMap<FamilyNumber, BTreeMap<Vec<u8>, Bytes>>,
     /// The number of changes applied so far.
     changes: u64,
 }
 
-impl Content {
+impl DiskContent {
     fn family(&mut self, number: FamilyNumber) -> &mut BTreeMap<Vec<u8>, Bytes> {
         self.families.entry(number).or_default()
     }
@@ -106,90 +106,90 @@ impl SimulatedDisk {
     /// The process that used the disk ends: its writes are ignored, its callbacks are never called,
     /// and its data directory is unlocked.
     pub fn crash(&self, keep: impl FnOnce(usize) -> usize) {
-        let mut platter = self.platter();
-        platter.settle(keep);
-        platter.end_process();
-        let process = platter.process.take();
-        drop(platter);
+        let mut state = self.state();
+        state.keep_unsynced_prefix(keep);
+        state.end_process();
+        let process = state.process.take();
+        drop(state);
         end(process);
     }
 
     /// Sets whether writes and syncs fail because the disk is full. Existing data is kept, and a
     /// store that has faulted stays faulted.
     pub fn set_full(&self, full: bool) {
-        self.platter().full = full;
+        self.state().full = full;
     }
 
     /// Starts a new process and returns its number. The previous process's writes become durable,
     /// because RocksDB flushes them to table files when it opens.
     pub(crate) fn begin_process(&self) -> u64 {
-        let mut platter = self.platter();
-        platter.settle(|written| written);
-        platter.end_process();
-        let life = platter.life;
-        let process = platter.process.take();
-        drop(platter);
+        let mut state = self.state();
+        state.keep_unsynced_prefix(|written| written);
+        state.end_process();
+        let process_number = state.process_number;
+        let process = state.process.take();
+        drop(state);
         end(process);
-        life
+        process_number
     }
 
     /// Registers the process that was just started.
-    pub(crate) fn enter(&self, process: Weak<dyn Life>) {
-        self.platter().process = Some(process);
+    pub(crate) fn register_process(&self, process: Weak<dyn DiskUser>) {
+        self.state().process = Some(process);
     }
 
     /// The number of changes on the disk, including unsynced ones.
     pub(crate) fn last_change(&self) -> u64 {
-        self.platter().written.changes
+        self.state().written.changes
     }
 
     /// The number of changes that are guaranteed to survive a power failure.
     pub fn synced_changes(&self) -> u64 {
-        self.platter().durable.changes
+        self.state().durable.changes
     }
 
     /// Copies the disk's content, including unsynced writes, for [`SimulatedDisk::restore`].
     pub fn image(&self) -> DiskImage {
-        DiskImage(self.platter().written.clone())
+        DiskImage(self.state().written.clone())
     }
 
     /// Resets the disk of a stopped node to `image`. Everything written since is lost.
     pub fn put_back(&self, image: &DiskImage) {
-        let mut platter = self.platter();
-        platter.durable = image.0.clone();
-        platter.written = image.0.clone();
-        platter.unsynced.clear();
+        let mut state = self.state();
+        state.durable = image.0.clone();
+        state.written = image.0.clone();
+        state.unsynced.clear();
     }
 
     /// Whether a database was created on this disk.
     pub(crate) fn has_database(&self) -> bool {
-        self.platter().has_database
+        self.state().has_database
     }
 
     /// Replaces the disk's content with an empty database.
     pub(crate) fn make_database(&self) {
-        let mut platter = self.platter();
-        platter.has_database = true;
-        platter.durable = Content::default();
-        platter.written = Content::default();
+        let mut state = self.state();
+        state.has_database = true;
+        state.durable = DiskContent::default();
+        state.written = DiskContent::default();
     }
 
-    fn platter(&self) -> MutexGuard<'_, Platter> {
-        self.platter.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, DiskState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Ends a process. The disk's lock must not be held, because the dropped work may hold handles of
 /// the store.
-fn end(process: Option<Weak<dyn Life>>) {
+fn end(process: Option<Weak<dyn DiskUser>>) {
     if let Some(process) = process.and_then(|process| process.upgrade()) {
         process.end();
     }
 }
 
-impl Platter {
+impl DiskState {
     /// Makes the first `keep(count)` unsynced batches durable and discards the rest.
-    fn settle(&mut self, keep: impl FnOnce(usize) -> usize) {
+    fn keep_unsynced_prefix(&mut self, keep: impl FnOnce(usize) -> usize) {
         if self.unsynced.is_empty() {
             keep(0);
             return;
@@ -202,23 +202,27 @@ impl Platter {
     }
 
     fn end_process(&mut self) {
-        self.life += 1;
+        self.process_number += 1;
         self.synced = 0;
     }
 }
 
 /// One process's view of a simulated disk.
-pub(crate) struct Memory {
+pub(crate) struct MemoryDb {
     disk: SimulatedDisk,
-    life: u64,
+    process_number: u64,
     path: PathBuf,
 }
 
-impl Memory {
+impl MemoryDb {
     /// Creates the view for process number `process_number`. Error messages call the database
     /// `path`.
-    pub(crate) fn new(disk: SimulatedDisk, life: u64, path: PathBuf) -> Self {
-        Self { disk, life, path }
+    pub(crate) fn new(disk: SimulatedDisk, process_number: u64, path: PathBuf) -> Self {
+        Self {
+            disk,
+            process_number,
+            path,
+        }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -226,32 +230,32 @@ impl Memory {
     }
 
     /// The number of the process that owns this view.
-    pub(crate) fn life(&self) -> u64 {
-        self.life
+    pub(crate) fn process_number(&self) -> u64 {
+        self.process_number
     }
 
     /// Whether the process has ended.
-    pub(crate) fn is_over(&self) -> bool {
-        self.disk.platter().life != self.life
+    pub(crate) fn has_ended(&self) -> bool {
+        self.disk.state().process_number != self.process_number
     }
 
     pub(crate) fn free_bytes(&self) -> u64 {
-        if self.disk.platter().full {
+        if self.disk.state().full {
             0
         } else {
             FREE_BYTES
         }
     }
 
-    pub(super) fn write(&self, batch: Changes) -> Result<(), DiskFull> {
-        let Some(mut platter) = self.living() else {
+    pub(super) fn write(&self, batch: MemoryBatch) -> Result<(), DiskFull> {
+        let Some(mut state) = self.state_if_running() else {
             return Ok(());
         };
-        if platter.full {
+        if state.full {
             return Err(DiskFull);
         }
-        batch.apply(&mut platter.written);
-        platter.unsynced.push_back(batch);
+        batch.apply(&mut state.written);
+        state.unsynced.push_back(batch);
         Ok(())
     }
 
@@ -262,35 +266,35 @@ impl Memory {
 
     /// The number of batches that this process has written.
     pub(crate) fn written(&self) -> u64 {
-        let platter = self.disk.platter();
-        platter.synced + platter.unsynced.len() as u64
+        let state = self.disk.state();
+        state.synced + state.unsynced.len() as u64
     }
 
     /// Makes the first `count` batches of this process durable.
     pub(crate) fn sync(&self, count: u64) -> Result<(), DiskFull> {
-        let Some(mut platter) = self.living() else {
+        let Some(mut state) = self.state_if_running() else {
             return Ok(());
         };
-        let platter = &mut *platter;
-        if platter.full && platter.synced < count {
+        let state = &mut *state;
+        if state.full && state.synced < count {
             return Err(DiskFull);
         }
-        while platter.synced < count
-            && let Some(batch) = platter.unsynced.pop_front()
+        while state.synced < count
+            && let Some(batch) = state.unsynced.pop_front()
         {
-            batch.apply(&mut platter.durable);
-            platter.synced += 1;
+            batch.apply(&mut state.durable);
+            state.synced += 1;
         }
         Ok(())
     }
 
     pub(super) fn get(&self, family: FamilyNumber, key: &[u8]) -> Option<Vec<u8>> {
-        let platter = self.disk.platter();
-        Some(platter.written.families.get(&family)?.get(key)?.to_vec())
+        let state = self.disk.state();
+        Some(state.written.families.get(&family)?.get(key)?.to_vec())
     }
 
-    pub(super) fn cursor(&self, family: FamilyNumber) -> Cursor<'_> {
-        Cursor {
+    pub(super) fn cursor(&self, family: FamilyNumber) -> MemoryCursor<'_> {
+        MemoryCursor {
             memory: self,
             family,
             at: None,
@@ -299,33 +303,33 @@ impl Memory {
 
     /// Deleting table files is durable at once, without a sync.
     pub(super) fn drop_files_below(&self, group: GroupId, index: u64) {
-        let Some(mut platter) = self.living() else {
+        let Some(mut state) = self.state_if_running() else {
             return;
         };
         let end = index - index % FILE_ENTRIES;
-        let dropped = Change::DeleteRange {
+        let dropped = MemoryChange::DeleteRange {
             family: log(group),
             from: log_key(group, 0).to_vec(),
             to: log_key(group, end).to_vec(),
         };
-        dropped.apply(&mut platter.durable);
-        dropped.apply(&mut platter.written);
+        dropped.apply(&mut state.durable);
+        dropped.apply(&mut state.written);
     }
 
-    fn living(&self) -> Option<MutexGuard<'_, Platter>> {
-        let platter = self.disk.platter();
-        (platter.life == self.life).then_some(platter)
+    fn state_if_running(&self) -> Option<MutexGuard<'_, DiskState>> {
+        let state = self.disk.state();
+        (state.process_number == self.process_number).then_some(state)
     }
 }
 
 /// A write batch for the simulated disk.
 #[derive(Default)]
-pub(crate) struct Changes {
-    changes: Vec<Change>,
+pub(crate) struct MemoryBatch {
+    changes: Vec<MemoryChange>,
     bytes: usize,
 }
 
-enum Change {
+enum MemoryChange {
     Put {
         family: FamilyNumber,
         key: Vec<u8>,
@@ -342,10 +346,10 @@ enum Change {
     },
 }
 
-impl Changes {
+impl MemoryBatch {
     pub(super) fn put(&mut self, family: FamilyNumber, key: &[u8], value: &[u8]) {
         self.bytes += key.len() + value.len();
-        self.changes.push(Change::Put {
+        self.changes.push(MemoryChange::Put {
             family,
             key: key.to_vec(),
             value: Bytes::copy_from_slice(value),
@@ -355,13 +359,14 @@ impl Changes {
     pub(super) fn delete(&mut self, family: FamilyNumber, key: &[u8]) {
         self.bytes += key.len();
         let key = key.to_vec();
-        self.changes.push(Change::Delete { family, key });
+        self.changes.push(MemoryChange::Delete { family, key });
     }
 
     pub(super) fn delete_range(&mut self, family: FamilyNumber, from: &[u8], to: &[u8]) {
         self.bytes += from.len() + to.len();
         let (from, to) = (from.to_vec(), to.to_vec());
-        self.changes.push(Change::DeleteRange { family, from, to });
+        self.changes
+            .push(MemoryChange::DeleteRange { family, from, to });
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -372,7 +377,7 @@ impl Changes {
         self.bytes
     }
 
-    fn apply(&self, content: &mut Content) {
+    fn apply(&self, content: &mut DiskContent) {
         for change in &self.changes {
             change.apply(content);
         }
@@ -380,8 +385,8 @@ impl Changes {
     }
 }
 
-impl Change {
-    fn apply(&self, content: &mut Content) {
+impl MemoryChange {
+    fn apply(&self, content: &mut DiskContent) {
         match self {
             Self::Put { family, key, value } => {
                 content.family(*family).insert(key.clone(), value.clone());
@@ -402,13 +407,13 @@ impl Change {
 }
 
 /// An iterator over a column family. It may or may not see concurrent writes.
-pub(crate) struct Cursor<'a> {
-    memory: &'a Memory,
+pub(crate) struct MemoryCursor<'a> {
+    memory: &'a MemoryDb,
     family: FamilyNumber,
     at: Option<(Vec<u8>, Bytes)>,
 }
 
-impl Cursor<'_> {
+impl MemoryCursor<'_> {
     pub(super) fn seek(&mut self, key: &[u8]) {
         self.first_in((Bound::Included(key), Bound::Unbounded));
     }
@@ -420,8 +425,8 @@ impl Cursor<'_> {
     }
 
     pub(super) fn seek_for_prev(&mut self, key: &[u8]) {
-        let platter = self.memory.disk.platter();
-        let family = platter.written.families.get(&self.family);
+        let state = self.memory.disk.state();
+        let family = state.written.families.get(&self.family);
         let range = (Bound::Unbounded, Bound::Included(key));
         let found = family.and_then(|family| family.range::<[u8], _>(range).next_back());
         self.at = found.map(|(key, value)| (key.clone(), value.clone()));
@@ -432,8 +437,8 @@ impl Cursor<'_> {
     }
 
     fn first_in(&mut self, range: (Bound<&[u8]>, Bound<&[u8]>)) {
-        let platter = self.memory.disk.platter();
-        let family = platter.written.families.get(&self.family);
+        let state = self.memory.disk.state();
+        let family = state.written.families.get(&self.family);
         let found = family.and_then(|family| family.range::<[u8], _>(range).next());
         self.at = found.map(|(key, value)| (key.clone(), value.clone()));
     }

@@ -16,7 +16,7 @@ use rocksdb::{ColumnFamily, DBRawIterator, ReadOptions, WriteBatch};
 #[cfg(feature = "simulation")]
 pub use memory::{DiskImage, SimulatedDisk};
 #[cfg(feature = "simulation")]
-pub(crate) use memory::{Life, Memory};
+pub(crate) use memory::{DiskUser, MemoryDb};
 pub(crate) use rocks::RocksDb;
 
 use crate::GroupId;
@@ -28,7 +28,7 @@ const BATCH_CAPACITY_BYTES: usize = 16 << 10;
 pub(crate) enum Database {
     Rocks(RocksDb),
     #[cfg(feature = "simulation")]
-    Memory(Memory),
+    Memory(MemoryDb),
 }
 
 /// A handle of a column family. It is looked up once and used for many keys.
@@ -40,17 +40,17 @@ pub(crate) enum Family<'a> {
 }
 
 /// Changes that are written atomically.
-pub(crate) enum Batch {
+pub(crate) enum DbBatch {
     Rocks(WriteBatch),
     #[cfg(feature = "simulation")]
-    Memory(memory::Changes),
+    Memory(memory::MemoryBatch),
 }
 
 /// An iterator over a column family, in key order.
-pub(crate) enum Cursor<'a> {
+pub(crate) enum DbCursor<'a> {
     Rocks(DBRawIterator<'a>),
     #[cfg(feature = "simulation")]
-    Memory(memory::Cursor<'a>),
+    Memory(memory::MemoryCursor<'a>),
 }
 
 /// Why a batch was not written.
@@ -92,21 +92,21 @@ impl Database {
     }
 
     /// Creates an empty batch for this database.
-    pub(crate) fn batch(&self) -> Batch {
+    pub(crate) fn batch(&self) -> DbBatch {
         match self {
-            Self::Rocks(_) => Batch::Rocks(WriteBatch::with_capacity_bytes(BATCH_CAPACITY_BYTES)),
+            Self::Rocks(_) => DbBatch::Rocks(WriteBatch::with_capacity_bytes(BATCH_CAPACITY_BYTES)),
             #[cfg(feature = "simulation")]
-            Self::Memory(_) => Batch::Memory(memory::Changes::default()),
+            Self::Memory(_) => DbBatch::Memory(memory::MemoryBatch::default()),
         }
     }
 
     /// Writes `batch`, and syncs it if `sync` is set. On a simulated disk, the sync is a separate
     /// step that the simulation performs.
-    pub(crate) fn write(&self, batch: Batch, sync: bool) -> Result<(), BatchError> {
+    pub(crate) fn write(&self, batch: DbBatch, sync: bool) -> Result<(), BatchError> {
         match (self, batch) {
-            (Self::Rocks(rocks), Batch::Rocks(batch)) => Ok(rocks.write(batch, sync)?),
+            (Self::Rocks(rocks), DbBatch::Rocks(batch)) => Ok(rocks.write(batch, sync)?),
             #[cfg(feature = "simulation")]
-            (Self::Memory(memory), Batch::Memory(batch)) => Ok(memory.write(batch)?),
+            (Self::Memory(memory), DbBatch::Memory(batch)) => Ok(memory.write(batch)?),
             #[cfg(feature = "simulation")]
             _ => unreachable!("a batch is written to the database that began it"),
         }
@@ -146,13 +146,15 @@ impl Database {
 
     /// Creates an unpositioned cursor. Bounds in `options` are only an optimization for RocksDB.
     /// The simulated disk ignores them, so the caller must check the keys.
-    pub(crate) fn cursor(&self, family: Family<'_>, options: ReadOptions) -> Cursor<'_> {
+    pub(crate) fn cursor(&self, family: Family<'_>, options: ReadOptions) -> DbCursor<'_> {
         match (self, family) {
             (Self::Rocks(rocks), Family::Rocks(family)) => {
-                Cursor::Rocks(rocks.cursor(family, options))
+                DbCursor::Rocks(rocks.cursor(family, options))
             }
             #[cfg(feature = "simulation")]
-            (Self::Memory(memory), Family::Memory(family)) => Cursor::Memory(memory.cursor(family)),
+            (Self::Memory(memory), Family::Memory(family)) => {
+                DbCursor::Memory(memory.cursor(family))
+            }
             #[cfg(feature = "simulation")]
             _ => unreachable!("a family is one of this database"),
         }
@@ -176,7 +178,7 @@ impl Database {
     }
 }
 
-impl Batch {
+impl DbBatch {
     pub(crate) fn put(&mut self, family: Family<'_>, key: &[u8], value: &[u8]) {
         match (self, family) {
             (Self::Rocks(batch), Family::Rocks(family)) => batch.put_cf(family, key, value),
@@ -225,7 +227,7 @@ impl Batch {
     }
 }
 
-impl Cursor<'_> {
+impl DbCursor<'_> {
     /// Moves to the first key at or after `key`.
     pub(crate) fn seek(&mut self, key: &[u8]) {
         match self {

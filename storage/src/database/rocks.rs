@@ -25,7 +25,7 @@ const LOG_BLOCK_BYTES: usize = 32 << 10;
 const BACKGROUND_SYNC_BYTES: u64 = 1 << 20;
 /// A memtable's arena block is the total memtable budget divided by this. Blocks must be small
 /// because every group has a memtable.
-const ARENA_BLOCK_PART: usize = 512;
+const ARENA_BLOCK_DIVISOR: usize = 512;
 
 /// An open RocksDB. It has one column family for each group's entries, and one for metadata.
 pub(crate) struct RocksDb {
@@ -254,7 +254,7 @@ fn log_options(options: &Options, cache: &Cache) -> rocksdb::Options {
     let mut log = rocksdb::Options::default();
     // A single group may use the whole shared memtable budget.
     log.set_write_buffer_size(options.memtable_bytes);
-    log.set_arena_block_size(options.memtable_bytes / ARENA_BLOCK_PART);
+    log.set_arena_block_size(options.memtable_bytes / ARENA_BLOCK_DIVISOR);
     log.set_max_write_buffer_number(MEMTABLES_MAX);
     log.set_compression_type(DBCompressionType::None);
     let mut table = BlockBasedOptions::default();
@@ -267,7 +267,7 @@ fn log_options(options: &Options, cache: &Cache) -> rocksdb::Options {
 
 fn meta_options(options: &Options, cache: &Cache) -> rocksdb::Options {
     let mut meta = rocksdb::Options::default();
-    meta.set_arena_block_size(options.memtable_bytes / ARENA_BLOCK_PART);
+    meta.set_arena_block_size(options.memtable_bytes / ARENA_BLOCK_DIVISOR);
     meta.set_write_buffer_size(options.memtable_bytes);
     meta.set_compression_type(DBCompressionType::None);
     let mut table = BlockBasedOptions::default();

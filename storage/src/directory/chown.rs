@@ -27,10 +27,10 @@ pub fn give_to_owner(root: &Path) -> io::Result<()> {
     if user.is_root() {
         return Ok(());
     }
-    give(&dir.into(), user, group)
+    chown_tree(&dir.into(), user, group)
 }
 
-fn give(dir: &OwnedFd, user: Uid, group: Gid) -> io::Result<()> {
+fn chown_tree(dir: &OwnedFd, user: Uid, group: Gid) -> io::Result<()> {
     for entry in Dir::read_from(dir)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -45,7 +45,7 @@ fn give(dir: &OwnedFd, user: Uid, group: Gid) -> io::Result<()> {
         }
         if is_dir {
             let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            give(&openat(dir, name, flags, Mode::empty())?, user, group)?;
+            chown_tree(&openat(dir, name, flags, Mode::empty())?, user, group)?;
         }
     }
     Ok(())
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_owner_gets_what_is_in_the_directory_and_nothing_else() {
+    fn ownership_changes_only_inside_the_directory() {
         const OWNER: u32 = 65_534;
         let home = tempfile::tempdir().unwrap();
         let at = |name: &str| home.path().join(name);

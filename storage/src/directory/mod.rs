@@ -30,8 +30,8 @@ use rustix::fs::{FlockOperation, flock};
 
 use crate::directory::chown::give_to_owner;
 use crate::directory::owner::Owner;
-use crate::directory::watermark::{self, Synced};
-use crate::identity::{self, CHECKED_FORMAT, FIRST_START_FORMAT, IDENTITY};
+use crate::directory::watermark::SyncWatermark;
+use crate::identity::{self, FIRST_START_FORMAT, IDENTITY, INTEGRITY_MARKS_FORMAT};
 use crate::{Identity, IncarnationError, OldLogs, OpenError, legacy};
 
 const LOCK: &str = "lock";
@@ -46,7 +46,7 @@ const SNAPSHOTS: &str = "snapshots";
 
 /// How long to retry the lock. A node that was just killed, or a child that it was starting, may
 /// still be exiting.
-const LOCK_PATIENCE: Duration = Duration::from_millis(300);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(300);
 const LOCK_RETRY: Duration = Duration::from_millis(5);
 
 impl Identity {
@@ -58,8 +58,10 @@ impl Identity {
     pub fn read(root: &Path) -> Result<Option<Self>, OpenError> {
         match fs::metadata(root) {
             Ok(found) if !found.is_dir() => Err(not_a_directory(root)),
-            Ok(_) => match recognise(root)? {
-                Found::Complete => identity::read(root).map(|(identity, _)| Some(identity)),
+            Ok(_) => match classify(root)? {
+                DirectoryState::Complete => {
+                    identity::read(root).map(|(identity, _)| Some(identity))
+                }
                 _ => Ok(None),
             },
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -69,13 +71,13 @@ impl Identity {
 }
 
 /// A data directory that this process keeps locked until the value is dropped.
-pub(crate) struct Directory {
+pub(crate) struct DataDirectory {
     root: PathBuf,
     /// The identity on disk. The mutex is held during an update, so that concurrent updates cannot
     /// overwrite each other.
     identity: Mutex<Identity>,
     /// A copy of the identity for readers, which must not block on a stalled disk.
-    shown: Mutex<Identity>,
+    published: Mutex<Identity>,
     /// The format version found when opening. `None` while the directory is being created.
     format: Option<u64>,
     /// The version that the format was durably raised to since opening, or 0. It changes only under
@@ -88,12 +90,12 @@ pub(crate) struct Directory {
     lock: File,
 }
 
-impl Directory {
+impl DataDirectory {
     /// Locks the directory for `identity`, and starts creating it if it does not exist. A new
-    /// directory becomes permanent only with [`Directory::finish_creation`].
+    /// directory becomes permanent only with [`DataDirectory::finish_creation`].
     ///
     /// `has_database` checks whether a complete directory still has its database.
-    pub(crate) fn take(
+    pub(crate) fn acquire(
         root: &Path,
         identity: &Identity,
         has_database: impl FnOnce(&Path) -> io::Result<bool>,
@@ -107,11 +109,11 @@ impl Directory {
             }
             Err(error) => return Err(io("inspecting", root, &error)),
         }
-        let known = recognise(root)?;
-        let lock = lock(root, known == Found::Empty)?;
+        let known = classify(root)?;
+        let lock = lock(root, known == DirectoryState::Empty)?;
         // Another process may have created the directory between the first check and the lock.
-        let known = recognise(root)?;
-        let (found, format) = if known == Found::Complete {
+        let known = classify(root)?;
+        let (found, format) = if known == DirectoryState::Complete {
             let (found, format) = identity::read(root)?;
             identity::check(root, &found, identity)?;
             (found, Some(format))
@@ -120,7 +122,7 @@ impl Directory {
         };
         let directory = Self {
             root: root.to_path_buf(),
-            shown: Mutex::new(found.clone()),
+            published: Mutex::new(found.clone()),
             identity: Mutex::new(found),
             format,
             raised_to: AtomicU64::new(0),
@@ -137,7 +139,7 @@ impl Directory {
     }
 
     /// Locks an existing directory. It may belong to any node, and its database may be missing.
-    pub(crate) fn take_existing(root: &Path) -> Result<Self, OpenError> {
+    pub(crate) fn acquire_existing(root: &Path) -> Result<Self, OpenError> {
         match fs::metadata(root) {
             Ok(found) if !found.is_dir() => return Err(not_a_directory(root)),
             Ok(_) => {}
@@ -148,7 +150,7 @@ impl Directory {
             }
             Err(error) => return Err(OpenError::from_io("inspecting", root, &error)),
         }
-        if recognise(root)? != Found::Complete {
+        if classify(root)? != DirectoryState::Complete {
             return Err(OpenError::Missing {
                 dir: root.to_path_buf(),
             });
@@ -160,7 +162,7 @@ impl Directory {
         let (identity, format) = identity::read(root)?;
         Ok(Self {
             root: root.to_path_buf(),
-            shown: Mutex::new(identity.clone()),
+            published: Mutex::new(identity.clone()),
             identity: Mutex::new(identity),
             format: Some(format),
             raised_to: AtomicU64::new(0),
@@ -173,7 +175,7 @@ impl Directory {
     }
 
     pub(crate) fn identity(&self) -> Identity {
-        self.shown
+        self.published
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
@@ -276,7 +278,10 @@ impl Directory {
             // From here on, opening finds the new identity, unless the power fails before the sync.
             *identity = next;
             let synced = sync_directory(&self.root);
-            *self.shown.lock().unwrap_or_else(PoisonError::into_inner) = identity.clone();
+            *self
+                .published
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = identity.clone();
             synced
         };
         replaced().map_err(|error| IncarnationError::Io {
@@ -292,8 +297,9 @@ impl Directory {
 
     /// Whether the directory has owner tags and a sync watermark. A directory in an older format
     /// gets them when it is first opened for writing.
-    pub(crate) fn is_checked(&self) -> bool {
-        self.format.is_some_and(|format| format >= CHECKED_FORMAT)
+    pub(crate) fn has_integrity_marks(&self) -> bool {
+        self.format
+            .is_some_and(|format| format >= INTEGRITY_MARKS_FORMAT)
     }
 
     /// The owner that the database and the snapshots must name.
@@ -304,7 +310,7 @@ impl Directory {
     /// The sync watermark: the last change that the database must contain. `None` if the format has
     /// no watermark.
     pub(crate) fn synced(&self) -> Result<Option<u64>, OpenError> {
-        if !self.is_checked() {
+        if !self.has_integrity_marks() {
             return Ok(None);
         }
         watermark::read(&self.root, &self.identity()).map(Some)
@@ -321,9 +327,9 @@ impl Directory {
     /// Prepares the directory for writing, once its database is durable up to `change`. It writes
     /// the sync watermark, then finishes the creation of a new directory or upgrades an older
     /// format.
-    pub(crate) fn complete(&self, change: u64) -> Result<Synced, OpenError> {
+    pub(crate) fn complete(&self, change: u64) -> Result<SyncWatermark, OpenError> {
         let identity = self.identity();
-        let synced = Synced::begin(&self.root, &identity, change)?;
+        let synced = SyncWatermark::begin(&self.root, &identity, change)?;
         if self.format >= Some(FIRST_START_FORMAT) {
             return Ok(synced);
         }
@@ -398,7 +404,7 @@ pub(crate) fn sync_directory(dir: &Path) -> io::Result<()> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Found {
+enum DirectoryState {
     Empty,
     HalfCreated,
     Complete,
@@ -406,23 +412,23 @@ enum Found {
 
 /// Classifies a directory by its file names. An unrelated directory is refused before anything is
 /// written to it.
-fn recognise(root: &Path) -> Result<Found, OpenError> {
-    let mut stranger = None;
+fn classify(root: &Path) -> Result<DirectoryState, OpenError> {
+    let mut foreign_entry = None;
     let mut half_created = false;
     let entries =
         fs::read_dir(root).map_err(|error| OpenError::from_io("listing", root, &error))?;
     for entry in entries {
         let entry = entry.map_err(|error| OpenError::from_io("listing", root, &error))?;
         match entry.file_name().to_str() {
-            Some(IDENTITY) => return Ok(Found::Complete),
+            Some(IDENTITY) => return Ok(DirectoryState::Complete),
             Some(IDENTITY_NEW) => half_created = true,
             Some(LOCK | "lost+found") => {}
-            _ => stranger = Some(entry.file_name()),
+            _ => foreign_entry = Some(entry.file_name()),
         }
     }
-    match stranger {
-        _ if half_created => Ok(Found::HalfCreated),
-        None => Ok(Found::Empty),
+    match foreign_entry {
+        _ if half_created => Ok(DirectoryState::HalfCreated),
+        None => Ok(DirectoryState::Empty),
         Some(name) => Err(OpenError::NotADataDirectory {
             dir: root.to_path_buf(),
             detail: format!("it has no {IDENTITY} but holds {}", name.display()),
@@ -446,7 +452,7 @@ fn lock(root: &Path, create: bool) -> Result<File, OpenError> {
         }
         Err(error) => return Err(OpenError::from_io("locking", &path, &error)),
     };
-    let deadline = Instant::now() + LOCK_PATIENCE;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => return Ok(file),
@@ -478,7 +484,7 @@ mod tests {
     use crate::{GroupId, Options, Store};
 
     #[test]
-    fn an_interrupted_first_start_keeps_older_programs_away_and_is_begun_again() {
+    fn an_interrupted_upgrade_locks_out_older_binaries_and_is_repeated() {
         let (dir, identity) = (tempfile::tempdir().unwrap(), Identity::new("sale", 7, 4));
         let options = Options {
             wal_warm_bytes: 0,
@@ -491,7 +497,7 @@ mod tests {
         let older = r#"{"format": 5, "cluster_id": "sale", "node_id": 7, "logs": 4}"#;
         fs::write(dir.path().join(IDENTITY), older).unwrap();
 
-        let take = || Directory::take(dir.path(), &identity, has_database).unwrap();
+        let take = || DataDirectory::acquire(dir.path(), &identity, has_database).unwrap();
         let directory = take();
         let (snapshots, away) = (directory.snapshots(), dir.path().join("away"));
         fs::rename(&snapshots, &away).unwrap();
@@ -502,12 +508,12 @@ mod tests {
         drop(directory);
 
         let directory = take();
-        assert!(!directory.is_checked());
+        assert!(!directory.has_integrity_marks());
         fs::remove_dir(&snapshots).unwrap();
         fs::rename(&away, &snapshots).unwrap();
         directory.complete(0).unwrap();
         drop(directory);
-        assert!(take().is_checked());
+        assert!(take().has_integrity_marks());
         let newest = open().snapshots(GroupId(1)).newest_good().unwrap();
         assert_eq!(newest.unwrap().index(), 5);
     }

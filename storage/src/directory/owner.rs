@@ -42,7 +42,7 @@ impl Owner {
     }
 
     /// Durably writes the owner tag into a database directory.
-    pub(crate) fn name_database(&self, database: &Path) -> Result<(), OpenError> {
+    pub(crate) fn tag_database(&self, database: &Path) -> Result<(), OpenError> {
         let path = database.join(DATABASE_OWNER);
         let text = serde_json::to_string_pretty(self).expect("plain fields have a JSON form");
         let write = || -> io::Result<()> {

@@ -27,22 +27,22 @@ use crate::{Identity, OpenError};
 pub(crate) const SYNCED: &str = "synced";
 
 /// The distance between the slots: one sector, which a disk writes atomically.
-const PLACE_BYTES: usize = 512;
-const PLACES: usize = 2;
+const SLOT_BYTES: usize = 512;
+const SLOTS: usize = 2;
 const CHECKSUM_BYTES: usize = 4;
-const NOTE_BYTES: usize = CHECKSUM_BYTES + 8;
+const VALUE_BYTES: usize = CHECKSUM_BYTES + 8;
 
 /// The watermark file, opened for writing.
-pub(crate) struct Synced {
+pub(crate) struct SyncWatermark {
     file: File,
     path: PathBuf,
     /// The checksum of the owner, which seeds each slot's checksum.
     owner: u32,
-    notes: AtomicU64,
+    updates: AtomicU64,
     failed: AtomicBool,
 }
 
-impl Synced {
+impl SyncWatermark {
     /// Creates or resets the file in the data directory `root`, and syncs it. The caller must sync
     /// the directory.
     pub(crate) fn begin(root: &Path, identity: &Identity, change: u64) -> Result<Self, OpenError> {
@@ -57,13 +57,13 @@ impl Synced {
                 file,
                 path: path.clone(),
                 owner: owner(identity),
-                notes: AtomicU64::new(0),
+                updates: AtomicU64::new(0),
                 failed: AtomicBool::new(false),
             };
-            for _ in 0..PLACES {
+            for _ in 0..SLOTS {
                 synced.write(change)?;
             }
-            synced.file.set_len((PLACES * PLACE_BYTES) as u64)?;
+            synced.file.set_len((SLOTS * SLOT_BYTES) as u64)?;
             synced.file.sync_all()?;
             Ok(synced)
         };
@@ -71,7 +71,7 @@ impl Synced {
     }
 
     /// Records that everything up to `change` is durable. This does not wait for the disk.
-    pub(crate) fn note(&self, change: u64) {
+    pub(crate) fn advance(&self, change: u64) {
         if let Err(error) = self.write(change)
             && !self.failed.swap(true, Ordering::Relaxed)
         {
@@ -81,13 +81,13 @@ impl Synced {
     }
 
     fn write(&self, change: u64) -> io::Result<()> {
-        let place = self.notes.fetch_add(1, Ordering::Relaxed) as usize % PLACES;
+        let slot = self.updates.fetch_add(1, Ordering::Relaxed) as usize % SLOTS;
         let number = change.to_le_bytes();
         let checksum = crc32c::crc32c_append(self.owner, &number).to_le_bytes();
-        let mut note = [0; NOTE_BYTES];
-        note[..CHECKSUM_BYTES].copy_from_slice(&checksum);
-        note[CHECKSUM_BYTES..].copy_from_slice(&number);
-        self.file.write_all_at(&note, (place * PLACE_BYTES) as u64)
+        let mut value = [0; VALUE_BYTES];
+        value[..CHECKSUM_BYTES].copy_from_slice(&checksum);
+        value[CHECKSUM_BYTES..].copy_from_slice(&number);
+        self.file.write_all_at(&value, (slot * SLOT_BYTES) as u64)
     }
 }
 
@@ -105,15 +105,15 @@ pub(crate) fn read(root: &Path, identity: &Identity) -> Result<u64, OpenError> {
         read => read.map_err(|error| OpenError::from_io("reading", &path, &error))?,
     };
     let owner = owner(identity);
-    let notes = content.chunks(PLACE_BYTES).filter_map(|place| {
-        let (checksum, rest) = place.split_first_chunk::<CHECKSUM_BYTES>()?;
+    let updates = content.chunks(SLOT_BYTES).filter_map(|slot| {
+        let (checksum, rest) = slot.split_first_chunk::<CHECKSUM_BYTES>()?;
         let number = rest.first_chunk::<8>()?;
         let found = crc32c::crc32c_append(owner, number);
         (found == u32::from_le_bytes(*checksum)).then(|| u64::from_le_bytes(*number))
     });
     let detail =
         "none of its values matches its checksum, so it is corrupt or belongs to another node";
-    notes.max().ok_or_else(|| damaged(detail))
+    updates.max().ok_or_else(|| damaged(detail))
 }
 
 fn owner(identity: &Identity) -> u32 {

@@ -14,12 +14,12 @@ impl GroupLog {
     /// Writes a tombstone as older versions did. For tests only.
     #[cfg(feature = "simulation")]
     pub fn save_tombstone(&self, tombstone: Bytes) {
-        use crate::database::encoding::{Kind, meta_key};
-        use crate::operation::Edit;
+        use crate::database::encoding::{MetaKind, meta_key};
+        use crate::operation::LogEdit;
 
         let _order = self.group.ordered();
-        let edit = Edit::Put {
-            key: meta_key(self.group.id, Kind::Tombstone).to_vec(),
+        let edit = LogEdit::Put {
+            key: meta_key(self.group.id, MetaKind::Tombstone).to_vec(),
             payload: tombstone.to_vec(),
         };
         self.group.state().tombstone = Some(tombstone);

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::{fs, io};
 
 use crate::directory::owner::Owner;
-use crate::directory::{Directory, IDENTITY_NEXT, sync_directory};
+use crate::directory::{DataDirectory, IDENTITY_NEXT, sync_directory};
 use crate::identity::{self, FIRST_START_FORMAT, IDENTITY};
 use crate::snapshot::{self, owner_tag};
 use crate::{Identity, SnapshotReader};
 
 /// Adds owner tags to the snapshots and raises the format in the identity file.
-pub(crate) fn upgrade(directory: &Directory) -> io::Result<()> {
+pub(crate) fn upgrade(directory: &DataDirectory) -> io::Result<()> {
     let (root, identity) = (directory.root(), directory.identity());
     let replace = |write: fn(&Path, &Identity, u64) -> io::Result<()>| -> io::Result<()> {
         let unfinished = root.join(IDENTITY_NEXT);
@@ -23,7 +23,7 @@ pub(crate) fn upgrade(directory: &Directory) -> io::Result<()> {
         sync_directory(root)
     };
     // Lock out older binaries first, because they would treat tagged snapshots as damaged.
-    replace(identity::write_becoming)?;
+    replace(identity::write_upgrading)?;
     tag_snapshots(&directory.snapshots(), &directory.owner())?;
     replace(identity::write)
 }
@@ -32,7 +32,7 @@ pub(crate) fn upgrade(directory: &Directory) -> io::Result<()> {
 fn tag_snapshots(snapshots: &Path, owner: &Owner) -> io::Result<()> {
     for path in snapshot::files(snapshots)? {
         if snapshot::index_of(&path).is_some()
-            && let Ok(snapshot_bytes) = SnapshotReader::whole_bytes(&path)
+            && let Ok(snapshot_bytes) = SnapshotReader::verified_len(&path)
         {
             owner_tag::put(&path, snapshot_bytes, owner)?;
         }

@@ -8,11 +8,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::retention::awaited;
+use super::retention::completion_channel;
 use super::{GroupLog, put_first};
 use crate::database::encoding::gap_key;
 use crate::log::state::LogState;
-use crate::operation::Edit;
+use crate::operation::LogEdit;
 use crate::{GroupId, WriteError};
 
 impl GroupLog {
@@ -32,7 +32,7 @@ impl GroupLog {
     pub fn durable_gaps(&self) -> Result<Vec<Range<u64>>, WriteError> {
         self.writable()?;
         let gaps = self.gaps();
-        let (done, durable) = awaited();
+        let (done, durable) = completion_channel();
         self.submit_change(Vec::new(), None, Some(done));
         self.wait(&durable)?;
         Ok(gaps)
@@ -52,7 +52,7 @@ impl GroupLog {
         let Some(epoch) = self.put_into_gap(first_index, values)? else {
             return Ok(());
         };
-        let (done, durable) = awaited();
+        let (done, durable) = completion_channel();
         {
             let _order = self.group.ordered();
             let mut state = self.group.state();
@@ -74,7 +74,7 @@ impl GroupLog {
         first_index: u64,
         values: Vec<Bytes>,
     ) -> Result<Option<u64>, WriteError> {
-        let (done, durable) = awaited();
+        let (done, durable) = completion_channel();
         let epoch = {
             let _order = self.group.ordered();
             let state = self.group.state();
@@ -84,7 +84,7 @@ impl GroupLog {
             }
             let epoch = state.epoch;
             drop(state);
-            let edits = vec![Edit::PutEntries {
+            let edits = vec![LogEdit::PutEntries {
                 first: first_index,
                 values,
             }];
@@ -104,7 +104,7 @@ fn gap_around(state: &LogState, filled: &Range<u64>) -> Option<usize> {
 }
 
 /// Removes `filled` from a gap and returns the edits to persist.
-fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> Vec<Edit> {
+fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> Vec<LogEdit> {
     let (first, last) = state.gaps[gap];
     let before = (first < filled.start).then(|| (first, filled.start - 1));
     let after = (filled.end <= last).then_some((filled.end, last));
@@ -113,10 +113,10 @@ fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> 
         .splice(gap..=gap, before.into_iter().chain(after));
     // The tail does not contain the filled entries, so reads of them must go to disk. Evicting
     // older entries is safe: they were submitted earlier and are therefore durable.
-    state.tail.let_go_before(filled.end);
+    state.tail.evict_before(filled.end);
     let mut edits = Vec::new();
     if before.is_none() {
-        edits.push(Edit::Delete {
+        edits.push(LogEdit::Delete {
             key: gap_key(id, first).to_vec(),
         });
     }
@@ -129,8 +129,8 @@ fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> 
 }
 
 /// The edit that persists a gap. Both bounds are inclusive.
-pub(super) fn put_gap(id: GroupId, (first, last): (u64, u64)) -> Edit {
-    Edit::Put {
+pub(super) fn put_gap(id: GroupId, (first, last): (u64, u64)) -> LogEdit {
+    LogEdit::Put {
         key: gap_key(id, first).to_vec(),
         payload: last.to_be_bytes().to_vec(),
     }
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_whose_gap_was_not_closed_are_not_there() {
+    fn entries_stay_invisible_until_their_gap_is_closed() {
         let dir = tempfile::tempdir().unwrap();
         let values = |text: &'static str| vec![Bytes::from(text); 10];
         let log = open(dir.path());

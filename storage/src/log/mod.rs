@@ -19,22 +19,22 @@ use std::sync::{Arc, PoisonError};
 use bytes::Bytes;
 use crossbeam::channel::Sender;
 
-use crate::database::encoding::{Kind, index_and_marker, meta_key};
+use crate::database::encoding::{MetaKind, index_and_marker, meta_key};
 use crate::log::reader::RunError;
-use crate::log::state::{Group, LogState};
-use crate::operation::{Done, Edit, Operation};
-use crate::store::Inner;
+use crate::log::state::{GroupState, LogState};
+use crate::operation::{Done, LogEdit, WriteOperation};
+use crate::store::StoreHandle;
 use crate::{GroupId, ReadError, WriteError};
 
 /// The log of one group. Clones share the log and keep the store open.
 #[derive(Clone)]
 pub struct GroupLog {
-    pub(crate) inner: Arc<Inner>,
-    pub(crate) group: Arc<Group>,
+    pub(crate) inner: Arc<StoreHandle>,
+    pub(crate) group: Arc<GroupState>,
 }
 
 impl GroupLog {
-    pub(crate) fn new(inner: Arc<Inner>, group: Arc<Group>) -> Self {
+    pub(crate) fn new(inner: Arc<StoreHandle>, group: Arc<GroupState>) -> Self {
         Self { inner, group }
     }
 
@@ -77,7 +77,7 @@ impl GroupLog {
         state.tail.push(first_index, values.clone(), durable_end);
         let epoch = state.epoch;
         drop(state);
-        self.submit(Operation::Append {
+        self.submit(WriteOperation::Append {
             group: self.group.clone(),
             first: first_index,
             values,
@@ -135,8 +135,8 @@ impl GroupLog {
             return Ok(());
         }
         let id = self.group.id;
-        let mut edits = vec![Edit::Put {
-            key: meta_key(id, Kind::Floor).to_vec(),
+        let mut edits = vec![LogEdit::Put {
+            key: meta_key(id, MetaKind::Floor).to_vec(),
             payload: index_and_marker(through, &marker),
         }];
         let mut end = None;
@@ -149,7 +149,7 @@ impl GroupLog {
         drop(state);
         self.submit_change(edits, end, None);
         if committed {
-            self.mark_lazy();
+            self.mark_committed_dirty();
         }
         Ok(())
     }
@@ -246,8 +246,8 @@ impl GroupLog {
             return self.refuse(done, error);
         }
         let _order = self.group.ordered();
-        let edit = Edit::Put {
-            key: meta_key(self.group.id, Kind::Vote).to_vec(),
+        let edit = LogEdit::Put {
+            key: meta_key(self.group.id, MetaKind::Vote).to_vec(),
             payload: vote.to_vec(),
         };
         self.group.state().vote = Some(vote);
@@ -267,11 +267,11 @@ impl GroupLog {
         state.committed = Some((index, marker));
         let present = state.end.is_some_and(|end| index < end);
         if present {
-            state.vouched_end = state.vouched_end.max(index + 1);
+            state.committed_end = state.committed_end.max(index + 1);
         }
         drop(state);
         if present && !self.inner.read_only {
-            self.mark_lazy();
+            self.mark_committed_dirty();
         }
     }
 
@@ -305,16 +305,16 @@ impl GroupLog {
     pub fn has_room(&self) -> bool {
         let queue = self.inner.queue.read();
         let queue = queue.unwrap_or_else(PoisonError::into_inner);
-        let has_room = |queue: &Sender<Operation>| {
-            let room = queue.capacity().unwrap_or(usize::MAX);
-            queue.len() <= room / 2
+        let has_room = |queue: &Sender<WriteOperation>| {
+            let free = queue.capacity().unwrap_or(usize::MAX);
+            queue.len() <= free / 2
         };
         queue.as_ref().is_none_or(has_room)
     }
 
     /// Fails an operation immediately.
     fn refuse(&self, done: Done, error: WriteError) {
-        if self.inner.is_over() {
+        if self.inner.has_ended() {
             return;
         }
         done(Err(error));
@@ -322,11 +322,11 @@ impl GroupLog {
 
     pub(crate) fn submit_change(
         &self,
-        edits: Vec<Edit>,
+        edits: Vec<LogEdit>,
         end: Option<(u64, u64)>,
         done: Option<Done>,
     ) {
-        self.submit(Operation::Change {
+        self.submit(WriteOperation::Change {
             group: self.group.clone(),
             edits,
             end,
@@ -335,8 +335,8 @@ impl GroupLog {
     }
 
     /// Queues an operation for the writer, or fails it if the queue is closed.
-    fn submit(&self, operation: Operation) {
-        if self.inner.is_over() {
+    fn submit(&self, operation: WriteOperation) {
+        if self.inner.has_ended() {
             return;
         }
         let queue = self
@@ -357,9 +357,10 @@ impl GroupLog {
 
     /// Flags this group's committed index for writing. Wakes the writer only if it is sleeping
     /// without a timeout.
-    fn mark_lazy(&self) {
+    fn mark_committed_dirty(&self) {
         let core = &self.inner.core;
-        core.lazy.fetch_or(1 << self.group.id.0, Ordering::SeqCst);
+        core.dirty_committed
+            .fetch_or(1 << self.group.id.0, Ordering::SeqCst);
         if core.asleep.load(Ordering::SeqCst)
             && let Some(queue) = self
                 .inner
@@ -369,7 +370,7 @@ impl GroupLog {
                 .as_ref()
         {
             // If the queue is full, the writer has work and wakes up anyway.
-            let _ = queue.try_send(Operation::Wake);
+            let _ = queue.try_send(WriteOperation::Wake);
         }
         self.inner.on_queued();
     }
@@ -377,9 +378,9 @@ impl GroupLog {
 
 /// Truncates the state at `kept_end` and returns the edits to persist. Returns `None` if there is
 /// nothing to remove.
-fn truncate(state: &mut LogState, id: GroupId, kept_end: u64) -> Option<Vec<Edit>> {
+fn truncate(state: &mut LogState, id: GroupId, kept_end: u64) -> Option<Vec<LogEdit>> {
     let end = state.end.filter(|end| *end > kept_end)?;
-    let mut edits = vec![Edit::DeleteEntries {
+    let mut edits = vec![LogEdit::DeleteEntries {
         from: kept_end,
         to: end,
     }];
@@ -388,8 +389,8 @@ fn truncate(state: &mut LogState, id: GroupId, kept_end: u64) -> Option<Vec<Edit
         state.first = None;
         edits.push(match state.floor {
             Some(_) => put_first(id, kept_end),
-            None => Edit::Delete {
-                key: meta_key(id, Kind::First).to_vec(),
+            None => LogEdit::Delete {
+                key: meta_key(id, MetaKind::First).to_vec(),
             },
         });
     }
@@ -404,16 +405,16 @@ fn cut(state: &mut LogState, end: u64) {
     state.end = Some(end);
     state.tail.truncate(end);
     state.durable_end = state.durable_end.min(end);
-    state.vouched_end = state.vouched_end.min(end);
+    state.committed_end = state.committed_end.min(end);
     state.epoch += 1;
 }
 
 /// Moves the end of the log forward to `end`, leaving a gap. Removes the entries that are not known
 /// to be committed.
-fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<Edit>) {
-    let kept_end = state.vouched_end.max(state.raft_first());
+fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<LogEdit>) {
+    let kept_end = state.committed_end.max(state.raft_first());
     if let Some(old_end) = state.end.filter(|old_end| *old_end > kept_end) {
-        edits.push(Edit::DeleteEntries {
+        edits.push(LogEdit::DeleteEntries {
             from: kept_end,
             to: old_end,
         });
@@ -436,16 +437,16 @@ fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<Edit>) {
     // durable.
     state.tail.truncate(kept_end);
     state.tail.skip_to(end);
-    state.vouched_end = end;
+    state.committed_end = end;
     state.epoch += 1;
 }
 
 /// The edit that persists the first index. Entries below it count as deleted, even if a table file
 /// still contains them. Once a log has a floor, this value is never removed. It is at most the
 /// index of the next append.
-fn put_first(id: GroupId, first: u64) -> Edit {
-    Edit::Put {
-        key: meta_key(id, Kind::First).to_vec(),
+fn put_first(id: GroupId, first: u64) -> LogEdit {
+    LogEdit::Put {
+        key: meta_key(id, MetaKind::First).to_vec(),
         payload: first.to_be_bytes().to_vec(),
     }
 }

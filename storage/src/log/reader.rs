@@ -9,12 +9,12 @@ use bytes::{Bytes, BytesMut};
 use rocksdb::ReadOptions;
 
 use crate::database::encoding::{
-    Kind, gap_key, hex, log_key, meta_key, open, parse_index_and_marker, parse_log_key,
+    MetaKind, decode_value, gap_key, hex, log_key, meta_key, parse_index_and_marker, parse_log_key,
     parse_meta_key,
 };
-use crate::database::{Cursor, Database};
+use crate::database::{Database, DbCursor};
 use crate::log::state::LogState;
-use crate::log::tail::Tail;
+use crate::log::tail::TailCache;
 use crate::{GroupId, ReadError};
 
 /// The initial buffer size of a read, in bytes. All entries of one read share the buffer.
@@ -51,7 +51,7 @@ pub(crate) fn read_run(
             return Err(RunError::Missing(index));
         }
         let payload =
-            open(key, stored).map_err(|detail| corrupt(database, group, index, detail))?;
+            decode_value(key, stored).map_err(|detail| corrupt(database, group, index, detail))?;
         if !lengths.is_empty() && buffer.len() + payload.len() > bytes_max {
             break;
         }
@@ -78,7 +78,8 @@ pub(crate) fn read_one(
     let stored = stored.map_err(|error| corrupt(database, group, index, error.to_string()))?;
     let missing = || corrupt(database, group, index, "the entry is missing");
     let stored = Bytes::from(stored.ok_or_else(missing)?);
-    let payload = open(&key, &stored).map_err(|detail| corrupt(database, group, index, detail))?;
+    let payload =
+        decode_value(&key, &stored).map_err(|detail| corrupt(database, group, index, detail))?;
     Ok(stored.slice_ref(payload))
 }
 
@@ -114,7 +115,7 @@ pub(crate) fn groups(database: &Database) -> Result<Vec<GroupId>, ReadError> {
         if group.0 >= crate::GROUPS_MAX {
             break;
         }
-        if [Kind::Vote, Kind::Tombstone]
+        if [MetaKind::Vote, MetaKind::Tombstone]
             .map(|kind| kind as u8)
             .contains(&kind)
         {
@@ -134,16 +135,16 @@ pub(crate) fn load(
     group: GroupId,
     tail_bytes: usize,
 ) -> Result<LogState, ReadError> {
-    let state = |kind| Piece {
+    let state = |kind| MetaValue {
         database,
         group,
         kind,
     };
-    let first = state(Kind::First).read_index()?;
-    let floor = state(Kind::Floor).read_marked()?;
-    let committed = state(Kind::Committed).read_marked()?;
-    let vote = state(Kind::Vote).read()?;
-    let tombstone = state(Kind::Tombstone).read()?;
+    let first = state(MetaKind::First).read_index()?;
+    let floor = state(MetaKind::Floor).read_marked()?;
+    let committed = state(MetaKind::Committed).read_marked()?;
+    let vote = state(MetaKind::Vote).read()?;
+    let tombstone = state(MetaKind::Tombstone).read()?;
     let gaps = read_gaps(database, group)?;
     // Entries below the first index are deleted, even if a table file still contains them.
     let last = last_entry(database, group)?.filter(|last| first.is_none_or(|first| *last >= first));
@@ -154,7 +155,7 @@ pub(crate) fn load(
     match (first, last) {
         (None, Some(last)) => {
             let detail = format!("it is missing, although entry {last} exists");
-            return Err(state(Kind::First).corrupt(detail));
+            return Err(state(MetaKind::First).corrupt(detail));
         }
         (Some(first), None) => {
             return Err(corrupt(
@@ -181,8 +182,8 @@ pub(crate) fn load(
         ));
     }
     let tail_end = end.unwrap_or(0);
-    let vouched_end = committed.as_ref().map_or(0, |(committed, _)| committed + 1);
-    let tail = Tail::new(tail_end, tail_bytes);
+    let committed_end = committed.as_ref().map_or(0, |(committed, _)| committed + 1);
+    let tail = TailCache::new(tail_end, tail_bytes);
     Ok(LogState {
         first,
         floor,
@@ -191,7 +192,7 @@ pub(crate) fn load(
         vote,
         tombstone,
         committed,
-        vouched_end,
+        committed_end,
         durable_end: tail_end,
         epoch: 0,
         tail,
@@ -222,17 +223,17 @@ pub(crate) fn last_entry(database: &Database, group: GroupId) -> Result<Option<u
             detail: format!("the log holds an invalid key {}", hex(key)),
         });
     };
-    open(key, stored).map_err(|detail| corrupt(database, group, index, detail))?;
+    decode_value(key, stored).map_err(|detail| corrupt(database, group, index, detail))?;
     Ok(Some(index))
 }
 
 pub(crate) fn read_gaps(database: &Database, group: GroupId) -> Result<Vec<(u64, u64)>, ReadError> {
-    let piece = Piece {
+    let meta_value = MetaValue {
         database,
         group,
-        kind: Kind::Gap,
+        kind: MetaKind::Gap,
     };
-    let prefix = meta_key(group, Kind::Gap);
+    let prefix = meta_key(group, MetaKind::Gap);
     let mut found = database.cursor(database.meta(), ReadOptions::default());
     found.seek(&gap_key(group, 0));
     let mut gaps = Vec::new();
@@ -240,9 +241,9 @@ pub(crate) fn read_gaps(database: &Database, group: GroupId) -> Result<Vec<(u64,
         let Some(first) = key.strip_prefix(&prefix[..]) else {
             break;
         };
-        let payload = open(key, stored).map_err(|detail| piece.corrupt(detail))?;
+        let payload = decode_value(key, stored).map_err(|detail| meta_value.corrupt(detail))?;
         let (Ok(first), Ok(last)) = (first.try_into(), payload.try_into()) else {
-            return Err(piece.corrupt("a gap has an invalid length".into()));
+            return Err(meta_value.corrupt("a gap has an invalid length".into()));
         };
         gaps.push((u64::from_be_bytes(first), u64::from_be_bytes(last)));
         found.next();
@@ -252,13 +253,13 @@ pub(crate) fn read_gaps(database: &Database, group: GroupId) -> Result<Vec<(u64,
 }
 
 /// Identifies one metadata value of a group, to read it and to name it in errors.
-pub(crate) struct Piece<'a> {
+pub(crate) struct MetaValue<'a> {
     pub(crate) database: &'a Database,
     pub(crate) group: GroupId,
-    pub(crate) kind: Kind,
+    pub(crate) kind: MetaKind,
 }
 
-impl Piece<'_> {
+impl MetaValue<'_> {
     fn read(&self) -> Result<Option<Bytes>, ReadError> {
         let key = meta_key(self.group, self.kind);
         let stored = self
@@ -271,7 +272,7 @@ impl Piece<'_> {
         let Some(stored) = stored else {
             return Ok(None);
         };
-        let payload = open(&key, &stored).map_err(|detail| self.corrupt(detail))?;
+        let payload = decode_value(&key, &stored).map_err(|detail| self.corrupt(detail))?;
         Ok(Some(Bytes::copy_from_slice(payload)))
     }
 
@@ -315,7 +316,7 @@ impl Piece<'_> {
 /// Checks whether an iterator stopped because of an error instead of the end of the data.
 fn check_iterator(
     database: &Database,
-    found: &Cursor<'_>,
+    found: &DbCursor<'_>,
     group: GroupId,
     index: u64,
 ) -> Result<(), ReadError> {

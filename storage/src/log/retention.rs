@@ -10,7 +10,7 @@ use super::fill::put_gap;
 use super::{GroupLog, put_first, truncate};
 use crate::database::encoding::gap_key;
 use crate::log::state::LogState;
-use crate::operation::{Done, Edit};
+use crate::operation::{Done, LogEdit};
 use crate::{GroupId, WriteError};
 
 impl GroupLog {
@@ -27,7 +27,7 @@ impl GroupLog {
     pub fn forget_below(&self, index: u64) -> Result<(), WriteError> {
         self.writable()?;
         let id = self.group.id;
-        let (done, durable) = awaited();
+        let (done, durable) = completion_channel();
         {
             let _order = self.group.ordered();
             let mut state = self.group.state();
@@ -37,7 +37,7 @@ impl GroupLog {
             if state.first.is_none_or(|first| first >= index) {
                 return Ok(());
             }
-            let edits = forget(&mut state, id, index);
+            let edits = remove_below(&mut state, id, index);
             drop(state);
             self.submit_change(edits, None, Some(done));
         }
@@ -60,18 +60,18 @@ impl GroupLog {
     /// The store does not accept writes, or this write fails.
     pub fn make_way(&self, through: u64) -> Result<(), WriteError> {
         self.writable()?;
-        let (done, durable) = awaited();
+        let (done, durable) = completion_channel();
         {
             let _order = self.group.ordered();
             let mut state = self.group.state();
             if state.end.is_none_or(|end| end > through) {
                 return Ok(());
             }
-            let kept_end = state.vouched_end.max(state.raft_first());
+            let kept_end = state.committed_end.max(state.raft_first());
             // Write a deletion even if nothing is left, because an earlier truncation may still be
             // queued.
             let edits = truncate(&mut state, self.group.id, kept_end).unwrap_or_else(|| {
-                vec![Edit::DeleteEntries {
+                vec![LogEdit::DeleteEntries {
                     from: kept_end,
                     to: through + 1,
                 }]
@@ -96,7 +96,7 @@ impl GroupLog {
             return Ok(());
         }
         self.purge(through, marker)?;
-        let (done, durable) = awaited();
+        let (done, durable) = completion_channel();
         self.submit_change(Vec::new(), None, Some(done));
         self.wait(&durable)
     }
@@ -113,7 +113,7 @@ impl GroupLog {
 }
 
 /// Creates a callback and a channel that receives its result.
-pub(super) fn awaited() -> (Done, Receiver<Result<(), WriteError>>) {
+pub(super) fn completion_channel() -> (Done, Receiver<Result<(), WriteError>>) {
     let (sender, receiver) = channel::bounded(1);
     let done = Box::new(move |result| {
         // Sending fails only if the caller's thread has ended.
@@ -123,11 +123,11 @@ pub(super) fn awaited() -> (Done, Receiver<Result<(), WriteError>>) {
 }
 
 /// Removes the entries below `index` from the state and returns the edits to persist.
-fn forget(state: &mut LogState, id: GroupId, index: u64) -> Vec<Edit> {
+fn remove_below(state: &mut LogState, id: GroupId, index: u64) -> Vec<LogEdit> {
     let mut edits = Vec::new();
     let mut rest = None;
     for gap in state.gaps.extract_if(.., |gap| gap.0 < index) {
-        edits.push(Edit::Delete {
+        edits.push(LogEdit::Delete {
             key: gap_key(id, gap.0).to_vec(),
         });
         rest = (gap.1 >= index).then_some((index, gap.1));

@@ -1,7 +1,7 @@
 //! The in-memory state of one group's log: its bounds, its floor, its vote and its newest entries.
 //!
 //! Invariant: [`LogState`] describes the log as it *will* be once all submitted operations are
-//! written. An operation changes the state and enters the writer's queue under `Group::order`, so
+//! written. An operation changes the state and enters the writer's queue under `GroupState::order`, so
 //! the writer sees operations in the same order.
 
 use std::ops::Range;
@@ -11,10 +11,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use crate::GroupId;
-use crate::log::tail::Tail;
+use crate::log::tail::TailCache;
 
 /// The state of one group, shared by callers and the writer.
-pub(crate) struct Group {
+pub(crate) struct GroupState {
     pub(crate) id: GroupId,
     /// Held while an operation changes the state and enters the queue. The writer never takes this
     /// lock, so a caller can safely hold it while blocked on a full queue.
@@ -43,16 +43,16 @@ pub(crate) struct LogState {
     pub(crate) tombstone: Option<Bytes>,
     pub(crate) committed: Option<(u64, Bytes)>,
     /// Entries below this index were present when they were saved as committed, so they are final.
-    pub(crate) vouched_end: u64,
+    pub(crate) committed_end: u64,
     /// All entries below this index are durable.
     pub(crate) durable_end: u64,
     /// Incremented by each truncation and reset. This keeps a late durability notification from
     /// being applied to a newer entry at the same index.
     pub(crate) epoch: u64,
-    pub(crate) tail: Tail,
+    pub(crate) tail: TailCache,
 }
 
-impl Group {
+impl GroupState {
     pub(crate) fn new(id: GroupId, state: LogState) -> Self {
         let written_end = AtomicU64::new(state.end.unwrap_or(0));
         let written_epoch = AtomicU64::new(state.epoch);

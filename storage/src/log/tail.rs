@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 /// The values of one append, shared with the writer until they are durable. Sharing the whole
 /// vector avoids a reference count update per entry.
-pub(crate) type Values = Arc<Vec<Bytes>>;
+pub(crate) type SharedValues = Arc<Vec<Bytes>>;
 
 /// The approximate overhead per entry, in bytes: a chunk, a vector and a reference count. It is
 /// larger than most entries' values.
@@ -21,15 +21,15 @@ fn bytes_of(values: &[Bytes]) -> usize {
     values.iter().map(|value| value.len() + ENTRY_BYTES).sum()
 }
 
-struct Chunk {
+struct TailChunk {
     first: u64,
     /// How many of `values` are still in the log. A truncation may have removed the rest.
     len: u64,
     bytes: usize,
-    values: Values,
+    values: SharedValues,
 }
 
-impl Chunk {
+impl TailChunk {
     fn end(&self) -> u64 {
         self.first + self.len
     }
@@ -40,14 +40,14 @@ impl Chunk {
 }
 
 /// The entries `start..end` of one group, with one chunk per append.
-pub(crate) struct Tail {
-    chunks: VecDeque<Chunk>,
+pub(crate) struct TailCache {
+    chunks: VecDeque<TailChunk>,
     end: u64,
     bytes: usize,
     bytes_max: usize,
 }
 
-impl Tail {
+impl TailCache {
     /// Creates an empty tail for a log whose next index is `end`.
     pub(crate) fn new(end: u64, bytes_max: usize) -> Self {
         Self {
@@ -65,7 +65,7 @@ impl Tail {
 
     /// Adds entries starting at `first`. Then evicts the oldest durable entries (below
     /// `durable_end`) while the tail exceeds its limit.
-    pub(crate) fn push(&mut self, first: u64, values: Values, durable_end: u64) {
+    pub(crate) fn push(&mut self, first: u64, values: SharedValues, durable_end: u64) {
         debug_assert!(
             self.chunks.is_empty() || first == self.end,
             "appends are consecutive"
@@ -74,7 +74,7 @@ impl Tail {
         let len = values.len() as u64;
         self.end = first + len;
         self.bytes += bytes;
-        self.chunks.push_back(Chunk {
+        self.chunks.push_back(TailChunk {
             first,
             len,
             bytes,
@@ -113,7 +113,7 @@ impl Tail {
 
     /// Evicts the chunks that begin before `start`, which must be durable. A backfill needs this,
     /// because its entries are not cached.
-    pub(crate) fn let_go_before(&mut self, start: u64) {
+    pub(crate) fn evict_before(&mut self, start: u64) {
         while let Some(oldest) = self.chunks.pop_front_if(|oldest| oldest.first < start) {
             self.bytes -= oldest.bytes;
         }
@@ -149,7 +149,7 @@ mod tests {
     /// The memory use of one test entry.
     const EACH: usize = 10 + ENTRY_BYTES;
 
-    fn values(range: std::ops::Range<u64>) -> Values {
+    fn values(range: std::ops::Range<u64>) -> SharedValues {
         Arc::new(
             range
                 .map(|index| Bytes::from(format!("{index:010}")))
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn entries_not_durable_are_kept_beyond_the_limit() {
-        let mut tail = Tail::new(5, 10 * EACH);
+        let mut tail = TailCache::new(5, 10 * EACH);
         tail.push(5, values(5..25), 5);
         tail.push(25, values(25..45), 5);
         assert_eq!((tail.start(), tail.bytes), (5, 40 * EACH));
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_truncation_cuts_inside_a_chunk() {
-        let mut tail = Tail::new(0, 100 * EACH);
+        let mut tail = TailCache::new(0, 100 * EACH);
         tail.push(0, values(0..10), 0);
         tail.push(10, values(10..20), 0);
         tail.truncate(7);
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_read_is_bounded_by_bytes_but_gives_at_least_one() {
-        let mut tail = Tail::new(0, 100 * EACH);
+        let mut tail = TailCache::new(0, 100 * EACH);
         tail.push(0, values(0..4), 0);
         tail.push(4, values(4..8), 0);
         assert_eq!(indexes(&tail.read(2, 8, 1)), [2]);
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn entries_before_a_skip_are_held_until_they_are_durable() {
-        let mut tail = Tail::new(0, 3 * EACH / 2);
+        let mut tail = TailCache::new(0, 3 * EACH / 2);
         tail.push(0, values(0..3), 0);
         tail.truncate(2);
         tail.skip_to(100);

@@ -15,12 +15,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::database::encoding::Kind;
+use crate::database::encoding::MetaKind;
 use crate::database::{Database, RocksDb};
-use crate::log::reader::{self, Piece};
+use crate::log::reader::{self, MetaValue};
 use crate::log::state::LogState;
-use crate::log::tail::Tail;
-use crate::recovery::wal_check::{self, BLOCK_BYTES, FIRST, FULL, HEADER_BYTES, LAST, Record};
+use crate::log::tail::TailCache;
+use crate::recovery::wal_check::{self, BLOCK_BYTES, FIRST, FULL, HEADER_BYTES, LAST, WalRecord};
 use crate::{GroupId, OpenError, Options, ReadError};
 
 const MIDDLE: u8 = 3;
@@ -45,8 +45,8 @@ pub(crate) fn open(
     let opened = if checked.is_ok() {
         RocksDb::open_damaged(database, options, None)
     } else {
-        let copies = Temporary::create()?;
-        copies.copy_whole_batches(database)?;
+        let copies = TempDirectory::create()?;
+        copies.copy_intact_batches(database)?;
         RocksDb::open_damaged(database, options, Some(&copies.dir))
     };
     match opened {
@@ -69,21 +69,21 @@ pub(crate) fn without_database(
     options: &Options,
     gone: &OpenError,
 ) -> Result<(RocksDb, Option<Damage>), OpenError> {
-    let place = Temporary::create()?;
-    drop(RocksDb::open(&place.dir, options, true)?);
+    let temp = TempDirectory::create()?;
+    drop(RocksDb::open(&temp.dir, options, true)?);
     let damage = Damage {
         finding: gone.finding(),
         is_end_lost: true,
     };
-    Ok((RocksDb::open_read_only(&place.dir, options)?, Some(damage)))
+    Ok((RocksDb::open_read_only(&temp.dir, options)?, Some(damage)))
 }
 
 /// A temporary directory that is deleted with its content when dropped.
-struct Temporary {
+struct TempDirectory {
     dir: PathBuf,
 }
 
-impl Temporary {
+impl TempDirectory {
     fn create() -> Result<Self, OpenError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let name = format!(
@@ -95,19 +95,19 @@ impl Temporary {
         // The copies contain buyers' accounts and IP addresses, so only this user may read them.
         let created = DirBuilder::new().mode(0o700).create(&dir);
         created.map_err(|error| OpenError::from_io("creating", &dir, &error))?;
-        Ok(Temporary { dir })
+        Ok(TempDirectory { dir })
     }
 
     /// Copies the intact batches of a database's WAL files into this directory.
-    fn copy_whole_batches(&self, database: &Path) -> Result<(), OpenError> {
+    fn copy_intact_batches(&self, database: &Path) -> Result<(), OpenError> {
         let dir = &self.dir;
         let copy = || -> io::Result<()> {
             for (path, number) in wal_check::files(database)? {
-                let mut copy = Copy::to(File::create(
+                let mut copy = WalWriter::to(File::create(
                     dir.join(path.file_name().unwrap_or_default()),
                 )?);
                 let mut from = BufReader::with_capacity(8 * BLOCK_BYTES, File::open(&path)?);
-                copy.whole_batches(&mut from, number)?;
+                copy.copy_batches_from(&mut from, number)?;
                 copy.to.flush()?;
             }
             Ok(())
@@ -116,7 +116,7 @@ impl Temporary {
     }
 }
 
-impl Drop for Temporary {
+impl Drop for TempDirectory {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.dir) {
             let dir = self.dir.display();
@@ -126,24 +126,24 @@ impl Drop for Temporary {
 }
 
 /// Writes a WAL file in RocksDB's format.
-struct Copy<W: Write> {
+struct WalWriter<W: Write> {
     to: BufWriter<W>,
     written: usize,
 }
 
-impl<W: Write> Copy<W> {
+impl<W: Write> WalWriter<W> {
     fn to(to: W) -> Self {
-        Copy {
+        WalWriter {
             to: BufWriter::new(to),
             written: 0,
         }
     }
 
     /// Copies every intact batch from `from`, which is WAL file number `number`.
-    fn whole_batches(&mut self, from: &mut impl Read, number: u64) -> io::Result<()> {
+    fn copy_batches_from(&mut self, from: &mut impl Read, number: u64) -> io::Result<()> {
         let mut block = Vec::with_capacity(BLOCK_BYTES);
         // The first fragments of a batch that continues in the next record.
-        let mut begun = None;
+        let mut fragments = None;
         loop {
             block.clear();
             from.take(BLOCK_BYTES as u64).read_to_end(&mut block)?;
@@ -152,7 +152,7 @@ impl<W: Write> Copy<W> {
             }
             let mut at = 0;
             while block.len() - at >= HEADER_BYTES && !wal_check::is_padding(&block, at) {
-                let Record::Valid {
+                let WalRecord::Valid {
                     kind,
                     content,
                     length,
@@ -160,19 +160,19 @@ impl<W: Write> Copy<W> {
                 else {
                     // The record's length may be damaged too, so the next record could start at any
                     // byte.
-                    (begun, at) = (None, at + 1);
+                    (fragments, at) = (None, at + 1);
                     continue;
                 };
                 at += length;
-                match wal_check::plain(kind) {
+                match wal_check::non_recyclable(kind) {
                     FULL => self.batch(content)?,
-                    FIRST => begun = Some(content.to_vec()),
+                    FIRST => fragments = Some(content.to_vec()),
                     MIDDLE | LAST => {
-                        if let Some(begun) = &mut begun {
-                            begun.extend_from_slice(content);
+                        if let Some(fragments) = &mut fragments {
+                            fragments.extend_from_slice(content);
                         }
-                        if wal_check::plain(kind) == LAST
-                            && let Some(batch) = begun.take()
+                        if wal_check::non_recyclable(kind) == LAST
+                            && let Some(batch) = fragments.take()
                         {
                             self.batch(&batch)?;
                         }
@@ -214,15 +214,15 @@ impl<W: Write> Copy<W> {
 
 /// Loads a group's state from the metadata and entries that are intact.
 pub(crate) fn load(database: &Database, group: GroupId, tail_bytes: usize) -> LogState {
-    let piece = |kind| Piece {
+    let meta_value = |kind| MetaValue {
         database,
         group,
         kind,
     };
-    let noted = whole(piece(Kind::First).read_index());
-    let floor = whole(piece(Kind::Floor).read_marked());
-    let committed = whole(piece(Kind::Committed).read_marked());
-    let last = whole(reader::last_entry(database, group));
+    let stored_first = ignore_damage(meta_value(MetaKind::First).read_index());
+    let floor = ignore_damage(meta_value(MetaKind::Floor).read_marked());
+    let committed = ignore_damage(meta_value(MetaKind::Committed).read_marked());
+    let last = ignore_damage(reader::last_entry(database, group));
     let ends = [
         last,
         floor.as_ref().map(|(floor, _)| *floor),
@@ -230,27 +230,27 @@ pub(crate) fn load(database: &Database, group: GroupId, tail_bytes: usize) -> Lo
     ];
     // A committed index proves that the log reached that far.
     let end = ends.into_iter().flatten().max().map(|last| last + 1);
-    let first = match noted {
+    let first = match stored_first {
         Some(first) => Some(first),
-        None => whole(reader::first_entry(database, group)).or(end.map(|_| 0)),
+        None => ignore_damage(reader::first_entry(database, group)).or(end.map(|_| 0)),
     };
     let tail_end = end.unwrap_or(0);
     LogState {
         first: first.filter(|first| end.is_some_and(|end| *first < end)),
         floor,
         end,
-        gaps: whole(reader::read_gaps(database, group).map(Some)).unwrap_or_default(),
+        gaps: ignore_damage(reader::read_gaps(database, group).map(Some)).unwrap_or_default(),
         vote: None,
         tombstone: None,
-        vouched_end: committed.as_ref().map_or(0, |(committed, _)| committed + 1),
+        committed_end: committed.as_ref().map_or(0, |(committed, _)| committed + 1),
         committed,
         durable_end: tail_end,
         epoch: 0,
-        tail: Tail::new(tail_end, tail_bytes),
+        tail: TailCache::new(tail_end, tail_bytes),
     }
 }
 
-fn whole<T>(found: Result<Option<T>, ReadError>) -> Option<T> {
+fn ignore_damage<T>(found: Result<Option<T>, ReadError>) -> Option<T> {
     found.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read part of a group's state; salvaging continues without it");
         None
@@ -264,8 +264,8 @@ mod tests {
     /// The lengths of the batches in a copy of `file`.
     fn copied(file: &[u8]) -> Vec<usize> {
         let copy_of = |file: &[u8]| {
-            let mut copy = Copy::to(Vec::new());
-            copy.whole_batches(&mut &*file, 7).unwrap();
+            let mut copy = WalWriter::to(Vec::new());
+            copy.copy_batches_from(&mut &*file, 7).unwrap();
             copy.to.into_inner().unwrap()
         };
         let copy = copy_of(file);
@@ -278,7 +278,7 @@ mod tests {
                 at += left;
                 continue;
             }
-            let Record::Valid {
+            let WalRecord::Valid {
                 kind,
                 content,
                 length,
@@ -296,9 +296,9 @@ mod tests {
     }
 
     #[test]
-    fn of_a_damaged_file_every_batch_is_copied_but_those_that_were_hit() {
+    fn all_intact_batches_of_a_damaged_file_are_copied() {
         let lengths = [100, 200, 70_000, 300, 400];
-        let mut file = Copy::to(Vec::new());
+        let mut file = WalWriter::to(Vec::new());
         for length in lengths {
             file.batch(&vec![9; length]).unwrap();
         }

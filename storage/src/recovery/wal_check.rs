@@ -40,7 +40,7 @@ const UNSYNCED_BATCHES_MAX: usize = 1;
 
 /// The result of scanning one WAL file.
 #[derive(Debug, Default)]
-struct Scan {
+struct WalScan {
     path: PathBuf,
     number: u64,
     /// The first batch's sequence number.
@@ -52,7 +52,7 @@ struct Scan {
     /// The number of intact batches, including those after the bad record.
     batches: usize,
     /// The number of intact batches after the bad record.
-    behind: usize,
+    batches_after_cut: usize,
 }
 
 /// Refuses a database whose recovery would lose acknowledged writes. That is the case if a WAL file
@@ -126,7 +126,7 @@ pub(crate) fn check_end(
 }
 
 /// Scans all WAL files, ordered by number.
-fn scan_all(database: &Path) -> Result<Vec<Scan>, OpenError> {
+fn scan_all(database: &Path) -> Result<Vec<WalScan>, OpenError> {
     let mut scans = Vec::new();
     let found = files(database);
     for (path, number) in found.map_err(|error| OpenError::from_io("listing", database, &error))? {
@@ -138,7 +138,7 @@ fn scan_all(database: &Path) -> Result<Vec<Scan>, OpenError> {
 }
 
 /// A lower bound for the sequence number that follows the last change recoverable from these files.
-fn readable_end(scans: &[Scan]) -> u64 {
+fn readable_end(scans: &[WalScan]) -> u64 {
     let mut end = 0;
     for scan in scans {
         if let Some(first) = scan.first {
@@ -147,7 +147,7 @@ fn readable_end(scans: &[Scan]) -> u64 {
             }
             end = scan.end;
         }
-        if scan.behind > 0 {
+        if scan.batches_after_cut > 0 {
             break;
         }
     }
@@ -170,16 +170,16 @@ pub(crate) fn files(database: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
 
 /// Finds the first damaged file. A file is damaged if more intact batches follow its readable part,
 /// in it and in later files, than a crash can leave.
-fn first_damage(scans: &[Scan]) -> Option<&Scan> {
-    let (mut last, mut damaged, mut lost) = (None::<&Scan>, None, 0);
+fn first_damage(scans: &[WalScan]) -> Option<&WalScan> {
+    let (mut last, mut damaged, mut lost) = (None::<&WalScan>, None, 0);
     for scan in scans {
         let hole = last.filter(|last| scan.first.is_some_and(|first| first > last.end));
         if damaged.is_some() {
             lost += scan.batches;
         } else if hole.is_some() {
             (damaged, lost) = (hole, scan.batches);
-        } else if scan.behind > 0 {
-            (damaged, lost) = (Some(scan), scan.behind);
+        } else if scan.batches_after_cut > 0 {
+            (damaged, lost) = (Some(scan), scan.batches_after_cut);
         }
         if scan.first.is_some() {
             last = Some(scan);
@@ -188,11 +188,11 @@ fn first_damage(scans: &[Scan]) -> Option<&Scan> {
     damaged.filter(|_| lost > UNSYNCED_BATCHES_MAX)
 }
 
-fn scan(path: &Path, number: u64) -> io::Result<Scan> {
-    let mut scan = Scan {
+fn scan(path: &Path, number: u64) -> io::Result<WalScan> {
+    let mut scan = WalScan {
         path: path.to_path_buf(),
         number,
-        ..Scan::default()
+        ..WalScan::default()
     };
     let mut file = BufReader::with_capacity(8 * BLOCK_BYTES, File::open(path)?);
     let mut block = Vec::with_capacity(BLOCK_BYTES);
@@ -213,18 +213,18 @@ fn scan(path: &Path, number: u64) -> io::Result<Scan> {
 }
 
 /// A batch's sequence number and count.
-type Batch = (u64, u64);
+type BatchHeader = (u64, u64);
 
 /// Scans one block. `head` collects the header of the current batch, which may span several
 /// records.
-fn scan_block(scan: &mut Scan, block: &[u8], block_at: u64, head: &mut Option<Vec<u8>>) {
+fn scan_block(scan: &mut WalScan, block: &[u8], block_at: u64, head: &mut Option<Vec<u8>>) {
     let mut at = 0;
     while block.len() - at >= HEADER_BYTES {
         if is_padding(block, at) {
             return;
         }
         match record(&block[at..], scan.number) {
-            Record::Valid {
+            WalRecord::Valid {
                 kind,
                 content,
                 length,
@@ -241,7 +241,7 @@ fn scan_block(scan: &mut Scan, block: &[u8], block_at: u64, head: &mut Option<Ve
                     scan.on_batch(head.take().and_then(|head| batch_header(&head)));
                 }
             }
-            Record::Damaged { length } => {
+            WalRecord::Damaged { length } => {
                 *head = None;
                 let cut_at = *scan.cut_at.get_or_insert(block_at + at as u64);
                 // In the block with the first damage, the length may be wrong too, so try every
@@ -254,8 +254,8 @@ fn scan_block(scan: &mut Scan, block: &[u8], block_at: u64, head: &mut Option<Ve
     }
 }
 
-impl Scan {
-    fn on_batch(&mut self, batch: Option<Batch>) {
+impl WalScan {
+    fn on_batch(&mut self, batch: Option<BatchHeader>) {
         let Some((sequence, count)) = batch else {
             return;
         };
@@ -267,7 +267,7 @@ impl Scan {
             self.first.get_or_insert(sequence);
             self.end = sequence + count;
         } else {
-            self.behind += 1;
+            self.batches_after_cut += 1;
         }
     }
 }
@@ -280,7 +280,7 @@ pub(crate) fn is_padding(block: &[u8], at: usize) -> bool {
 }
 
 /// Maps a recyclable record type to its non-recyclable equivalent.
-pub(crate) fn plain(kind: u8) -> u8 {
+pub(crate) fn non_recyclable(kind: u8) -> u8 {
     match kind {
         RECYCLABLE_FULL..=RECYCLABLE_LAST => kind - RECYCLABLE_FULL + FULL,
         kind => kind,
@@ -298,7 +298,7 @@ pub(crate) fn header(kind: u8, content: &[u8]) -> [u8; HEADER_BYTES] {
     header
 }
 
-pub(crate) enum Record<'a> {
+pub(crate) enum WalRecord<'a> {
     Valid {
         kind: u8,
         content: &'a [u8],
@@ -309,7 +309,7 @@ pub(crate) enum Record<'a> {
 }
 
 /// Parses the record at the start of `bytes`, in WAL file number `file_number`.
-pub(crate) fn record(bytes: &[u8], file_number: u64) -> Record<'_> {
+pub(crate) fn record(bytes: &[u8], file_number: u64) -> WalRecord<'_> {
     let header = &bytes[..HEADER_BYTES];
     let expected = u32::from_le_bytes(header[..4].try_into().expect("four bytes"));
     let content_bytes = usize::from(u16::from_le_bytes(
@@ -325,14 +325,14 @@ pub(crate) fn record(bytes: &[u8], file_number: u64) -> Record<'_> {
     };
     let length = header_bytes + content_bytes;
     if kind == 0 || length > bytes.len() {
-        return Record::Damaged {
+        return WalRecord::Damaged {
             length: bytes.len(),
         };
     }
     let is_ours =
         !recyclable || bytes[HEADER_BYTES..header_bytes] == file_number.to_le_bytes()[..4];
     if !is_ours {
-        return Record::Damaged { length };
+        return WalRecord::Damaged { length };
     }
     let content = &bytes[header_bytes..length];
     let found = crc32c::crc32c_append(
@@ -340,13 +340,13 @@ pub(crate) fn record(bytes: &[u8], file_number: u64) -> Record<'_> {
         content,
     );
     if mask(found) == expected {
-        Record::Valid {
+        WalRecord::Valid {
             kind,
             content,
             length,
         }
     } else {
-        Record::Damaged { length }
+        WalRecord::Damaged { length }
     }
 }
 
@@ -356,7 +356,7 @@ fn mask(checksum: u32) -> u32 {
     checksum.rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
-fn batch_header(content: &[u8]) -> Option<Batch> {
+fn batch_header(content: &[u8]) -> Option<BatchHeader> {
     let header = content.get(..BATCH_HEADER_BYTES)?;
     let sequence = u64::from_le_bytes(header[..8].try_into().expect("eight bytes"));
     let count = u32::from_le_bytes(header[8..].try_into().expect("four bytes"));
@@ -411,7 +411,7 @@ mod tests {
                 written(1, &[(1, first), (2, 100)]),
                 written(2, &[(3, 50), (4, 50), (5, 50)]),
             ];
-            let scans: Vec<Scan> = (1..)
+            let scans: Vec<WalScan> = (1..)
                 .zip(files)
                 .map(|(number, file)| {
                     let path = dir.path().join(format!("{number}.log"));

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{KnownGood, SnapshotInfo, UNFINISHED, owner_tag};
+use super::{LastVerified, SnapshotInfo, UNFINISHED, owner_tag};
 use crate::directory::owner::Owner;
 use crate::directory::sync_directory;
 use crate::{GroupId, SnapshotError};
@@ -47,7 +47,7 @@ pub struct SnapshotWriter {
     blocks: u64,
     content_bytes: u64,
     file_bytes: u64,
-    good: Arc<KnownGood>,
+    good: Arc<LastVerified>,
     owner: Arc<Owner>,
 }
 
@@ -57,7 +57,7 @@ impl SnapshotWriter {
         group: GroupId,
         index: u64,
         meta: &[u8],
-        good: Arc<KnownGood>,
+        good: Arc<LastVerified>,
         owner: Arc<Owner>,
     ) -> Result<Self, SnapshotError> {
         let unfinished = unfinished_path(path);
@@ -144,10 +144,10 @@ impl SnapshotWriter {
 
 impl Write for SnapshotWriter {
     fn write(&mut self, content: &[u8]) -> io::Result<usize> {
-        let room = BLOCK_BYTES + FRAME_BYTES - self.block.len();
-        let taken = &content[..content.len().min(room)];
+        let free = BLOCK_BYTES + FRAME_BYTES - self.block.len();
+        let taken = &content[..content.len().min(free)];
         self.block.extend_from_slice(taken);
-        if taken.len() == room {
+        if taken.len() == free {
             self.write_block()?;
         }
         Ok(taken.len())
@@ -251,7 +251,7 @@ impl SnapshotReader {
 
     /// Verifies the snapshot and returns its length in bytes. Whatever follows it in the file is
     /// ignored.
-    pub(crate) fn whole_bytes(path: &Path) -> Result<u64, SnapshotError> {
+    pub(crate) fn verified_len(path: &Path) -> Result<u64, SnapshotError> {
         let mut reader = Self::open(path)?;
         let fail = |error| SnapshotError::from_io("verifying", path, error);
         while reader.end_at == 0 {
@@ -322,10 +322,10 @@ impl SnapshotReader {
         }
         self.end_at = self.file.stream_position()?;
         let mut rest = Vec::new();
-        let longest = owner_tag::NAME_BYTES_MAX as u64 + 1;
+        let longest = owner_tag::TAG_BYTES_MAX as u64 + 1;
         self.file.by_ref().take(longest).read_to_end(&mut rest)?;
-        let is_name = owner_tag::parse(&rest).is_some_and(|(_, bytes)| bytes == rest.len());
-        if !rest.is_empty() && !is_name {
+        let is_tag = owner_tag::parse(&rest).is_some_and(|(_, bytes)| bytes == rest.len());
+        if !rest.is_empty() && !is_tag {
             return Err(invalid("it has unexpected data after its trailer".into()));
         }
         self.ended = true;

@@ -26,17 +26,17 @@ const UNFINISHED: &str = "part";
 pub struct SnapshotDir {
     dir: PathBuf,
     group: GroupId,
-    good: Arc<KnownGood>,
+    good: Arc<LastVerified>,
     owner: Arc<Owner>,
     /// Whether every file must have an owner tag. Directories in older formats have none.
-    is_named: bool,
+    requires_owner_tag: bool,
 }
 
 /// The index of the snapshot that this process last wrote or verified for a group.
 #[derive(Debug, Default)]
-pub(crate) struct KnownGood(Mutex<Option<u64>>);
+pub(crate) struct LastVerified(Mutex<Option<u64>>);
 
-impl KnownGood {
+impl LastVerified {
     fn note(&self, index: u64) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(index);
     }
@@ -62,16 +62,16 @@ impl SnapshotDir {
     pub(crate) fn new(
         snapshots: &Path,
         group: GroupId,
-        good: Arc<KnownGood>,
+        good: Arc<LastVerified>,
         owner: Arc<Owner>,
-        is_named: bool,
+        requires_owner_tag: bool,
     ) -> Self {
         Self {
             dir: snapshots.join(group.to_string()),
             group,
             good,
             owner,
-            is_named,
+            requires_owner_tag,
         }
     }
 
@@ -269,7 +269,7 @@ impl SnapshotDir {
         let owner = owner.map_err(|error| SnapshotError::from_io("reading", path, error))?;
         match owner {
             Some(owner) if owner == *self.owner => Ok(()),
-            None if !self.is_named => Ok(()),
+            None if !self.requires_owner_tag => Ok(()),
             None => Err(SnapshotError::Corrupt {
                 path: path.to_path_buf(),
                 detail: "its owner tag is missing or damaged".to_owned(),
@@ -315,7 +315,7 @@ pub(crate) fn check_owner(snapshots: &Path, owner: &Owner) -> Result<(), OpenErr
             Ok((Some(found), _)) => owner.check(path, &found)?,
             // An intact snapshot without a tag comes from an older version. Any other ending is
             // damage.
-            Ok((None, length)) if SnapshotReader::whole_bytes(path).ok() == Some(length) => {
+            Ok((None, length)) if SnapshotReader::verified_len(path).ok() == Some(length) => {
                 return Err(OpenError::Foreign {
                     file: path.clone(),
                     found: "an unknown node (it has no owner tag)".to_owned(),

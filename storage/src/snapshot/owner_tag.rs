@@ -19,16 +19,16 @@ const MAGIC: &[u8; 8] = b"QIANGOWN";
 /// The bytes that follow the cluster id: node id, length, checksum and magic.
 const FIXED_BYTES: usize = 8 + 4 + 4 + 8;
 /// The maximum size of a tag, so that a damaged length cannot cause a huge allocation.
-pub(super) const NAME_BYTES_MAX: usize = 4096;
+pub(super) const TAG_BYTES_MAX: usize = 4096;
 
 fn encode(owner: &Owner) -> Vec<u8> {
-    let mut name = owner.cluster_id.clone().into_bytes();
-    let length = u32::try_from(name.len()).expect("a cluster's id is short");
-    name.extend_from_slice(&owner.node_id.to_le_bytes());
-    name.extend_from_slice(&length.to_le_bytes());
-    name.extend_from_slice(&crc32c::crc32c(&name).to_le_bytes());
-    name.extend_from_slice(MAGIC);
-    name
+    let mut tag = owner.cluster_id.clone().into_bytes();
+    let length = u32::try_from(tag.len()).expect("a cluster's id is short");
+    tag.extend_from_slice(&owner.node_id.to_le_bytes());
+    tag.extend_from_slice(&length.to_le_bytes());
+    tag.extend_from_slice(&crc32c::crc32c(&tag).to_le_bytes());
+    tag.extend_from_slice(MAGIC);
+    tag
 }
 
 /// Parses the tag at the end of `bytes`. Returns the owner and the tag's length.
@@ -37,11 +37,11 @@ pub(super) fn parse(bytes: &[u8]) -> Option<(Owner, usize)> {
     let (rest, checksum) = rest.split_last_chunk::<4>()?;
     let (_, length) = rest.split_last_chunk::<4>()?;
     let length = u32::from_le_bytes(*length) as usize;
-    let named = &rest[rest.len().checked_sub(length.checked_add(8 + 4)?)?..];
-    if magic != MAGIC || crc32c::crc32c(named) != u32::from_le_bytes(*checksum) {
+    let checked = &rest[rest.len().checked_sub(length.checked_add(8 + 4)?)?..];
+    if magic != MAGIC || crc32c::crc32c(checked) != u32::from_le_bytes(*checksum) {
         return None;
     }
-    let (cluster_id, rest) = named.split_at(length);
+    let (cluster_id, rest) = checked.split_at(length);
     let owner = Owner {
         cluster_id: String::from_utf8(cluster_id.to_vec()).ok()?,
         node_id: u64::from_le_bytes(*rest.first_chunk()?),
@@ -52,8 +52,8 @@ pub(super) fn parse(bytes: &[u8]) -> Option<(Owner, usize)> {
 /// Reads a file's tag. Returns the owner, if there is a tag, and the file's length without the tag.
 pub(super) fn read(file: &File) -> io::Result<(Option<Owner>, u64)> {
     let length = file.metadata()?.len();
-    let from = length.saturating_sub(NAME_BYTES_MAX as u64);
-    let mut end = vec![0; usize::try_from(length - from).unwrap_or(NAME_BYTES_MAX)];
+    let from = length.saturating_sub(TAG_BYTES_MAX as u64);
+    let mut end = vec![0; usize::try_from(length - from).unwrap_or(TAG_BYTES_MAX)];
     file.read_exact_at(&mut end, from)?;
     Ok(match parse(&end) {
         Some((owner, bytes)) => (Some(owner), length - bytes as u64),
@@ -71,7 +71,7 @@ pub(crate) fn put(path: &Path, snapshot_bytes: u64, owner: &Owner) -> io::Result
 
 /// Appends the owner's tag and returns its length.
 pub(super) fn append(file: &mut impl Write, owner: &Owner) -> io::Result<u64> {
-    let name = encode(owner);
-    file.write_all(&name)?;
-    Ok(name.len() as u64)
+    let tag = encode(owner);
+    file.write_all(&tag)?;
+    Ok(tag.len() as u64)
 }

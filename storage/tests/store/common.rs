@@ -45,7 +45,7 @@ pub fn values(group: u16, range: std::ops::Range<u64>) -> Vec<Bytes> {
 }
 
 /// Creates a callback and a channel that receives its result.
-pub fn awaited() -> (Done, mpsc::Receiver<Result<(), WriteError>>) {
+pub fn completion_channel() -> (Done, mpsc::Receiver<Result<(), WriteError>>) {
     let (sender, receiver) = mpsc::channel();
     (
         Box::new(move |result| sender.send(result).unwrap()),
@@ -55,22 +55,22 @@ pub fn awaited() -> (Done, mpsc::Receiver<Result<(), WriteError>>) {
 
 /// Appends the entries of `range` and waits until they are durable.
 pub fn append(log: &GroupLog, range: std::ops::Range<u64>) -> Result<(), WriteError> {
-    let (done, answer) = awaited();
+    let (done, completion) = completion_channel();
     log.append(range.start, values(log.group().0, range), done);
-    answer.recv_timeout(DEADLINE).unwrap()
+    completion.recv_timeout(DEADLINE).unwrap()
 }
 
 pub fn save_vote(log: &GroupLog, vote: &str) -> Result<(), WriteError> {
-    let (done, answer) = awaited();
+    let (done, completion) = completion_channel();
     log.save_vote(Bytes::from(vote.to_owned()), done);
-    answer.recv_timeout(DEADLINE).unwrap()
+    completion.recv_timeout(DEADLINE).unwrap()
 }
 
 /// Waits until all earlier operations are on disk.
-pub fn settle(log: &GroupLog) {
-    let (done, answer) = awaited();
+pub fn wait_until_durable(log: &GroupLog) {
+    let (done, completion) = completion_channel();
     log.append(0, Vec::new(), done);
-    answer.recv_timeout(DEADLINE).unwrap().unwrap();
+    completion.recv_timeout(DEADLINE).unwrap().unwrap();
 }
 
 /// Reads `range` in pieces of `bytes_max` bytes and verifies every entry.

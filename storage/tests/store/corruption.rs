@@ -8,8 +8,8 @@ use qiang_storage::{Bytes, GroupId, OpenError, Options, ReadError, Store};
 use rocksdb::DB;
 
 use crate::common::{
-    append, awaited, check, content, copy_dir, identity, log, newest_wal, open, save_vote, small,
-    value,
+    append, check, completion_channel, content, copy_dir, identity, log, newest_wal, open,
+    save_vote, small, value,
 };
 
 /// Opens the RocksDB of a closed store directly and applies `change`.
@@ -25,7 +25,7 @@ fn log_key(group: u16, index: u64) -> Vec<u8> {
     [&group.to_be_bytes()[..], &index.to_be_bytes()].concat()
 }
 
-fn used() -> tempfile::TempDir {
+fn populated_dir() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     for group in [1, 2] {
@@ -39,8 +39,8 @@ fn used() -> tempfile::TempDir {
 }
 
 #[test]
-fn a_changed_value_is_named_by_group_index_and_key_and_other_groups_go_on() {
-    let dir = used();
+fn a_corrupt_entry_is_named_and_other_groups_stay_readable() {
+    let dir = populated_dir();
     raw(dir.path(), |db| {
         let family = db.cf_handle("log-01").unwrap();
         let mut stored = db.get_cf(family, log_key(1, 50)).unwrap().unwrap();
@@ -78,7 +78,7 @@ fn a_changed_value_is_named_by_group_index_and_key_and_other_groups_go_on() {
 
 #[test]
 fn an_entry_moved_to_another_key_or_deleted_is_noticed() {
-    let dir = used();
+    let dir = populated_dir();
     raw(dir.path(), |db| {
         let family = db.cf_handle("log-01").unwrap();
         let stored = db.get_cf(family, log_key(1, 50)).unwrap().unwrap();
@@ -102,7 +102,7 @@ fn an_entry_moved_to_another_key_or_deleted_is_noticed() {
 
 #[test]
 fn a_log_that_lost_its_ends_is_not_opened() {
-    let dir = used();
+    let dir = populated_dir();
     raw(dir.path(), |db| {
         let family = db.cf_handle("log-01").unwrap();
         db.delete_range_cf(family, log_key(1, 85), log_key(1, 100))
@@ -136,7 +136,7 @@ fn damaged_state_is_named() {
         (3, "vote"),
         (4, "committed index"),
     ] {
-        let dir = used();
+        let dir = populated_dir();
         raw(dir.path(), |db| {
             let family = db.cf_handle("meta").unwrap();
             let mut stored = db.get_cf(family, [0, 1, kind]).unwrap().unwrap();
@@ -166,7 +166,7 @@ fn damaged_state_is_named() {
 
 #[test]
 fn a_damaged_table_file_is_named() {
-    let dir = used();
+    let dir = populated_dir();
     // Reopening flushes the WAL into a table file.
     drop(open(dir.path()));
     let place = |table: &PathBuf| {
@@ -226,7 +226,7 @@ pub fn record_at(wal: &[u8], index: u64) -> usize {
 }
 
 #[test]
-fn a_record_whose_head_is_damaged_hides_none_of_those_behind_it() {
+fn a_damaged_record_header_does_not_hide_later_records() {
     let image = killed(&small(), 600);
     let wal = newest_wal(image.path());
     let good = fs::read(&wal).unwrap();
@@ -269,15 +269,15 @@ fn records(wal: &Path) -> Vec<usize> {
 
 /// The crash image of a store with a hundred entries. In its newest WAL file, records start
 /// `beyond` bytes after each multiple of 1 KiB.
-fn killed_in_step(beyond: usize) -> tempfile::TempDir {
+fn killed_with_aligned_records(beyond: usize) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let image = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let log = log(&store, 1);
     let put = |index, bytes| {
-        let (done, answer) = awaited();
+        let (done, completion) = completion_channel();
         log.append(index, vec![Bytes::from(vec![7; bytes])], done);
-        answer.recv().unwrap().unwrap();
+        completion.recv().unwrap().unwrap();
     };
     // The first batch also contains metadata, so use the second to measure the overhead.
     put(0, 500);
@@ -294,8 +294,8 @@ fn killed_in_step(beyond: usize) -> tempfile::TempDir {
 }
 
 #[test]
-fn zeros_from_one_record_to_another_hide_none_of_those_behind_them() {
-    let image = killed_in_step(0);
+fn zeroed_records_do_not_hide_later_records() {
+    let image = killed_with_aligned_records(0);
     let wal = newest_wal(image.path());
     assert!(records(&wal).contains(&BLOCK_BYTES), "in step");
     let mut bytes = fs::read(&wal).unwrap();
@@ -308,8 +308,8 @@ fn zeros_from_one_record_to_another_hide_none_of_those_behind_them() {
 }
 
 #[test]
-fn zeros_where_no_head_of_a_record_fits_are_no_damage() {
-    let image = killed_in_step(RECORD_BYTES - 8);
+fn block_padding_is_not_damage() {
+    let image = killed_with_aligned_records(RECORD_BYTES - 8);
     let wal = newest_wal(image.path());
     assert!(
         records(&wal).contains(&(BLOCK_BYTES - 8)),
@@ -357,7 +357,7 @@ fn a_write_ahead_file_damaged_in_its_middle_is_refused_and_left_alone() {
 
 /// The image of a crash between two flushes, with unflushed data in several WAL files.
 fn killed_with_several_wals() -> tempfile::TempDir {
-    let dir = used();
+    let dir = populated_dir();
     let image = tempfile::tempdir().unwrap();
     let mut options = rocksdb::Options::default();
     options.set_recycle_log_file_num(4);
@@ -412,7 +412,7 @@ fn an_older_write_ahead_file_damaged_at_its_end_or_missing_is_refused() {
 
 #[test]
 fn a_database_without_any_write_ahead_file_is_refused() {
-    let dir = used();
+    let dir = populated_dir();
     for wal in files(dir.path(), "log") {
         fs::remove_file(wal).unwrap();
     }

@@ -51,11 +51,11 @@ fn any_cut_of_the_newest_write_ahead_file_leaves_a_prefix_in_order() {
         let image = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), &identity(), &options).unwrap();
         // Keep the initial watermark, as if the kernel had not written back any later update.
-        let note = fs::read(dir.path().join("synced")).unwrap();
+        let watermark = fs::read(dir.path().join("synced")).unwrap();
         write(&store, 150);
         copy_dir(dir.path(), image.path());
         drop(store);
-        fs::write(image.path().join("synced"), note).unwrap();
+        fs::write(image.path().join("synced"), watermark).unwrap();
         let full = fs::read(newest_wal(image.path())).unwrap();
         // Only a few small batches follow the last entry.
         let last = full

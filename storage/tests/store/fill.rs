@@ -15,7 +15,7 @@ fn fill(log: &GroupLog, range: std::ops::Range<u64>) {
 }
 
 #[test]
-fn a_gap_closes_from_any_side_and_is_forgotten_when_it_is_full() {
+fn a_gap_can_be_filled_in_any_order_until_it_disappears() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let handle = log(&store, 1);
@@ -48,7 +48,7 @@ fn a_gap_closes_from_any_side_and_is_forgotten_when_it_is_full() {
 }
 
 #[test]
-fn a_replica_that_began_at_a_snapshot_gets_what_came_before() {
+fn a_replica_that_started_from_a_snapshot_can_backfill_earlier_entries() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let handle = log(&store, 1);
@@ -71,7 +71,7 @@ fn a_replica_that_began_at_a_snapshot_gets_what_came_before() {
 }
 
 #[test]
-fn what_is_not_lacking_is_let_pass() {
+fn a_fill_outside_a_gap_is_ignored() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let handle = log(&store, 1);
@@ -87,7 +87,7 @@ fn what_is_not_lacking_is_let_pass() {
 }
 
 #[test]
-fn retention_passes_gaps_that_lie_among_old_flows_alone() {
+fn retention_drops_only_gaps_before_deleted_entries() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let handle = log(&store, 1);

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use qiang_storage::{Bytes, OpenError, Store, WriteError};
 
-use crate::common::{append, awaited, check, identity, log, save_vote, small};
+use crate::common::{append, check, completion_channel, identity, log, save_vote, small};
 
 /// A mounted tmpfs, unmounted when dropped.
 struct SmallDisk(tempfile::TempDir);
@@ -67,9 +67,9 @@ fn a_full_disk_stops_writing_but_not_reading_and_loses_nothing_acknowledged() {
     assert_eq!(store.fault().as_deref(), Some(&**reason));
     // Freeing space does not clear the fault, because RocksDB's memory may differ from the disk.
     fs::remove_file(&ballast).unwrap();
-    let (done, answer) = awaited();
+    let (done, completion) = completion_channel();
     handle.append(end + 20, vec![Bytes::from("later")], done);
-    assert_eq!(answer.recv().unwrap(), Err(error.clone()));
+    assert_eq!(completion.recv().unwrap(), Err(error.clone()));
     assert_eq!(save_vote(&handle, "after"), Err(error.clone()));
     assert_eq!(handle.purge(1, Bytes::new()), Err(error.clone()));
     assert_eq!(handle.truncate_after(1), Err(error.clone()));
@@ -94,7 +94,7 @@ fn a_full_disk_stops_writing_but_not_reading_and_loses_nothing_acknowledged() {
 }
 
 #[test]
-fn a_full_disk_at_the_start_is_said_and_changes_nothing() {
+fn a_full_disk_at_startup_is_reported_and_changes_nothing() {
     let Some(disk) = SmallDisk::mount(8 << 20) else {
         return;
     };

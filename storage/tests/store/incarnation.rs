@@ -63,7 +63,7 @@ fn an_incarnation_never_goes_down() {
 }
 
 #[test]
-fn a_directory_knows_what_outlives_it_until_it_lives_in_that() {
+fn outlived_by_is_kept_until_the_node_reaches_that_incarnation() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     store.set_incarnation(2, None).unwrap();
@@ -136,7 +136,7 @@ fn a_format_is_raised_only_when_asked_and_stays_whatever_else_is_written() {
 }
 
 #[test]
-fn what_an_interrupted_change_leaves_is_no_identity() {
+fn a_leftover_of_an_interrupted_update_is_not_used_as_the_identity() {
     let dir = tempfile::tempdir().unwrap();
     append(&log(&open(dir.path()), 1), 0..5).unwrap();
     // Simulate a crash before the rename, with a partly written file.
@@ -183,7 +183,7 @@ fn an_incarnation_that_cannot_be_written_is_an_error_and_changes_nothing() {
 }
 
 #[test]
-fn a_history_is_the_cluster_until_another_begins_with_an_incarnation_and_then_stays() {
+fn the_history_defaults_to_the_cluster_id_and_persists_once_set() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let cluster = identity().cluster_id;

@@ -136,21 +136,21 @@ fn write_for_ever(store: &Store, group: u16) {
         })
     };
     let mut next = log.last_index().map_or(0, |last| last + 1);
-    for turn in 0_u64.. {
-        let length = 1 + turn % 5;
+    for iteration in 0_u64.. {
+        let length = 1 + iteration % 5;
         log.append(
             next,
             values(group, next..next + length),
             done("entry", next + length - 1),
         );
         next += length;
-        if turn % 7 == 0 {
+        if iteration % 7 == 0 {
             log.save_vote(Bytes::from(next.to_string()), done("vote", next));
         }
         if next > 40 {
             log.save_committed(next - 40, Bytes::from("m"));
         }
-        if turn % 500 == 499 {
+        if iteration % 500 == 499 {
             log.purge(next - 200, Bytes::from("m")).unwrap();
             log.forget_below(next - 1000.min(next)).unwrap();
         }

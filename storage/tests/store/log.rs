@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::common::{
-    append, awaited, check, identity, log, open, save_vote, settle, small, value, values,
+    append, check, completion_channel, identity, log, open, save_vote, small, value, values,
+    wait_until_durable,
 };
 use qiang_storage::{Bytes, GroupId, GroupLog, Options, ReadError, Store, WriteError};
 
@@ -131,7 +132,7 @@ fn an_append_that_does_not_follow_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn a_truncated_log_goes_on_with_other_entries_across_reopening() {
+fn a_truncated_log_continues_with_new_entries_across_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let handle = log(&store, 1);
@@ -146,9 +147,9 @@ fn a_truncated_log_goes_on_with_other_entries_across_reopening() {
     let handle = log(&store, 1);
     assert_eq!(handle.last_index(), Some(59));
     // Append different entries, and fewer than were truncated.
-    let (done, answer) = awaited();
+    let (done, completion) = completion_channel();
     handle.append(60, vec![Bytes::from("new 60"), Bytes::from("new 61")], done);
-    answer
+    completion
         .recv_timeout(crate::common::DEADLINE)
         .unwrap()
         .unwrap();
@@ -171,7 +172,7 @@ fn a_truncated_log_goes_on_with_other_entries_across_reopening() {
 }
 
 #[test]
-fn a_truncation_while_the_cut_entries_are_on_their_way_never_shows_them_again() {
+fn entries_truncated_while_in_flight_never_reappear() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(
         dir.path(),
@@ -192,10 +193,10 @@ fn a_truncation_while_the_cut_entries_are_on_their_way_never_shows_them_again() 
         );
         log.truncate_after(9).unwrap();
         let new = Bytes::from(format!("new {round}"));
-        let (done, answer) = awaited();
+        let (done, completion) = completion_channel();
         log.append(10, vec![new.clone(), new.clone()], done);
         assert_eq!(log.read(10, 12, usize::MAX).unwrap(), [&new, &new]);
-        answer
+        completion
             .recv_timeout(crate::common::DEADLINE)
             .unwrap()
             .unwrap();
@@ -229,7 +230,7 @@ fn a_purge_moves_only_what_raft_sees() {
 }
 
 #[test]
-fn what_a_snapshot_may_contradict_is_gone_for_good_before_it_is_kept() {
+fn uncommitted_entries_are_durably_removed_before_a_snapshot_is_installed() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let handle = log(&store, 1);
@@ -254,7 +255,7 @@ fn what_a_snapshot_may_contradict_is_gone_for_good_before_it_is_kept() {
 }
 
 #[test]
-fn a_log_goes_on_after_a_snapshot_that_it_did_not_reach() {
+fn a_shorter_log_continues_after_an_installed_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let (empty, longer) = (log(&store, 1), log(&store, 2));
@@ -359,13 +360,13 @@ fn retention_deletes_flows_and_gives_their_space_back() {
     let big = |index: u64| Bytes::from(vec![index as u8; 1000]);
     for chunk in 0..80 {
         for log in &logs {
-            let (done, answer) = awaited();
+            let (done, completion) = completion_channel();
             log.append(
                 chunk * 100,
                 (chunk * 100..chunk * 100 + 100).map(big).collect(),
                 done,
             );
-            answer
+            completion
                 .recv_timeout(crate::common::DEADLINE)
                 .unwrap()
                 .unwrap();
@@ -423,7 +424,7 @@ fn retention_deletes_flows_and_gives_their_space_back() {
 }
 
 #[test]
-fn all_flows_can_be_forgotten_and_the_log_goes_on() {
+fn the_log_continues_after_retention_deleted_all_entries() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let handle = log(&store, 1);
@@ -484,27 +485,29 @@ fn a_committed_index_ahead_of_the_log_is_not_written() {
     append(&handle, 0..5).unwrap();
     handle.save_committed(5, Bytes::from("ahead"));
     assert_eq!(handle.committed(), Some((5, Bytes::from("ahead"))));
-    settle(&handle);
+    wait_until_durable(&handle);
     drop(handle);
     store.close();
     assert_eq!(log(&open(dir.path()), 1).committed(), None);
 }
 
 #[test]
-fn a_closed_store_refuses_writes_and_goes_on_reading() {
+fn a_closed_store_refuses_writes_but_serves_reads() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let log = log(&store, 1);
-    let answers: Vec<_> = (0..200)
+    let completions: Vec<_> = (0..200)
         .map(|index| {
-            let (done, answer) = awaited();
+            let (done, completion) = completion_channel();
             log.append(index, values(1, index..index + 1), done);
-            answer
+            completion
         })
         .collect();
     store.close();
     assert!(
-        answers.iter().all(|answer| answer.try_recv() == Ok(Ok(()))),
+        completions
+            .iter()
+            .all(|completion| completion.try_recv() == Ok(Ok(()))),
         "closing waits for what was handed over"
     );
     assert_eq!(append(&log, 200..201), Err(WriteError::Closed));
@@ -555,7 +558,7 @@ fn warmed_write_ahead_files_are_overwritten_in_place() {
 }
 
 #[test]
-fn forgetting_up_to_an_entry_never_takes_that_entry() {
+fn deleting_below_an_entry_keeps_that_entry() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let log = log(&store, 1);
@@ -601,7 +604,7 @@ fn a_callback_that_panics_stops_the_store_loudly() {
 }
 
 #[test]
-fn committed_entries_on_their_way_stay_readable_when_a_snapshot_is_installed() {
+fn committed_entries_in_flight_stay_readable_when_a_snapshot_is_installed() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options {
         tail_bytes_per_group: 0,
@@ -622,7 +625,7 @@ fn committed_entries_on_their_way_stay_readable_when_a_snapshot_is_installed() {
         assert!(log.read(end + 3, end + 10, 1).unwrap().is_empty());
         end += 10;
     }
-    settle(&log);
+    wait_until_durable(&log);
     for start in (0..end).step_by(10) {
         check(&log, start..start + 3, 1);
     }
@@ -641,7 +644,7 @@ fn groups_are_those_with_entries_a_floor_or_a_committed_index() {
     append(&log(&store, 16), 0..1).unwrap();
     append(&log(&store, 5), 0..1).unwrap();
     log(&store, 5).truncate_after(None).unwrap();
-    settle(&log(&store, 5));
+    wait_until_durable(&log(&store, 5));
     let held = [2, 3, 16];
     assert_eq!(store.groups().unwrap(), held.map(GroupId));
     for group in 0..17 {

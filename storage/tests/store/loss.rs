@@ -113,7 +113,7 @@ fn a_newest_write_ahead_file_that_is_lost_emptied_cut_or_damaged_at_its_end_is_n
 }
 
 #[test]
-fn a_vote_that_was_the_last_thing_synced_is_missed() {
+fn the_loss_of_a_vote_at_the_end_of_the_wal_is_detected() {
     let (dir, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let store = open(dir.path());
     append(&log(&store, 1), 0..5).unwrap();
@@ -149,7 +149,7 @@ fn an_older_copy_of_the_database_is_refused() {
 }
 
 #[test]
-fn a_note_of_how_far_the_log_had_come_that_is_lost_or_damaged_is_named() {
+fn a_lost_or_damaged_watermark_is_reported() {
     let image = killed(20, 5, &small());
     let path = image.path().join("synced");
     let good = fs::read(&path).unwrap();
@@ -180,7 +180,7 @@ fn snapshot(store: &Store, index: u64) -> std::path::PathBuf {
 }
 
 /// Three stores with entries and a snapshot: this node's, another node's, and another cluster's.
-fn three() -> [tempfile::TempDir; 3] {
+fn three_stores() -> [tempfile::TempDir; 3] {
     let others = [
         identity(),
         Identity::new("sale-2026", 8, 4),
@@ -198,7 +198,7 @@ fn three() -> [tempfile::TempDir; 3] {
 
 #[test]
 fn a_database_and_snapshots_of_another_node_or_cluster_are_refused_by_name() {
-    let [own, node, cluster] = three();
+    let [own, node, cluster] = three_stores();
     for (other, name) in [
         (node, "node 8 of cluster \"sale-2026\""),
         (cluster, "node 7 of cluster \"sale-2027\""),
@@ -220,8 +220,8 @@ fn a_database_and_snapshots_of_another_node_or_cluster_are_refused_by_name() {
 }
 
 #[test]
-fn a_snapshot_that_is_put_there_while_the_node_runs_is_passed_over() {
-    let [own, _, cluster] = three();
+fn a_foreign_snapshot_added_at_run_time_is_skipped() {
+    let [own, _, cluster] = three_stores();
     let store = open(own.path());
     let foreign = "snapshots/1/00000000000000000099.snapshot";
     let from = cluster.path().join("snapshots/1");
@@ -236,8 +236,8 @@ fn a_snapshot_that_is_put_there_while_the_node_runs_is_passed_over() {
 }
 
 #[test]
-fn a_snapshot_that_is_taken_in_from_another_node_is_this_ones_from_then_on() {
-    let [own, node, _] = three();
+fn an_imported_snapshot_gets_this_nodes_owner_tag() {
+    let [own, node, _] = three_stores();
     let (sender, store) = (Store::open_offline(node.path()).unwrap(), open(own.path()));
     let sent = sender.snapshots(GroupId(1)).list().unwrap().remove(0);
     let (mut file, bytes) = qiang_storage::SnapshotReader::to_send(&sent.path).unwrap();
@@ -277,7 +277,7 @@ fn a_disk_that_went_back_in_time_is_refused_in_a_simulation_too() {
 }
 
 #[test]
-fn the_note_and_the_name_of_format_6_are_read_and_written_as_ever() {
+fn the_watermark_and_owner_tag_match_the_format_6_golden_files() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let written = fs::read(snapshot(&store, 5)).unwrap();

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use proptest::prelude::*;
 use qiang_storage::{Bytes, GroupLog, SimulatedDisk, Store};
 
-use crate::common::{DEADLINE, awaited, identity, log, open, small};
+use crate::common::{DEADLINE, completion_channel, identity, log, open, small};
 
 pub const GROUPS: u16 = 3;
 
 #[derive(Debug, Clone)]
-pub enum Step {
+pub enum LogOp {
     Append {
         group: u16,
         lengths: Vec<u16>,
@@ -66,23 +66,23 @@ pub enum Step {
     Reopen,
 }
 
-pub fn step() -> impl Strategy<Value = Step> {
+pub fn step() -> impl Strategy<Value = LogOp> {
     let group = 0..GROUPS;
     prop_oneof![
-        8 => (group.clone(), prop::collection::vec(0..3000_u16, 1..8)).prop_map(|(group, lengths)| Step::Append { group, lengths }),
-        2 => (group.clone(), 0..12_u64).prop_map(|(group, back)| Step::Truncate { group, back }),
-        2 => (group.clone(), 0..20_u64).prop_map(|(group, back)| Step::Purge { group, back }),
-        1 => (group.clone(), 1..20_u64).prop_map(|(group, ahead)| Step::PurgeBeyond { group, ahead }),
-        1 => (group.clone(), 0..8_u64).prop_map(|(group, ahead)| Step::MakeWay { group, ahead }),
-        1 => (group.clone(), 0..8_u64).prop_map(|(group, ahead)| Step::GoOnAfter { group, ahead }),
+        8 => (group.clone(), prop::collection::vec(0..3000_u16, 1..8)).prop_map(|(group, lengths)| LogOp::Append { group, lengths }),
+        2 => (group.clone(), 0..12_u64).prop_map(|(group, back)| LogOp::Truncate { group, back }),
+        2 => (group.clone(), 0..20_u64).prop_map(|(group, back)| LogOp::Purge { group, back }),
+        1 => (group.clone(), 1..20_u64).prop_map(|(group, ahead)| LogOp::PurgeBeyond { group, ahead }),
+        1 => (group.clone(), 0..8_u64).prop_map(|(group, ahead)| LogOp::MakeWay { group, ahead }),
+        1 => (group.clone(), 0..8_u64).prop_map(|(group, ahead)| LogOp::GoOnAfter { group, ahead }),
         2 => (group.clone(), any::<prop::sample::Index>(), 1..12_u64)
-            .prop_map(|(group, at, length)| Step::Fill { group, at, length }),
-        2 => (group.clone(), 0..20_u64).prop_map(|(group, back)| Step::Forget { group, back }),
-        1 => (group.clone(), any::<u32>()).prop_map(|(group, vote)| Step::Vote { group, vote }),
-        2 => (group.clone(), 0..6_u64).prop_map(|(group, back)| Step::Commit { group, back }),
+            .prop_map(|(group, at, length)| LogOp::Fill { group, at, length }),
+        2 => (group.clone(), 0..20_u64).prop_map(|(group, back)| LogOp::Forget { group, back }),
+        1 => (group.clone(), any::<u32>()).prop_map(|(group, vote)| LogOp::Vote { group, vote }),
+        2 => (group.clone(), 0..6_u64).prop_map(|(group, back)| LogOp::Commit { group, back }),
         4 => (group, 0..150_u64, 0..100_u64, 0..20_000_usize)
-            .prop_map(|(group, from, length, bytes_max)| Step::Read { group, from, length, bytes_max }),
-        1 => Just(Step::Reopen),
+            .prop_map(|(group, from, length, bytes_max)| LogOp::Read { group, from, length, bytes_max }),
+        1 => Just(LogOp::Reopen),
     ]
 }
 
@@ -96,7 +96,7 @@ fn marker(through: u64) -> Bytes {
     Bytes::from(format!("m{through}"))
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<LogOp>> {
     prop::collection::vec(step(), 1..120)
 }
 
@@ -105,7 +105,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 pub struct Model {
     entries: BTreeMap<u64, Bytes>,
     /// The indexes in gaps: skipped by a snapshot, and neither backfilled nor passed by retention.
-    lacking: BTreeSet<u64>,
+    missing: BTreeSet<u64>,
     floor: Option<u64>,
     pub end: u64,
     vote: Option<Bytes>,
@@ -131,10 +131,10 @@ impl Model {
     /// Picks a range to backfill. It starts at a missing index and has up to `length` entries
     /// within that gap.
     pub fn fillable(&self, at: prop::sample::Index, length: u64) -> Range<u64> {
-        let Some(first) = self.lacking.iter().nth(at.index(self.lacking.len().max(1))) else {
+        let Some(first) = self.missing.iter().nth(at.index(self.missing.len().max(1))) else {
             return 0..0;
         };
-        let gaps = runs_of(&self.lacking);
+        let gaps = runs_of(&self.missing);
         let gap = gaps.iter().find(|gap| gap.contains(first)).unwrap();
         *first..(first + length).min(gap.end)
     }
@@ -153,7 +153,7 @@ fn runs_of<'a>(indexes: impl IntoIterator<Item = &'a u64>) -> Vec<Range<u64>> {
 }
 
 /// A store and the model of its expected content.
-pub struct Pair {
+pub struct ModelledStore {
     pub store: Option<Store>,
     dir: tempfile::TempDir,
     /// The disk, if it is a simulated one.
@@ -168,7 +168,7 @@ pub struct Pair {
     pub waits: bool,
 }
 
-impl Pair {
+impl ModelledStore {
     pub fn new(disk: Option<SimulatedDisk>) -> Self {
         // Other tests cover power failures, so a tmpfs is good enough here, if there is one.
         let memory = std::path::Path::new("/dev/shm");
@@ -213,15 +213,15 @@ impl Pair {
             .raft_first()
             .max(model.committed.map_or(0, |committed| committed + 1));
         model.entries.retain(|index, _| *index < kept_end);
-        model.lacking.extend(kept_end.min(model.end)..=through);
+        model.missing.extend(kept_end.min(model.end)..=through);
         model.floor = Some(through);
         model.end = through + 1;
     }
 
-    pub fn run(&mut self, step: &Step) {
+    pub fn run(&mut self, step: &LogOp) {
         match *step {
-            Step::Append { group, ref lengths } => self.append(group, lengths),
-            Step::Truncate { group, back } => {
+            LogOp::Append { group, ref lengths } => self.append(group, lengths),
+            LogOp::Truncate { group, back } => {
                 let model = &mut self.models[usize::from(group)];
                 // Raft never truncates committed entries.
                 let lowest = model
@@ -234,7 +234,7 @@ impl Pair {
                     .truncate_after(kept_end.checked_sub(1))
                     .unwrap();
             }
-            Step::Purge { group, back } => {
+            LogOp::Purge { group, back } => {
                 let model = &mut self.models[usize::from(group)];
                 let Some(through) = model.end.checked_sub(back + 1) else {
                     return;
@@ -244,7 +244,7 @@ impl Pair {
                 }
                 self.log(group).purge(through, marker(through)).unwrap();
             }
-            Step::PurgeBeyond { group, ahead } => {
+            LogOp::PurgeBeyond { group, ahead } => {
                 let through = self.models[usize::from(group)].end + ahead;
                 let log = self.log(group);
                 log.purge(through, marker(through)).unwrap();
@@ -252,7 +252,7 @@ impl Pair {
                 self.models[usize::from(group)].committed = Some(through);
                 log.save_committed(through, Bytes::from("c"));
             }
-            Step::GoOnAfter { group, ahead } => {
+            LogOp::GoOnAfter { group, ahead } => {
                 let end = self.models[usize::from(group)].end;
                 let through = snapshot_at(end, ahead);
                 let log = self.log(group);
@@ -261,7 +261,7 @@ impl Pair {
                     self.goes_on_after(group, through);
                 }
             }
-            Step::MakeWay { group, ahead } => {
+            LogOp::MakeWay { group, ahead } => {
                 let model = &mut self.models[usize::from(group)];
                 let through = snapshot_at(model.end, ahead);
                 if model.end <= through {
@@ -274,7 +274,7 @@ impl Pair {
                 }
                 self.log(group).make_way(through).unwrap();
             }
-            Step::Forget { group, back } => {
+            LogOp::Forget { group, back } => {
                 let model = &mut self.models[usize::from(group)];
                 let below = model.raft_first().saturating_sub(back);
                 // A gap before the first entry is kept unless retention also deletes that entry.
@@ -284,27 +284,27 @@ impl Pair {
                     .next()
                     .is_some_and(|first| *first < below)
                 {
-                    model.lacking.retain(|index| *index >= below);
+                    model.missing.retain(|index| *index >= below);
                 }
                 model.entries.retain(|index, _| *index >= below);
                 self.log(group).forget_below(below).unwrap();
             }
-            Step::Fill { group, at, length } => {
+            LogOp::Fill { group, at, length } => {
                 let filled = self.models[usize::from(group)].fillable(at, length);
                 let values: Vec<Bytes> = filled.clone().map(|_| self.value(20)).collect();
                 let model = &mut self.models[usize::from(group)];
-                model.lacking.retain(|index| !filled.contains(index));
+                model.missing.retain(|index| !filled.contains(index));
                 let entries = filled.clone().zip(values.iter().cloned());
                 model.entries.extend(entries);
                 self.log(group).fill(filled.start, values).unwrap();
             }
-            Step::Vote { group, vote } => {
+            LogOp::Vote { group, vote } => {
                 let vote = Bytes::from(vote.to_string());
                 self.models[usize::from(group)].vote = Some(vote.clone());
                 self.log(group)
                     .save_vote(vote, Box::new(|result| result.unwrap()));
             }
-            Step::Commit { group, back } => {
+            LogOp::Commit { group, back } => {
                 let model = &mut self.models[usize::from(group)];
                 let Some(index) = model.end.checked_sub(back + 1) else {
                     return;
@@ -314,13 +314,13 @@ impl Pair {
                     self.log(group).save_committed(index, Bytes::from("c"));
                 }
             }
-            Step::Read {
+            LogOp::Read {
                 group,
                 from,
                 length,
                 bytes_max,
             } => self.read(group, from, from + length, bytes_max),
-            Step::Reopen => {
+            LogOp::Reopen => {
                 self.store.take().unwrap().close();
                 self.open();
             }
@@ -342,7 +342,7 @@ impl Pair {
         let first = model.end;
         model.entries.extend((first..).zip(values.iter().cloned()));
         model.end += values.len() as u64;
-        let (done, answer) = awaited();
+        let (done, completion) = completion_channel();
         let is_awaited = self.waits && self.written.is_multiple_of(2);
         let done = if is_awaited {
             done
@@ -361,7 +361,7 @@ impl Pair {
                     store.simulated_sync(&batch);
                 }
             }
-            answer.recv_timeout(DEADLINE).unwrap().unwrap();
+            completion.recv_timeout(DEADLINE).unwrap().unwrap();
         }
     }
 
@@ -394,7 +394,7 @@ impl Pair {
                 "floor of {group}"
             );
             assert_eq!(log.runs(), model.runs(), "runs of {group}");
-            assert_eq!(log.gaps(), runs_of(&model.lacking), "gaps of {group}");
+            assert_eq!(log.gaps(), runs_of(&model.missing), "gaps of {group}");
             assert_eq!(log.vote(), model.vote, "vote of {group}");
             assert_eq!(
                 log.committed().map(|committed| committed.0),
@@ -419,13 +419,13 @@ impl Pair {
     }
 }
 
-fn run_and_compare(mut pair: Pair, steps: &[Step]) {
+fn run_and_compare(mut pair: ModelledStore, steps: &[LogOp]) {
     for step in steps {
         pair.run(step);
         pair.check();
     }
     pair.check_content();
-    pair.run(&Step::Reopen);
+    pair.run(&LogOp::Reopen);
     pair.check();
     pair.check_content();
 }
@@ -435,11 +435,11 @@ proptest! {
 
     #[test]
     fn the_store_does_what_the_model_does(steps in steps()) {
-        run_and_compare(Pair::new(None), &steps);
+        run_and_compare(ModelledStore::new(None), &steps);
     }
 
     #[test]
     fn the_simulated_store_does_what_the_model_does(steps in steps()) {
-        run_and_compare(Pair::new(Some(SimulatedDisk::new())), &steps);
+        run_and_compare(ModelledStore::new(Some(SimulatedDisk::new())), &steps);
     }
 }

@@ -27,7 +27,7 @@ fn offline_refusal(dir: &Path) -> OpenError {
 }
 
 /// A data directory with a few entries.
-fn used() -> tempfile::TempDir {
+fn populated_dir() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     append(&log(&open(dir.path()), 0), 0..10).unwrap();
     dir
@@ -62,7 +62,7 @@ fn a_directory_in_use() {
 
 #[test]
 fn a_directory_of_another_cluster_or_node() {
-    let dir = used();
+    let dir = populated_dir();
     let before = content(dir.path());
     let other = Identity {
         cluster_id: "rehearsal".into(),
@@ -99,7 +99,7 @@ fn a_directory_of_another_cluster_or_node() {
 
 #[test]
 fn a_directory_of_a_newer_format() {
-    let dir = used();
+    let dir = populated_dir();
     let text = r#"{"format": 99, "cluster": {"id": "sale-2026"}}"#;
     fs::write(dir.path().join("identity.json"), text).unwrap();
     let before = content(dir.path());
@@ -124,7 +124,7 @@ fn a_directory_of_a_newer_format() {
 }
 
 #[test]
-fn a_file_or_a_strangers_directory() {
+fn a_file_or_an_unrelated_directory() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("data");
     fs::write(&file, "a file").unwrap();
@@ -178,8 +178,8 @@ fn an_absent_directory_is_created_but_not_offline() {
 }
 
 #[test]
-fn a_creation_that_was_interrupted_is_begun_again() {
-    let dir = used();
+fn an_interrupted_creation_is_restarted() {
+    let dir = populated_dir();
     fs::rename(
         dir.path().join("identity.json"),
         dir.path().join("identity.json.new"),
@@ -196,7 +196,7 @@ fn a_creation_that_was_interrupted_is_begun_again() {
 
 #[test]
 fn a_directory_that_lost_its_database_or_identity() {
-    let dir = used();
+    let dir = populated_dir();
     fs::remove_dir_all(dir.path().join("db")).unwrap();
     let error = refusal(dir.path());
     assert!(
@@ -204,7 +204,7 @@ fn a_directory_that_lost_its_database_or_identity() {
         "{error}"
     );
 
-    let dir = used();
+    let dir = populated_dir();
     fs::remove_file(dir.path().join("identity.json")).unwrap();
     let before = content(dir.path());
     assert!(matches!(
@@ -213,7 +213,7 @@ fn a_directory_that_lost_its_database_or_identity() {
     ));
     assert_eq!(content(dir.path()), before);
 
-    let dir = used();
+    let dir = populated_dir();
     for damaged in ["", "{\"format\": 1}", "{\"format\": \"1\"}", "\u{0}\u{0}"] {
         fs::write(dir.path().join("identity.json"), damaged).unwrap();
         let error = refusal(dir.path());
@@ -227,7 +227,7 @@ fn a_directory_that_lost_its_database_or_identity() {
 /// Root ignores file permissions, so the test mounts the directory read-only.
 #[test]
 fn a_directory_that_cannot_be_written() {
-    let dir = used();
+    let dir = populated_dir();
     let bind = |arguments: &[&str]| {
         let ran = Command::new("mount").args(arguments).output();
         ran.is_ok_and(|ran| ran.status.success())

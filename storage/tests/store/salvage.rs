@@ -21,7 +21,7 @@ fn missing(log: &GroupLog, count: u64) -> Vec<u64> {
 }
 
 #[test]
-fn of_a_damaged_write_ahead_file_all_other_batches_are_there() {
+fn the_intact_batches_of_a_damaged_wal_file_are_readable() {
     for options in [
         small(),
         Options {
@@ -68,7 +68,7 @@ fn an_entry_that_was_committed_and_is_gone_is_missing() {
 }
 
 #[test]
-fn of_a_damaged_table_file_all_other_blocks_are_there() {
+fn the_intact_blocks_of_a_damaged_table_file_are_readable() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     append(&log(&store, 1), 0..2_000).unwrap();
@@ -96,7 +96,7 @@ fn of_a_damaged_table_file_all_other_blocks_are_there() {
 }
 
 #[test]
-fn damaged_state_beside_a_log_hides_none_of_its_entries() {
+fn damaged_metadata_hides_no_entries() {
     for kind in 1..=4 {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());

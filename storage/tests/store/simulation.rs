@@ -12,7 +12,7 @@ use qiang_storage::{
 };
 
 use crate::common::{check, identity, log, small, values};
-use crate::model::{GROUPS, Model, Pair, Step, snapshot_at, step};
+use crate::model::{GROUPS, LogOp, Model, ModelledStore, snapshot_at, step};
 
 fn open(dir: &Path, disk: &SimulatedDisk) -> Store {
     Store::open_simulated(dir, disk, &identity(), &small()).unwrap()
@@ -26,8 +26,8 @@ type Callback = (&'static str, Result<(), WriteError>);
 
 impl Callbacks {
     fn named(&self, name: &'static str) -> Done {
-        let came = self.0.clone();
-        Box::new(move |result| came.lock().unwrap().push((name, result)))
+        let callbacks = self.0.clone();
+        Box::new(move |result| callbacks.lock().unwrap().push((name, result)))
     }
 
     /// The callbacks that ran since the last call.
@@ -37,8 +37,9 @@ impl Callbacks {
 
     /// Like `take`, but asserts that all of them succeeded.
     fn take_good(&self) -> Vec<&'static str> {
-        let came = self.take();
-        came.into_iter()
+        let callbacks = self.take();
+        callbacks
+            .into_iter()
             .map(|(name, result)| result.map(|()| name).unwrap())
             .collect()
     }
@@ -55,10 +56,10 @@ fn write_and_sync(store: &Store) {
 }
 
 #[test]
-fn nothing_is_written_or_called_back_but_by_whoever_drives() {
+fn writes_and_callbacks_happen_only_when_the_simulation_drives_them() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &SimulatedDisk::new());
-    let came = Callbacks::default();
+    let callbacks = Callbacks::default();
     let works = Arc::new(AtomicUsize::new(0));
     let counter = works.clone();
     store.on_simulated_work(Box::new(move || {
@@ -66,23 +67,23 @@ fn nothing_is_written_or_called_back_but_by_whoever_drives() {
     }));
     assert!(store.simulated_write().is_none());
     let (first, second) = (log(&store, 1), log(&store, 2));
-    append(&first, 0..3, came.named("a"));
-    append(&second, 0..3, came.named("b"));
-    first.save_vote(Bytes::from("v"), came.named("vote"));
+    append(&first, 0..3, callbacks.named("a"));
+    append(&second, 0..3, callbacks.named("b"));
+    first.save_vote(Bytes::from("v"), callbacks.named("vote"));
     assert_eq!(works.load(Ordering::Relaxed), 3);
     let one = store.simulated_write().unwrap();
     assert!(one.awaits_sync() && store.simulated_write().is_none());
-    append(&first, 3..4, came.named("c"));
+    append(&first, 3..4, callbacks.named("c"));
     let two = store.simulated_write().unwrap();
-    append(&first, 4..5, came.named("d"));
-    let three = store.simulated_write().unwrap();
-    assert!(came.take().is_empty());
+    append(&first, 4..5, callbacks.named("d"));
+    let three_stores = store.simulated_write().unwrap();
+    assert!(callbacks.take().is_empty());
     store.simulated_sync(&two);
-    assert_eq!(came.take_good(), ["a", "b", "vote", "c"]);
+    assert_eq!(callbacks.take_good(), ["a", "b", "vote", "c"]);
     store.simulated_sync(&one);
-    assert!(came.take().is_empty(), "already synced");
-    store.simulated_sync(&three);
-    assert_eq!(came.take_good(), ["d"]);
+    assert!(callbacks.take().is_empty(), "already synced");
+    store.simulated_sync(&three_stores);
+    assert_eq!(callbacks.take_good(), ["d"]);
     assert_eq!(store.stats().entries, 8);
 
     first.save_committed(3, Bytes::from("c"));
@@ -90,12 +91,12 @@ fn nothing_is_written_or_called_back_but_by_whoever_drives() {
     let lazy = store.simulated_write().unwrap();
     assert!(!lazy.awaits_sync(), "nobody waits for a committed index");
     assert!(store.simulated_write().is_none());
-    append(&first, 5..5, came.named("nothing"));
+    append(&first, 5..5, callbacks.named("nothing"));
     assert!(!store.simulated_write().unwrap().awaits_sync());
     store.close();
-    assert_eq!(came.take_good(), ["nothing"]);
-    append(&first, 5..6, came.named("late"));
-    assert_eq!(came.take(), [("late", Err(WriteError::Closed))]);
+    assert_eq!(callbacks.take_good(), ["nothing"]);
+    append(&first, 5..6, callbacks.named("late"));
+    assert_eq!(callbacks.take(), [("late", Err(WriteError::Closed))]);
 }
 
 #[test]
@@ -145,7 +146,7 @@ fn a_killed_process_loses_only_what_was_not_written() {
 }
 
 #[test]
-fn a_process_that_is_gone_writes_nothing_and_is_told_nothing() {
+fn an_ended_process_writes_nothing_and_gets_no_callbacks() {
     let dir = tempfile::tempdir().unwrap();
     let disk = SimulatedDisk::new();
     for by_crash in [true, false] {
@@ -203,14 +204,14 @@ fn a_full_disk_faults_the_store_and_loses_nothing_acknowledged() {
         let begin = handle.last_index().map_or(0, |last| last + 1);
         append(&handle, begin..10, Box::new(|result| result.unwrap()));
         write_and_sync(&store);
-        let came = Callbacks::default();
-        append(&handle, 10..12, came.named("a"));
-        append(&handle, 12..14, came.named("b"));
+        let callbacks = Callbacks::default();
+        append(&handle, 10..12, callbacks.named("a"));
+        append(&handle, 12..14, callbacks.named("b"));
         disk.set_full(at_write);
         let written = store.simulated_write().unwrap();
         assert_eq!(written.awaits_sync(), !at_write);
         disk.set_full(true);
-        assert!(came.take().is_empty());
+        assert!(callbacks.take().is_empty());
         assert_eq!(store.disk_free_bytes().unwrap(), 0);
         store.simulated_sync(&written);
         let reason = store.fault().unwrap();
@@ -218,11 +219,14 @@ fn a_full_disk_faults_the_store_and_loses_nothing_acknowledged() {
         let fault = Err(WriteError::Faulted {
             reason: reason.into(),
         });
-        assert_eq!(came.take(), [("a", fault.clone()), ("b", fault.clone())]);
+        assert_eq!(
+            callbacks.take(),
+            [("a", fault.clone()), ("b", fault.clone())]
+        );
         // Freeing space does not clear the fault.
         disk.set_full(false);
-        append(&handle, 14..15, came.named("c"));
-        assert_eq!(came.take(), [("c", fault.clone())]);
+        append(&handle, 14..15, callbacks.named("c"));
+        assert_eq!(callbacks.take(), [("c", fault.clone())]);
         assert_eq!(handle.go_on_after(5_000, Bytes::new()), fault);
         check(&handle, 0..14, 1000);
         drop((store, handle));
@@ -239,13 +243,13 @@ fn calls_that_block_drive_the_simulation_themselves() {
     let disk = SimulatedDisk::new();
     let store = open(dir.path(), &disk);
     let handle = log(&store, 1);
-    let came = Callbacks::default();
-    append(&handle, 0..300, came.named("a"));
+    let callbacks = Callbacks::default();
+    append(&handle, 0..300, callbacks.named("a"));
     let written = store.simulated_write().unwrap();
     handle.purge(250, Bytes::from("m")).unwrap();
-    append(&handle, 300..310, came.named("b"));
+    append(&handle, 300..310, callbacks.named("b"));
     handle.forget_below(200).unwrap();
-    assert_eq!(came.take_good(), ["a", "b"]);
+    assert_eq!(callbacks.take_good(), ["a", "b"]);
     store.simulated_sync(&written);
     disk.crash(|unsynced| {
         assert_eq!(unsynced, 0, "all of it was synced");
@@ -337,7 +341,7 @@ fn a_committed_index_waits_for_the_truncation_before_its_entry() {
 }
 
 #[test]
-fn where_a_log_goes_on_is_durable_when_it_is_said() {
+fn resuming_after_a_snapshot_is_durable_on_return() {
     let dir = tempfile::tempdir().unwrap();
     let disk = SimulatedDisk::new();
     let store = open(dir.path(), &disk);
@@ -351,9 +355,9 @@ fn where_a_log_goes_on_is_durable_when_it_is_said() {
 }
 
 #[derive(Debug, Clone)]
-enum Turn {
+enum SimStep {
     /// An operation on the log, or a graceful restart.
-    Do(Step),
+    Do(LogOp),
     /// Writes all queued operations.
     Write,
     /// Syncs the chosen unsynced batch and all earlier ones.
@@ -364,40 +368,40 @@ enum Turn {
     Kill,
 }
 
-fn turns() -> impl Strategy<Value = Vec<Turn>> {
-    let turn = prop_oneof![
-        12 => step().prop_map(Turn::Do),
-        6 => Just(Turn::Write),
-        3 => any::<prop::sample::Index>().prop_map(Turn::Sync),
-        1 => any::<prop::sample::Index>().prop_map(Turn::Crash),
-        1 => Just(Turn::Kill),
+fn sim_steps() -> impl Strategy<Value = Vec<SimStep>> {
+    let sim_step = prop_oneof![
+        12 => step().prop_map(SimStep::Do),
+        6 => Just(SimStep::Write),
+        3 => any::<prop::sample::Index>().prop_map(SimStep::Sync),
+        1 => any::<prop::sample::Index>().prop_map(SimStep::Crash),
+        1 => Just(SimStep::Kill),
     ];
-    prop::collection::vec(turn, 1..200)
+    prop::collection::vec(sim_step, 1..200)
 }
 
 /// The expected content of the store if it recovers up to a certain batch.
 #[derive(Clone)]
-struct Point {
+struct ExpectedState {
     models: Vec<Model>,
     /// The number of entries submitted up to that batch.
     written: u64,
 }
 
-struct Simulation {
-    pair: Pair,
+struct CrashSimulation {
+    pair: ModelledStore,
     disk: SimulatedDisk,
     /// The state that survives any failure.
-    durable: Point,
+    durable: ExpectedState,
     /// The batches written after that state.
-    unsynced: VecDeque<(Written, Point)>,
+    unsynced: VecDeque<(Written, ExpectedState)>,
 }
 
-impl Simulation {
+impl CrashSimulation {
     fn new() -> Self {
         let disk = SimulatedDisk::new();
-        let mut pair = Pair::new(Some(disk.clone()));
+        let mut pair = ModelledStore::new(Some(disk.clone()));
         pair.waits = false;
-        let durable = Point {
+        let durable = ExpectedState {
             models: vec![Model::default(); GROUPS.into()],
             written: 0,
         };
@@ -409,28 +413,28 @@ impl Simulation {
         }
     }
 
-    fn now(&self) -> Point {
-        Point {
+    fn now(&self) -> ExpectedState {
+        ExpectedState {
             models: self.pair.models.clone(),
             written: self.pair.written,
         }
     }
 
-    fn run(&mut self, turn: &Turn) {
-        match turn {
-            Turn::Do(step) => {
+    fn run(&mut self, sim_step: &SimStep) {
+        match sim_step {
+            SimStep::Do(step) => {
                 let before = self.pair.models.clone();
                 self.pair.run(step);
                 let drives = match step {
-                    Step::Reopen => true,
+                    LogOp::Reopen => true,
                     // These write nothing if there is nothing to delete or to backfill.
-                    Step::Forget { .. } | Step::Fill { .. } => self.pair.models != before,
+                    LogOp::Forget { .. } | LogOp::Fill { .. } => self.pair.models != before,
                     // These write nothing if the log already contains the snapshot's index.
-                    Step::MakeWay { group, ahead } => {
+                    LogOp::MakeWay { group, ahead } => {
                         let end = before[usize::from(*group)].end;
                         end > 0 && end <= snapshot_at(end, *ahead)
                     }
-                    Step::GoOnAfter { group, ahead } => {
+                    LogOp::GoOnAfter { group, ahead } => {
                         let end = before[usize::from(*group)].end;
                         end <= snapshot_at(end, *ahead)
                     }
@@ -441,13 +445,13 @@ impl Simulation {
                     self.durable = self.now();
                 }
             }
-            Turn::Write => {
+            SimStep::Write => {
                 if let Some(written) = self.pair.store.as_ref().unwrap().simulated_write() {
                     self.unsynced.push_back((written, self.now()));
                 }
             }
-            Turn::Sync(which) => self.sync(*which),
-            Turn::Crash(kept) => {
+            SimStep::Sync(which) => self.sync(*which),
+            SimStep::Crash(kept) => {
                 let kept = kept.index(self.unsynced.len() + 1);
                 self.disk.crash(|unsynced| {
                     assert_eq!(unsynced, self.unsynced.len());
@@ -455,7 +459,7 @@ impl Simulation {
                 });
                 self.recover(kept);
             }
-            Turn::Kill => self.recover(self.unsynced.len()),
+            SimStep::Kill => self.recover(self.unsynced.len()),
         }
     }
 
@@ -510,13 +514,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn after_any_failure_the_store_holds_what_the_batches_found_again_say(turns in turns()) {
-        let mut simulation = Simulation::new();
-        for turn in &turns {
-            simulation.run(turn);
+    fn after_any_failure_the_store_matches_the_surviving_batches(sim_steps in sim_steps()) {
+        let mut simulation = CrashSimulation::new();
+        for sim_step in &sim_steps {
+            simulation.run(sim_step);
             simulation.pair.check();
         }
-        simulation.run(&Turn::Kill);
+        simulation.run(&SimStep::Kill);
         simulation.pair.check();
     }
 }

@@ -140,7 +140,7 @@ fn every_cut_and_every_changed_byte_is_noticed() {
 }
 
 #[test]
-fn the_newest_good_one_is_found_behind_bad_ones() {
+fn the_newest_valid_snapshot_is_found_despite_newer_damaged_ones() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let snapshots = store.snapshots(GroupId(3));
