@@ -1,5 +1,5 @@
-# When each alert fires, and when it must not: promtool test rules alerts_test.yml
-# A case without exp_alerts expects none.
+# Tests of when each alert fires and when it must not. Run them with: promtool test rules alerts_test.yml
+# A case without exp_alerts expects no alert.
 
 rule_files: [alerts.yml]
 evaluation_interval: 5s
@@ -23,7 +23,7 @@ tests:
         alertname: QiangNotSelling
         exp_alerts:
           - exp_labels: {severity: critical, job: qiang}
-            exp_annotations: {summary: "qiang does not sell: no node that answers decides with a quorum"}
+            exp_annotations: {summary: "qiang is not selling: no reachable node is a leader with a quorum"}
       - {eval_time: 2m, alertname: QiangNodeCutOff}
 
   - name: one node dies, then the last
@@ -38,13 +38,13 @@ tests:
         alertname: QiangNodeDown
         exp_alerts:
           - exp_labels: {severity: warning, job: qiang, instance: n1}
-            exp_annotations: {summary: "n1 gives no metrics"}
+            exp_annotations: {summary: "n1 is down or cannot be scraped"}
       - {eval_time: 50s, alertname: QiangNotSelling}
       - eval_time: 65s
         alertname: QiangNotSelling
         exp_alerts:
           - exp_labels: {severity: critical, job: qiang}
-            exp_annotations: {summary: "qiang does not sell: no node that answers decides with a quorum"}
+            exp_annotations: {summary: "qiang is not selling: no reachable node is a leader with a quorum"}
       - {eval_time: 90s, alertname: QiangNotScraped}
 
   - name: the job has another name
@@ -56,7 +56,7 @@ tests:
         alertname: QiangNotScraped
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "no job's name begins with qiang, so nobody notices a node that is down"}
+            exp_annotations: {summary: "no scrape job's name starts with qiang, so a node that is down cannot be detected"}
 
   - name: what cannot wait is told at once
     interval: 5s
@@ -70,12 +70,12 @@ tests:
         alertname: QiangSecondLife
         exp_alerts:
           - exp_labels: {severity: critical, job: qiang}
-            exp_annotations: {summary: "qiang was recovered on both sides, which sell the same units"}
+            exp_annotations: {summary: "qiang has a split brain: both sides were recovered and are selling the same stock"}
       - eval_time: 5s
         alertname: QiangStorageFaulted
         exp_alerts:
           - exp_labels: {severity: critical, job: qiang, instance: n1}
-            exp_annotations: {summary: "n1 takes no more writes"}
+            exp_annotations: {summary: "n1 has a storage fault and rejects all writes"}
 
   - name: buyers who are turned away by a node count, those who come too late do not
     interval: 5s
@@ -92,17 +92,17 @@ tests:
         alertname: QiangGrabsFail
         exp_alerts:
           - exp_labels: {severity: critical, job: qiang, result: outcome_unknown}
-            exp_annotations: {summary: "qiang answers grabs with outcome_unknown"}
+            exp_annotations: {summary: "qiang is failing grabs with outcome_unknown"}
       - eval_time: 30s
         alertname: QiangOverloaded
         exp_alerts:
           - exp_labels: {severity: critical, job: qiang, instance: n1}
-            exp_annotations: {summary: "n1 refuses grabs as overloaded"}
+            exp_annotations: {summary: "n1 is overloaded and is rejecting grabs"}
       - eval_time: 30s
         alertname: QiangConnectionsRefused
         exp_alerts:
           - exp_labels: {severity: critical, job: qiang, instance: n1}
-            exp_annotations: {summary: "n1 has as many connections as it may, and closes further ones"}
+            exp_annotations: {summary: "n1 has reached its connection limit and is closing new connections"}
       - {eval_time: 2m, alertname: QiangGrabsFail}
 
   - name: one node is cut off from a cluster that sells
@@ -118,7 +118,7 @@ tests:
         alertname: QiangNodeCutOff
         exp_alerts:
           - exp_labels: {severity: warning, job: qiang, instance: n2}
-            exp_annotations: {summary: "n2 runs, but has no part in the quorum of the others"}
+            exp_annotations: {summary: "n2 is running but is cut off from the quorum"}
       - {eval_time: 35s, alertname: QiangNotSelling}
 
   - name: a node that is scraped a moment earlier is not behind, one that stands still is
@@ -133,7 +133,7 @@ tests:
         alertname: QiangNodeBehind
         exp_alerts:
           - exp_labels: {severity: warning, job: qiang, instance: n3}
-            exp_annotations: {summary: "n3 lacks what was committed half a minute ago"}
+            exp_annotations: {summary: "n3 has a replication lag of more than 30 seconds"}
 
   - name: a restart of the leader makes two elections, an unsteady one more
     interval: 5s
@@ -176,7 +176,7 @@ tests:
         alertname: QiangDiskSlow
         exp_alerts:
           - exp_labels: {severity: warning, job: qiang, instance: n2}
-            exp_annotations: {summary: "one sync in a hundred takes n2 more than 50 ms"}
+            exp_annotations: {summary: "p99 fsync latency on n2 is above 50 ms"}
 
   - name: a disk is nearly full
     interval: 5s
@@ -188,7 +188,7 @@ tests:
         alertname: QiangDiskFills
         exp_alerts:
           - exp_labels: {severity: warning, job: qiang, instance: n1}
-            exp_annotations: {summary: "n1 has less than 5 GiB free, or fills its disk within an hour"}
+            exp_annotations: {summary: "n1 has less than 5 GiB free, or its disk will be full within an hour"}
 
   - name: a large disk fills quickly
     interval: 5s
@@ -200,7 +200,7 @@ tests:
         alertname: QiangDiskFills
         exp_alerts:
           - exp_labels: {severity: warning, job: qiang, instance: n1}
-            exp_annotations: {summary: "n1 has less than 5 GiB free, or fills its disk within an hour"}
+            exp_annotations: {summary: "n1 has less than 5 GiB free, or its disk will be full within an hour"}
 
   - name: the limits were lowered and forgotten
     interval: 5s
@@ -212,4 +212,4 @@ tests:
         alertname: QiangLimitsLeftLowered
         exp_alerts:
           - exp_labels: {severity: warning, job: qiang}
-            exp_annotations: {summary: "the limits of qiang have been lowered for an hour"}
+            exp_annotations: {summary: "qiang has been in degraded mode (lowered limits) for an hour"}

@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# Makes the Debian package of a binary that is built: `deb.sh BINARY`. `./dev package` builds one and calls this.
-# `deb.sh --tools` only installs what that needs.
+# Builds the Debian package from an existing binary: `deb.sh BINARY`. `./dev package` builds the binary and calls this.
+# `deb.sh --tools` only installs the packaging tools.
 #
-# What is generated goes to target/package/release, beside the binary without its debug information; cargo-deb takes
-# it from there, and so does the Containerfile. What is not generated lies in this folder. Which file goes where is said in
-# server/Cargo.toml.
+# The stripped binary and the generated files go to target/package/release, where cargo-deb and the Containerfile read
+# them. The static files are in this folder. server/Cargo.toml lists where each file is installed.
 set -euo pipefail
 
 binary=${1:?usage: deb.sh BINARY, or deb.sh --tools}
@@ -15,7 +14,7 @@ built=$target/package/release
 
 say() { printf 'package: %s\n' "$*" >&2; }
 
-# The program that writes the package; the version is pinned, so that what it writes does not change by itself.
+# Installs cargo-deb, which builds the package. The version is pinned, so that its output does not change unexpectedly.
 need_cargo_deb() {
     local version=3.8.0
     PATH=$target/tools/bin:$PATH
@@ -25,11 +24,11 @@ need_cargo_deb() {
     fi
 }
 
-# dpkg-shlibdeps finds out which libraries the binary needs of the system.
+# dpkg-shlibdeps determines the system libraries that the binary depends on.
 need_dpkg_dev() {
     ! command -v dpkg-shlibdeps >/dev/null || return 0
     if ! command -v apt-get >/dev/null; then
-        say "dpkg-shlibdeps is needed and not found: make the package on Debian or Ubuntu, or use ./dev optimize"
+        say "dpkg-shlibdeps is required but was not found: build the package on Debian or Ubuntu, or use ./dev optimize"
         exit 1
     fi
     local as_root=()
@@ -38,7 +37,7 @@ need_dpkg_dev() {
     "${as_root[@]}" apt-get -q install --yes --no-install-recommends dpkg-dev </dev/null >&2
 }
 
-# The licences of everything that is linked into the binary, each text once, under the crates that have it.
+# Prints the licences of all crates linked into the binary. Each text appears once, under the crates that use it.
 third_party() {
     local crates texts name version file key
     declare -A crates texts
@@ -79,7 +78,7 @@ gzip -9n <../CHANGELOG.md >"$built/changelog.gz"
 gzip -9n >"$built/changelog.Debian.gz" <<TEXT
 qiang ($version-1) unstable; urgency=medium
 
-  * What changed is in changelog.gz.
+  * See changelog.gz for the changes.
 
  -- $maintainer  $(date --rfc-email --date="@$SOURCE_DATE_EPOCH")
 TEXT
