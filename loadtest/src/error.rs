@@ -8,7 +8,7 @@ pub(crate) const SERVER: u8 = 5;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
-pub enum LoadError {
+pub enum LoadTestError {
     /// Invalid arguments: exit code 2.
     #[error("{0}")]
     Usage(String),
@@ -26,26 +26,26 @@ pub enum LoadError {
     StdoutClosed,
 }
 
-impl LoadError {
+impl LoadTestError {
     /// The process's exit code.
     pub fn exit_code(&self) -> u8 {
         match self {
-            LoadError::StdoutClosed => 0,
-            LoadError::Usage(_) => USAGE,
-            LoadError::Connect(_) => 3,
-            LoadError::Server(_) => SERVER,
-            LoadError::Audit(_) => 6,
+            LoadTestError::StdoutClosed => 0,
+            LoadTestError::Usage(_) => USAGE,
+            LoadTestError::Connect(_) => 3,
+            LoadTestError::Server(_) => SERVER,
+            LoadTestError::Audit(_) => 6,
         }
     }
 }
 
 /// Converts an error from writing to stdout: either a closed pipe or a real I/O failure.
-impl From<std::io::Error> for LoadError {
+impl From<std::io::Error> for LoadTestError {
     fn from(error: std::io::Error) -> Self {
         if error.kind() == std::io::ErrorKind::BrokenPipe {
-            LoadError::StdoutClosed
+            LoadTestError::StdoutClosed
         } else {
-            LoadError::Server(format!("cannot write the output: {error}"))
+            LoadTestError::Server(format!("cannot write the output: {error}"))
         }
     }
 }
@@ -57,17 +57,17 @@ mod tests {
     #[test]
     fn every_error_has_its_documented_exit_code() {
         let text = String::new;
-        assert_eq!(LoadError::Usage(text()).exit_code(), 2);
-        assert_eq!(LoadError::Connect(text()).exit_code(), 3);
-        assert_eq!(LoadError::Server(text()).exit_code(), 5);
-        assert_eq!(LoadError::Audit(text()).exit_code(), 6);
+        assert_eq!(LoadTestError::Usage(text()).exit_code(), 2);
+        assert_eq!(LoadTestError::Connect(text()).exit_code(), 3);
+        assert_eq!(LoadTestError::Server(text()).exit_code(), 5);
+        assert_eq!(LoadTestError::Audit(text()).exit_code(), 6);
     }
 
     #[test]
     fn a_closed_stdout_is_not_an_error() {
         let broken = std::io::Error::from(std::io::ErrorKind::BrokenPipe);
-        assert_eq!(LoadError::from(broken).exit_code(), 0);
+        assert_eq!(LoadTestError::from(broken).exit_code(), 0);
         let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
-        assert_eq!(LoadError::from(full).exit_code(), 5);
+        assert_eq!(LoadTestError::from(full).exit_code(), 5);
     }
 }

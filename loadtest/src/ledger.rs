@@ -150,11 +150,11 @@ impl WorkerLedger {
 
 /// The ledger of a whole run.
 #[derive(Debug)]
-pub struct Ledger {
+pub struct RunLedger {
     stripes: Vec<WorkerLedger>,
 }
 
-impl Ledger {
+impl RunLedger {
     /// Combines the ledgers of all workers.
     pub fn new(mut stripes: Vec<WorkerLedger>) -> Self {
         stripes.sort_by_key(|stripe| stripe.worker);
@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(stripes[0].begin(), 0);
         stripes[1].entry(4).on_grab(GrabResult::Granted);
         stripes.reverse();
-        let ledger = Ledger::new(stripes);
+        let ledger = RunLedger::new(stripes);
         assert_eq!(ledger.entry(4).grab(), GrabResult::Granted);
         assert_eq!(ledger.entry(1).grab(), GrabResult::Unsent);
         assert_eq!(ledger.entry(7).grab(), GrabResult::Unsent);

@@ -14,7 +14,7 @@ const LINE_EVERY_SECONDS: usize = 10;
 
 /// The progress display of one run.
 #[derive(Debug)]
-pub struct Progress {
+pub struct RunProgress {
     limit: RunLimit,
     from: Option<Instant>,
     bar: Option<ProgressBar>,
@@ -22,7 +22,7 @@ pub struct Progress {
     line_after: usize,
 }
 
-impl Progress {
+impl RunProgress {
     /// Creates the display for a run called `title`.
     pub fn new(title: &str, limit: RunLimit) -> Self {
         let bar = std::io::stderr()
@@ -54,7 +54,7 @@ impl Progress {
     }
 }
 
-impl ProgressObserver for Progress {
+impl ProgressObserver for RunProgress {
     fn on_start(&mut self, from: Instant) {
         self.from = Some(from);
     }

@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 use crate::audit::{self, Findings};
 use crate::client::{AdminClient, HttpCodec, TargetAddress};
 use crate::drive::{DriveResult, LoadPlan, ProgressObserver, drive};
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 use crate::ids::RunId;
 use crate::sale;
 use crate::usage::{ProcessUsage, disk_written_bytes};
@@ -60,8 +60,8 @@ pub struct MonitoredServers<'a> {
 /// As [`drive`].
 pub fn measure(
     monitored: Option<MonitoredServers<'_>>,
-    drive: impl FnOnce() -> Result<DriveResult, LoadError>,
-) -> Result<(DriveResult, f64, Option<ServerUsage>), LoadError> {
+    drive: impl FnOnce() -> Result<DriveResult, LoadTestError>,
+) -> Result<(DriveResult, f64, Option<ServerUsage>), LoadTestError> {
     let sample = || {
         monitored.and_then(|w| Some((ProcessUsage::of_all(w.pids)?, disk_written_bytes(w.data))))
     };
@@ -92,7 +92,7 @@ pub fn run(
     plan: &LoadPlan,
     monitored: Option<MonitoredServers<'_>>,
     progress: &mut impl ProgressObserver,
-) -> Result<RunResult, LoadError> {
+) -> Result<RunResult, LoadTestError> {
     let hosts: Vec<_> = plan.targets.iter().zip(targets).collect();
     run_with(runtime, targets, plan, monitored, |run| {
         let codec = |target| {
@@ -114,8 +114,8 @@ pub fn run_with(
     targets: &[TargetAddress],
     plan: &LoadPlan,
     monitored: Option<MonitoredServers<'_>>,
-    drive: impl FnOnce(RunId) -> Result<DriveResult, LoadError>,
-) -> Result<RunResult, LoadError> {
+    drive: impl FnOnce(RunId) -> Result<DriveResult, LoadTestError>,
+) -> Result<RunResult, LoadTestError> {
     let run = RunId::now();
     let authorization = plan.authorization.as_ref();
     let node = AdminClient::new(targets[0].clone()).authorized(authorization);

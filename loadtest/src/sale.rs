@@ -7,7 +7,7 @@ use hyper::header::HeaderValue;
 use serde_json::{Value, json};
 
 use crate::client::{AdminClient, TargetAddress};
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 use crate::ids::RunId;
 use crate::workload::Workload;
 
@@ -70,7 +70,7 @@ impl PromotionCounters {
 ///
 /// # Errors
 /// A target is unreachable or not ready. The message names it.
-pub async fn check_ready(targets: &[TargetAddress]) -> Result<(), LoadError> {
+pub async fn check_ready(targets: &[TargetAddress]) -> Result<(), LoadTestError> {
     for target in targets {
         AdminClient::new(target.clone()).get("/readyz").await?;
     }
@@ -84,8 +84,8 @@ pub async fn check_ready(targets: &[TargetAddress]) -> Result<(), LoadError> {
 pub async fn first_ready(
     targets: &[TargetAddress],
     authorization: Option<&HeaderValue>,
-) -> Result<AdminClient, LoadError> {
-    let mut last = LoadError::Usage("no target was given".to_owned());
+) -> Result<AdminClient, LoadTestError> {
+    let mut last = LoadTestError::Usage("no target was given".to_owned());
     for target in targets {
         let node = AdminClient::new(target.clone()).authorized(authorization);
         match node.get("/readyz").await {
@@ -100,7 +100,11 @@ pub async fn first_ready(
 ///
 /// # Errors
 /// A promotion could not be created.
-pub async fn create(node: &AdminClient, run: &RunId, workload: &Workload) -> Result<(), LoadError> {
+pub async fn create(
+    node: &AdminClient,
+    run: &RunId,
+    workload: &Workload,
+) -> Result<(), LoadTestError> {
     let all = stream::iter(0..workload.promotions);
     all.map(|promotion| {
         let create_request = workload.create_request(run, promotion);
@@ -115,7 +119,11 @@ pub async fn create(node: &AdminClient, run: &RunId, workload: &Workload) -> Res
 ///
 /// # Errors
 /// Removing one promotion failed several times in a row.
-pub async fn clean_up(node: &AdminClient, run: &RunId, promotions: u32) -> Result<(), LoadError> {
+pub async fn clean_up(
+    node: &AdminClient,
+    run: &RunId,
+    promotions: u32,
+) -> Result<(), LoadTestError> {
     let all = stream::iter(0..promotions).map(Ok);
     all.try_for_each_concurrent(REMOVE_CONCURRENCY, |promotion| async move {
         let path = format!("/v1/promotions/{}", run.promotion(promotion));
@@ -134,7 +142,7 @@ pub async fn clean_up(node: &AdminClient, run: &RunId, promotions: u32) -> Resul
 
 /// Cancels as many orders as one `call-off` request can. If none remain, deletes the promotion and
 /// returns `true`.
-async fn remove_some(node: &AdminClient, path: &str) -> Result<bool, LoadError> {
+async fn remove_some(node: &AdminClient, path: &str) -> Result<bool, LoadTestError> {
     let refund = json!({"refund": true});
     let view = node.post(&format!("{path}/call-off"), &refund).await?;
     let view = serde_json::from_slice(&view).unwrap_or_default();
@@ -152,14 +160,14 @@ pub async fn counters(
     node: &AdminClient,
     run: &RunId,
     promotions: u32,
-) -> Result<Vec<PromotionCounters>, LoadError> {
+) -> Result<Vec<PromotionCounters>, LoadTestError> {
     let all = stream::iter(0..promotions);
     all.map(|promotion| async move {
         let path = format!("/v1/promotions/{}", run.promotion(promotion));
         let view = node.get_json(&path).await?;
         PromotionCounters::from_view(&view).ok_or_else(|| {
             let address = node.address();
-            LoadError::Server(format!(
+            LoadTestError::Server(format!(
                 "{address} returned a promotion without counters: {view}"
             ))
         })

@@ -956,7 +956,7 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
 
     // Simulate retention, so that only node 1 has the first entries.
     for id in 2..=4 {
-        let forgotten = log(&cluster.nodes[&id]).forget_below(5);
+        let forgotten = log(&cluster.nodes[&id]).delete_below(5);
         forgotten.expect("they are below the floor");
     }
     let page = cluster.nodes[&2].flows(query(1, 5, None), || true).await;

@@ -263,7 +263,7 @@ fn report_store(base: &Path, entries: u64) {
             for log in &logs {
                 log.purge(end - KEPT, Bytes::from_static(b"marker"))
                     .expect("a healthy disk");
-                log.forget_below(end - KEPT).expect("a healthy disk");
+                log.delete_below(end - KEPT).expect("a healthy disk");
             }
         }
     }

@@ -193,7 +193,7 @@ impl OpenError {
 
 /// Why the identity file was not updated.
 #[derive(Debug, thiserror::Error)]
-pub enum IncarnationError {
+pub enum IdentityError {
     /// The directory already has a later incarnation. Its data may be valid only in that
     /// incarnation.
     #[error(

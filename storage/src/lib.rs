@@ -45,17 +45,17 @@ pub use bytes::Bytes;
 pub use database::encoding::{GROUPS_MAX, GroupId};
 #[cfg(feature = "simulation")]
 pub use database::{DiskImage, SimulatedDisk};
-pub use directory::chown::give_to_owner;
-pub use error::{IncarnationError, OpenError, ReadError, SnapshotError, WriteError};
+pub use directory::chown::chown_to_directory_owner;
+pub use error::{IdentityError, OpenError, ReadError, SnapshotError, WriteError};
 pub use identity::{FIRST_INCARNATION, FIRST_START_FORMAT, FORMAT_VERSION, Identity};
 pub use legacy::{OldLog, OldLogs};
 pub use log::GroupLog;
 pub use node_id::{new_node_id, node_number};
-pub use operation::Done;
+pub use operation::WriteCallback;
 pub use options::Options;
 pub use recovery::salvage::Damage;
 #[cfg(feature = "simulation")]
-pub use simulation::Written;
+pub use simulation::WrittenBatch;
 pub use snapshot::{SnapshotDir, SnapshotInfo, SnapshotReader, SnapshotWriter};
 pub use stats::{Histogram, Stats};
 pub use store::Store;

@@ -13,7 +13,7 @@ use crate::log::tail::SharedValues;
 /// Called once when an operation is durable or has failed. It runs on the writer thread, or on the
 /// caller's thread if the operation is rejected immediately. It must be short and must not wait for
 /// the store, because it delays all later acknowledgements.
-pub type Done = Box<dyn FnOnce(Result<(), WriteError>) + Send>;
+pub type WriteCallback = Box<dyn FnOnce(Result<(), WriteError>) + Send>;
 
 /// A change other than an append.
 pub(crate) enum LogEdit {
@@ -36,14 +36,14 @@ pub(crate) enum WriteOperation {
         /// Whether `first` becomes the log's first stored entry.
         begins: bool,
         epoch: u64,
-        done: Done,
+        done: WriteCallback,
     },
     Change {
         group: Arc<GroupState>,
         edits: Vec<LogEdit>,
         /// The new `(epoch, end)`, if the change moves the end of the log.
         end: Option<(u64, u64)>,
-        done: Option<Done>,
+        done: Option<WriteCallback>,
     },
     /// Wakes the writer, because there are committed indexes to write.
     Wake,

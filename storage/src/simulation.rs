@@ -14,7 +14,7 @@ use std::time::Duration;
 use crossbeam::channel::{self, Receiver};
 
 use crate::batch::{BatchSummary, Batcher, WriteStatus};
-use crate::database::{BatchError, Database, DiskUser, MemoryDb};
+use crate::database::{BatchError, DiskUser, KeyValueDb, MemoryDb};
 use crate::directory::DataDirectory;
 use crate::operation::WriteOperation;
 use crate::recovery::wal_check;
@@ -23,7 +23,7 @@ use crate::{Identity, OpenError, Options, SimulatedDisk, Store, WriteError, snap
 
 /// A batch that was written and waits for [`Store::simulated_sync`].
 #[derive(Debug)]
-pub struct Written {
+pub struct WrittenBatch {
     /// The number of the process that wrote the batch.
     process_number: u64,
     /// The batch's sequence number within that process, counting empty batches too.
@@ -31,7 +31,7 @@ pub struct Written {
     awaits_sync: bool,
 }
 
-impl Written {
+impl WrittenBatch {
     /// Whether the real store would sync this batch, which takes time. If not, its callbacks could
     /// run at once. That is the case if the batch holds only committed indexes, is empty, or failed
     /// because the disk is full.
@@ -77,9 +77,9 @@ impl Store {
     ///
     /// Nothing is written until [`Store::simulated_write`] is called. The exceptions are the
     /// blocking calls, which write and sync all queued operations themselves:
-    /// [`crate::GroupLog::forget_below`], [`crate::GroupLog::make_way`],
-    /// [`crate::GroupLog::go_on_after`] and [`Store::close`]. Dropping the store simulates a kill,
-    /// and loses the queued operations. The queue is unbounded.
+    /// [`crate::GroupLog::delete_below`], [`crate::GroupLog::prepare_for_snapshot`],
+    /// [`crate::GroupLog::resume_after_snapshot`] and [`Store::close`]. Dropping the store
+    /// simulates a kill, and loses the queued operations. The queue is unbounded.
     ///
     /// # Errors
     /// See [`OpenError`]. It also fails if the directory is complete but `disk` is empty.
@@ -100,7 +100,7 @@ impl Store {
             wal_check::check_end(&database, disk.last_change(), synced, "its end is lost")?;
         }
         let memory = MemoryDb::new(disk.clone(), process_number, directory.database());
-        let core = StoreCore::writable(Database::Memory(memory), directory)?;
+        let core = StoreCore::writable(KeyValueDb::Memory(memory), directory)?;
         let (sender, queue) = channel::unbounded();
         let simulation = Arc::new(SimulatedWriter {
             core: core.clone(),
@@ -124,13 +124,13 @@ impl Store {
 
     /// Writes the queued operations as one batch, within the real batch limits and without a sync.
     /// Returns `None` if nothing is queued, the process has ended, or the store is not simulated.
-    pub fn simulated_write(&self) -> Option<Written> {
+    pub fn simulated_write(&self) -> Option<WrittenBatch> {
         self.inner.simulation.as_ref()?.write()
     }
 
     /// Makes `written` and all earlier batches durable, and runs their callbacks in order. Does
     /// nothing if the process has ended or the store is not simulated.
-    pub fn simulated_sync(&self, written: &Written) {
+    pub fn simulated_sync(&self, written: &WrittenBatch) {
         if let Some(simulation) = &self.inner.simulation {
             simulation.sync(written);
         }
@@ -175,7 +175,7 @@ impl StoreHandle {
         }
         // Also sync the batches that the simulation wrote earlier and has not synced yet.
         let number = simulation.state().built;
-        simulation.sync(&Written {
+        simulation.sync(&WrittenBatch {
             process_number: simulation.memory().process_number(),
             number,
             awaits_sync: false,
@@ -184,7 +184,7 @@ impl StoreHandle {
 }
 
 impl SimulatedWriter {
-    fn write(&self) -> Option<Written> {
+    fn write(&self) -> Option<WrittenBatch> {
         if self.memory().has_ended() {
             return None;
         }
@@ -212,14 +212,14 @@ impl SimulatedWriter {
             on_disk: self.memory().written(),
             last_change: self.core.database.last_change(),
         });
-        Some(Written {
+        Some(WrittenBatch {
             process_number: self.memory().process_number(),
             number,
             awaits_sync,
         })
     }
 
-    fn sync(&self, written: &Written) {
+    fn sync(&self, written: &WrittenBatch) {
         if written.process_number != self.memory().process_number() {
             return;
         }
@@ -261,8 +261,8 @@ impl SimulatedWriter {
 
     fn memory(&self) -> &MemoryDb {
         match &self.core.database {
-            Database::Memory(memory) => memory,
-            Database::Rocks(_) => unreachable!("a simulation is made with its memory"),
+            KeyValueDb::Memory(memory) => memory,
+            KeyValueDb::Rocks(_) => unreachable!("a simulation is made with its memory"),
         }
     }
 

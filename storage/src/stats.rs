@@ -65,8 +65,8 @@ pub(crate) struct WriterCounters {
     syncs: AtomicU64,
     entries: AtomicU64,
     bytes: AtomicU64,
-    latency: Buckets<15>,
-    batch: Buckets<14>,
+    latency: AtomicBuckets<15>,
+    batch: AtomicBuckets<14>,
 }
 
 impl WriterCounters {
@@ -92,13 +92,13 @@ impl WriterCounters {
     }
 }
 
-struct Buckets<const N: usize> {
+struct AtomicBuckets<const N: usize> {
     counts: [AtomicU64; N],
     sum: AtomicU64,
     max: AtomicU64,
 }
 
-impl<const N: usize> Default for Buckets<N> {
+impl<const N: usize> Default for AtomicBuckets<N> {
     fn default() -> Self {
         Self {
             counts: [const { AtomicU64::new(0) }; N],
@@ -108,7 +108,7 @@ impl<const N: usize> Default for Buckets<N> {
     }
 }
 
-impl<const N: usize> Buckets<N> {
+impl<const N: usize> AtomicBuckets<N> {
     fn observe(&self, bounds: &[u64], value: u64) {
         let bucket = bounds.partition_point(|bound| *bound < value);
         self.counts[bucket].fetch_add(1, Ordering::Relaxed);

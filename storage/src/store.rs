@@ -11,7 +11,7 @@ use std::thread::{self, JoinHandle};
 use crossbeam::channel::{self, Sender};
 
 use crate::batch::Batcher;
-use crate::database::{BatchError, Database, RocksDb};
+use crate::database::{BatchError, KeyValueDb, RocksDb};
 use crate::directory::watermark::SyncWatermark;
 use crate::directory::{self, DataDirectory};
 use crate::log::reader;
@@ -23,8 +23,8 @@ use crate::snapshot::{self, LastVerified};
 use crate::stats::WriterCounters;
 use crate::writer::WriterThread;
 use crate::{
-    GROUPS_MAX, GroupId, GroupLog, Identity, IncarnationError, OldLogs, OpenError, Options,
-    ReadError, SnapshotDir, Stats, WriteError,
+    GROUPS_MAX, GroupId, GroupLog, Identity, IdentityError, OldLogs, OpenError, Options, ReadError,
+    SnapshotDir, Stats, WriteError,
 };
 
 /// All durable data of one node. Clones share the store, and dropping the last one closes it.
@@ -53,7 +53,7 @@ pub(crate) struct StoreHandle {
 /// The state that the handles share with the writer. The field order matters: the database must be
 /// dropped before the directory's lock.
 pub(crate) struct StoreCore {
-    pub(crate) database: Database,
+    pub(crate) database: KeyValueDb,
     pub(crate) groups: [OnceLock<Arc<GroupState>>; GROUPS_MAX as usize],
     pub(crate) stats: WriterCounters,
     /// The last verified snapshot of each group.
@@ -90,7 +90,7 @@ impl Store {
         if !directory.has_integrity_marks() {
             directory.owner().tag_database(&path)?;
         }
-        let core = StoreCore::writable(Database::Rocks(database), directory)?;
+        let core = StoreCore::writable(KeyValueDb::Rocks(database), directory)?;
         let (sender, receiver) = channel::bounded(options.queue_operations_max);
         let batcher = Batcher::new(core.clone(), options.sync, options.batch_bytes_max);
         let writer = WriterThread::new(core.clone(), receiver, batcher);
@@ -113,7 +113,7 @@ impl Store {
         check_integrity(&directory, &options)?;
         let database = RocksDb::open_read_only(&directory.database(), &options)?;
         Ok(Self::from_parts(
-            Arc::new(StoreCore::new(Database::Rocks(database), directory, None)),
+            Arc::new(StoreCore::new(KeyValueDb::Rocks(database), directory, None)),
             None,
             None,
             &options,
@@ -142,7 +142,7 @@ impl Store {
             finding: error.finding(),
             is_end_lost: false,
         }));
-        let core = StoreCore::new(Database::Rocks(database), directory, None);
+        let core = StoreCore::new(KeyValueDb::Rocks(database), directory, None);
         let mut inner = StoreHandle::new(Arc::new(core), None, None, &options);
         inner.is_damaged = true;
         let inner = Arc::new(inner);
@@ -175,9 +175,9 @@ impl Store {
         &self,
         incarnation: u64,
         history: Option<String>,
-    ) -> Result<(), IncarnationError> {
+    ) -> Result<(), IdentityError> {
         if self.inner.read_only {
-            return Err(IncarnationError::ReadOnly {
+            return Err(IdentityError::ReadOnly {
                 dir: self.dir().to_path_buf(),
             });
         }
@@ -193,9 +193,9 @@ impl Store {
     ///
     /// # Errors
     /// The store was opened offline, or the file cannot be written.
-    pub fn set_outlived_by(&self, incarnation: u64) -> Result<(), IncarnationError> {
+    pub fn set_outlived_by(&self, incarnation: u64) -> Result<(), IdentityError> {
         if self.inner.read_only {
-            return Err(IncarnationError::ReadOnly {
+            return Err(IdentityError::ReadOnly {
                 dir: self.dir().to_path_buf(),
             });
         }
@@ -207,9 +207,9 @@ impl Store {
     ///
     /// # Errors
     /// The store was opened offline, or the file cannot be written.
-    pub fn set_old_logs(&self, old_logs: OldLogs) -> Result<(), IncarnationError> {
+    pub fn set_old_logs(&self, old_logs: OldLogs) -> Result<(), IdentityError> {
         if self.inner.read_only {
-            return Err(IncarnationError::ReadOnly {
+            return Err(IdentityError::ReadOnly {
                 dir: self.dir().to_path_buf(),
             });
         }
@@ -221,9 +221,9 @@ impl Store {
     ///
     /// # Errors
     /// The store was opened offline, or the file cannot be written.
-    pub fn set_has_history(&self) -> Result<(), IncarnationError> {
+    pub fn set_has_history(&self) -> Result<(), IdentityError> {
         if self.inner.read_only {
-            return Err(IncarnationError::ReadOnly {
+            return Err(IdentityError::ReadOnly {
                 dir: self.dir().to_path_buf(),
             });
         }
@@ -241,9 +241,9 @@ impl Store {
     ///
     /// # Errors
     /// The store was opened offline, or the file cannot be written.
-    pub fn raise_format(&self, format: u64) -> Result<(), IncarnationError> {
+    pub fn raise_format(&self, format: u64) -> Result<(), IdentityError> {
         if self.inner.read_only {
-            return Err(IncarnationError::ReadOnly {
+            return Err(IdentityError::ReadOnly {
                 dir: self.dir().to_path_buf(),
             });
         }
@@ -337,7 +337,7 @@ impl Store {
     /// `statvfs` failed.
     pub fn disk_free_bytes(&self) -> io::Result<u64> {
         #[cfg(feature = "simulation")]
-        if let Database::Memory(memory) = &self.inner.core.database {
+        if let KeyValueDb::Memory(memory) = &self.inner.core.database {
             return Ok(memory.free_bytes());
         }
         let found = rustix::fs::statvfs(self.dir())?;
@@ -368,7 +368,7 @@ impl StoreCore {
     /// Creates the state of a writable store. This completes the directory and deletes unfinished
     /// snapshots.
     pub(crate) fn writable(
-        database: Database,
+        database: KeyValueDb,
         directory: DataDirectory,
     ) -> Result<Arc<Self>, OpenError> {
         let synced = directory.complete(database.last_change())?;
@@ -378,7 +378,11 @@ impl StoreCore {
         Ok(Arc::new(Self::new(database, directory, Some(synced))))
     }
 
-    fn new(database: Database, directory: DataDirectory, watermark: Option<SyncWatermark>) -> Self {
+    fn new(
+        database: KeyValueDb,
+        directory: DataDirectory,
+        watermark: Option<SyncWatermark>,
+    ) -> Self {
         Self {
             database,
             groups: [const { OnceLock::new() }; GROUPS_MAX as usize],

@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 
 /// A line of `GET /v1/flows`.
 #[derive(Debug, Deserialize)]
-pub(super) struct FlowLine<'a> {
+pub(super) struct AuditedFlow<'a> {
     pub(super) cursor: &'a str,
     pub(super) shard: u16,
     #[serde(rename = "type")]
@@ -16,10 +16,10 @@ pub(super) struct FlowLine<'a> {
     pub(super) quantity: Option<i64>,
     pub(super) add_quantity: Option<i64>,
     #[serde(default, borrow)]
-    pub(super) items: Vec<FlowLineItem<'a>>,
+    pub(super) items: Vec<AuditedItem<'a>>,
     /// All items of a sealed order. Present only on the shard of the order's first item.
     #[serde(default, borrow)]
-    pub(super) order_items: Vec<FlowLineItem<'a>>,
+    pub(super) order_items: Vec<AuditedItem<'a>>,
     /// Why an order was returned or a promotion was closed.
     pub(super) reason: Option<&'a str>,
     /// The order's state before it was returned.
@@ -30,13 +30,13 @@ pub(super) struct FlowLine<'a> {
 
 /// A quantity of one promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-pub(super) struct FlowLineItem<'a> {
+pub(super) struct AuditedItem<'a> {
     pub(super) promotion_id: &'a str,
     pub(super) quantity: i64,
 }
 
 /// Parses one line of the response.
-pub(super) fn parse(line: &[u8]) -> Result<FlowLine<'_>, String> {
+pub(super) fn parse(line: &[u8]) -> Result<AuditedFlow<'_>, String> {
     serde_json::from_slice(line).map_err(|error| {
         let line = String::from_utf8_lossy(line);
         format!("an invalid flow: {error}: {line}")

@@ -17,7 +17,7 @@ pub use difference::{Difference, Differences};
 pub use replay::{ClientView, FlowReplay};
 
 use crate::client::AdminClient;
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 use crate::sale;
 
 /// The number of shards in a cluster, which the API fixes.
@@ -53,7 +53,7 @@ impl Cursors {
         &mut self,
         node: &AdminClient,
         replay: &mut FlowReplay<'_>,
-    ) -> Result<(), LoadError> {
+    ) -> Result<(), LoadTestError> {
         for shard in 0..SHARDS {
             while self.read_page(node, shard, replay).await? {}
         }
@@ -66,13 +66,14 @@ impl Cursors {
         node: &AdminClient,
         shard: u16,
         replay: &mut FlowReplay<'_>,
-    ) -> Result<bool, LoadError> {
+    ) -> Result<bool, LoadTestError> {
         let slot = &mut self.0[usize::from(shard)];
         let after = slot.as_deref().map(|cursor| format!("&after={cursor}"));
         let after = after.unwrap_or_default();
         let path = format!("/v1/flows?shard={shard}&limit={PAGE_FLOWS}{after}");
         let body = node.get(&path).await?;
-        let wrong = |what: String| LoadError::Server(format!("{} returned {what}", node.address()));
+        let wrong =
+            |what: String| LoadTestError::Server(format!("{} returned {what}", node.address()));
         let mut lines = 0;
         let mut last = None;
         for line in body
@@ -94,7 +95,7 @@ impl Cursors {
 ///
 /// # Errors
 /// The flows or counters could not be read. Differences are returned as findings, not as errors.
-pub async fn run(node: &AdminClient, client: ClientView<'_>) -> Result<Findings, LoadError> {
+pub async fn run(node: &AdminClient, client: ClientView<'_>) -> Result<Findings, LoadTestError> {
     let started = Instant::now();
     let mut replay = FlowReplay::new(client);
     let mut cursors = Cursors(Default::default());

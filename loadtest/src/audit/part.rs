@@ -1,4 +1,4 @@
-//! An order's state on one shard, packed into one byte. [`OrderPart::step`] defines the valid
+//! An order's state on one shard, packed into one byte. [`OrderOnShard::step`] defines the valid
 //! transitions.
 
 /// The state of an order on a shard. Later states compare greater.
@@ -42,9 +42,9 @@ const CONFIRMED: u8 = 1 << 4;
 
 /// An order's current state on a shard, and whether it was ever granted or confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct OrderPart(u8);
+pub(super) struct OrderOnShard(u8);
 
-impl OrderPart {
+impl OrderOnShard {
     pub(super) fn state(self) -> PartState {
         STATES[usize::from(self.0 & STATE_MASK)]
     }
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn an_order_is_granted_once_and_returned_once() {
-        let mut part = OrderPart::default();
+        let mut part = OrderOnShard::default();
         assert_eq!(part.step(PartState::Held), Ok(()));
         assert_eq!(part.step(PartState::Held), Err(()));
         assert_eq!(part.step(PartState::Tentative), Err(()));
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn an_aborted_order_may_be_retried() {
-        let mut part = OrderPart::default();
+        let mut part = OrderOnShard::default();
         assert_eq!(part.step(PartState::Tentative), Ok(()));
         assert_eq!(part.step(PartState::Nothing), Ok(()));
         assert!(!part.was_granted());
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_cancel_in_advance_forbids_the_grant() {
-        let mut part = OrderPart::default();
+        let mut part = OrderOnShard::default();
         assert_eq!(part.step(PartState::Returned), Ok(()));
         assert_eq!(part.step(PartState::Held), Err(()));
         assert!(!part.was_granted());

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::difference::{Difference, Differences};
-use super::flow::{FlowLine, FlowLineItem, parse};
-use super::part::{OrderPart, PartState};
+use super::flow::{AuditedFlow, AuditedItem, parse};
+use super::part::{OrderOnShard, PartState};
 use crate::ids::RunId;
-use crate::ledger::{GrabResult, Ledger, LedgerEntry, RequestResult};
+use crate::ledger::{GrabResult, LedgerEntry, RequestResult, RunLedger};
 use crate::sale::PromotionCounters;
 use crate::workload::Workload;
 
@@ -21,14 +21,14 @@ pub struct ClientView<'a> {
     /// Determines the items of each order.
     pub workload: &'a Workload,
     /// The responses received for each order.
-    pub ledger: &'a Ledger,
+    pub ledger: &'a RunLedger,
 }
 
 /// An order that spans several shards.
 #[derive(Debug, Default)]
 struct MultiShardOrder {
     /// The order's state on each of its shards.
-    parts: BTreeMap<u16, OrderPart>,
+    parts: BTreeMap<u16, OrderOnShard>,
     /// Units that its parts reserve (tentatively or not), by promotion.
     units: BTreeMap<u32, i64>,
     /// Whether the shard of its first item has sealed (committed) it.
@@ -41,7 +41,7 @@ pub struct FlowReplay<'a> {
     client: ClientView<'a>,
     promotions: Vec<Option<PromotionCounters>>,
     /// Single-shard orders, indexed by order number.
-    orders: Vec<OrderPart>,
+    orders: Vec<OrderOnShard>,
     /// Multi-shard orders, by order number.
     carts: HashMap<u64, MultiShardOrder>,
     differences: Differences,
@@ -54,7 +54,7 @@ impl<'a> FlowReplay<'a> {
         Self {
             client,
             promotions: vec![None; client.workload.promotions as usize],
-            orders: vec![OrderPart::default(); client.ledger.end() as usize],
+            orders: vec![OrderOnShard::default(); client.ledger.end() as usize],
             carts: HashMap::new(),
             differences: Differences::default(),
             flows: 0,
@@ -90,7 +90,7 @@ impl<'a> FlowReplay<'a> {
         Ok(())
     }
 
-    fn on_created(&mut self, flow: &FlowLine<'_>) {
+    fn on_created(&mut self, flow: &AuditedFlow<'_>) {
         let Some(number) = flow
             .promotion_id
             .and_then(|id| self.client.run.parse_promotion(id))
@@ -107,7 +107,7 @@ impl<'a> FlowReplay<'a> {
         }
     }
 
-    fn on_changed(&mut self, flow: &FlowLine<'_>) {
+    fn on_changed(&mut self, flow: &AuditedFlow<'_>) {
         let units = flow.add_quantity.unwrap_or_default();
         if let Some(id) = flow.promotion_id {
             self.change(id, flow, |counters| {
@@ -121,8 +121,8 @@ impl<'a> FlowReplay<'a> {
     /// recorded as a difference.
     fn on_order(
         &mut self,
-        flow: &FlowLine<'_>,
-        apply: fn(&mut Self, &FlowLine<'_>, u64, LedgerEntry),
+        flow: &AuditedFlow<'_>,
+        apply: fn(&mut Self, &AuditedFlow<'_>, u64, LedgerEntry),
     ) {
         let number = flow.order_id.and_then(|id| self.client.run.parse_order(id));
         let Some(number) = number else {
@@ -139,7 +139,7 @@ impl<'a> FlowReplay<'a> {
         apply(self, flow, number, entry);
     }
 
-    fn on_granted(&mut self, flow: &FlowLine<'_>, number: u64, _: LedgerEntry) {
+    fn on_granted(&mut self, flow: &AuditedFlow<'_>, number: u64, _: LedgerEntry) {
         let cart = flow.cart.is_some();
         if cart {
             let cart = self.carts.entry(number).or_default();
@@ -164,7 +164,7 @@ impl<'a> FlowReplay<'a> {
         });
     }
 
-    fn on_sealed(&mut self, flow: &FlowLine<'_>, number: u64, _: LedgerEntry) {
+    fn on_sealed(&mut self, flow: &AuditedFlow<'_>, number: u64, _: LedgerEntry) {
         if !flow.order_items.is_empty() {
             self.check_content(flow, number, &flow.order_items);
             let cart = self.carts.entry(number).or_default();
@@ -176,7 +176,7 @@ impl<'a> FlowReplay<'a> {
         self.step(flow, number, "sealed", PartState::Held);
     }
 
-    fn on_confirmed(&mut self, flow: &FlowLine<'_>, number: u64, entry: LedgerEntry) {
+    fn on_confirmed(&mut self, flow: &AuditedFlow<'_>, number: u64, entry: LedgerEntry) {
         if entry.confirm() == RequestResult::Unsent {
             let (order, cursor) = (self.client.run.order(number), flow.cursor.to_owned());
             let difference = Difference::UnrequestedConfirm { order, cursor };
@@ -189,7 +189,7 @@ impl<'a> FlowReplay<'a> {
         });
     }
 
-    fn on_returned(&mut self, flow: &FlowLine<'_>, number: u64, entry: LedgerEntry) {
+    fn on_returned(&mut self, flow: &AuditedFlow<'_>, number: u64, entry: LedgerEntry) {
         let reason = flow.reason.unwrap_or_default();
         let unrequested = reason != "expired" && entry.cancel() == RequestResult::Unsent;
         // The server may release a tentative reservation without a cancel request.
@@ -217,7 +217,7 @@ impl<'a> FlowReplay<'a> {
         });
     }
 
-    fn on_undone(&mut self, flow: &FlowLine<'_>, number: u64, _: LedgerEntry) {
+    fn on_undone(&mut self, flow: &AuditedFlow<'_>, number: u64, _: LedgerEntry) {
         // An attempt that was aborted before it reached the shard reserved nothing.
         if flow.items.is_empty() {
             return;
@@ -238,7 +238,7 @@ impl<'a> FlowReplay<'a> {
     }
 
     /// Changes the order's state on the flow's shard, or records an invalid transition.
-    fn step(&mut self, flow: &FlowLine<'_>, number: u64, verb: &'static str, to: PartState) {
+    fn step(&mut self, flow: &AuditedFlow<'_>, number: u64, verb: &'static str, to: PartState) {
         let part = match self.carts.get_mut(&number) {
             Some(cart) => cart.parts.entry(flow.shard).or_default(),
             None => &mut self.orders[number as usize],
@@ -259,7 +259,7 @@ impl<'a> FlowReplay<'a> {
         });
     }
 
-    fn granted_twice(&mut self, flow: &FlowLine<'_>, number: u64) {
+    fn granted_twice(&mut self, flow: &AuditedFlow<'_>, number: u64) {
         let (order, cursor) = (self.client.run.order(number), flow.cursor.to_owned());
         self.differences
             .push(Difference::GrantedTwice { order, cursor });
@@ -272,7 +272,7 @@ impl<'a> FlowReplay<'a> {
         }
     }
 
-    fn change_all(&mut self, flow: &FlowLine<'_>, change: impl Fn(&mut PromotionCounters, i64)) {
+    fn change_all(&mut self, flow: &AuditedFlow<'_>, change: impl Fn(&mut PromotionCounters, i64)) {
         for item in &flow.items {
             self.change(item.promotion_id, flow, |c| change(c, item.quantity));
         }
@@ -282,7 +282,7 @@ impl<'a> FlowReplay<'a> {
     fn change(
         &mut self,
         id: &str,
-        flow: &FlowLine<'_>,
+        flow: &AuditedFlow<'_>,
         change: impl FnOnce(&mut PromotionCounters),
     ) {
         let number = self.client.run.parse_promotion(id);
@@ -304,7 +304,7 @@ impl<'a> FlowReplay<'a> {
         }
     }
 
-    fn check_content(&mut self, flow: &FlowLine<'_>, number: u64, granted: &[FlowLineItem<'_>]) {
+    fn check_content(&mut self, flow: &AuditedFlow<'_>, number: u64, granted: &[AuditedItem<'_>]) {
         let requested = self.client.workload.items(number);
         let same = requested.len() == granted.len()
             && requested.iter().all(|requested| {
@@ -380,14 +380,14 @@ impl<'a> FlowReplay<'a> {
 
     /// The overall state of an order. For a sealed multi-shard order, this is the state of its most
     /// advanced part.
-    fn overall_state(&self, number: u64) -> OrderPart {
+    fn overall_state(&self, number: u64) -> OrderOnShard {
         match self.carts.get(&number) {
             None => self.orders[number as usize],
             Some(cart) if cart.sealed => {
                 let furthest = cart.parts.values().max_by_key(|part| part.state());
                 furthest.copied().unwrap_or_default()
             }
-            Some(_) => OrderPart::default(),
+            Some(_) => OrderOnShard::default(),
         }
     }
 

@@ -81,7 +81,7 @@ impl Scenario {
     /// Returns the audit's differences. The server's counters equal the replayed ones, unless
     /// `reported` changes them.
     fn audit_with(self, reported: impl FnOnce(&mut Vec<PromotionCounters>)) -> Vec<String> {
-        let ledger = Ledger::new(vec![self.stripe]);
+        let ledger = RunLedger::new(vec![self.stripe]);
         let client = ClientView {
             run: &self.run,
             workload: &self.workload,
@@ -307,7 +307,7 @@ fn an_order_cancelled_in_advance_is_never_granted() {
 #[test]
 fn an_invalid_flow_is_an_error() {
     let scenario = Scenario::new(WorkloadKind::Spread, 1);
-    let ledger = Ledger::new(vec![scenario.stripe]);
+    let ledger = RunLedger::new(vec![scenario.stripe]);
     let client = ClientView {
         run: &scenario.run,
         workload: &scenario.workload,

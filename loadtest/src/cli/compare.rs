@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::run::runtime;
 use super::{OutputFormat, print};
 use crate::compare::{BenchEnv, CompareObserver, ComparisonRow, Effort, compare, rows, tables};
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -52,7 +52,7 @@ fn row_names() -> clap::builder::PossibleValuesParser {
     rows().iter().map(|row| row.name).collect::<Vec<_>>().into()
 }
 
-pub(super) fn run(args: &CompareArgs) -> Result<(), LoadError> {
+pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
     let effort = effort(args);
     let chosen = chosen(args);
     let env = BenchEnv {
@@ -108,7 +108,7 @@ fn chosen(args: &CompareArgs) -> Vec<ComparisonRow> {
 }
 
 /// Returns the qiang binary that the user specified, or searches the default locations.
-pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, LoadError> {
+pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, LoadTestError> {
     let named = named
         .cloned()
         .or_else(|| std::env::var_os("QIANG_BINARY").map(PathBuf::from));
@@ -117,7 +117,7 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, LoadError> 
             Ok(named)
         } else {
             let named = named.display();
-            Err(LoadError::Usage(format!(
+            Err(LoadTestError::Usage(format!(
                 "{named} is not a file: pass the path of the qiang binary with --qiang"
             )))
         };
@@ -129,7 +129,7 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, LoadError> 
     let candidates = std::iter::once(PathBuf::from("target/release/qiang"));
     let mut candidates = candidates.chain(beside).chain(in_path);
     candidates.find(|candidate| candidate.is_file()).ok_or_else(|| {
-        LoadError::Usage(
+        LoadTestError::Usage(
             "cannot find the qiang binary: run ./dev optimize, then pass --qiang target/optimized/qiang"
                 .to_owned(),
         )
@@ -137,14 +137,17 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, LoadError> 
 }
 
 /// Makes Ctrl-C and SIGTERM stop the load. The servers stop when their handles are dropped.
-pub(super) fn stop_on_signals(runtime: &Runtime, stop: &Arc<AtomicBool>) -> Result<(), LoadError> {
+pub(super) fn stop_on_signals(
+    runtime: &Runtime,
+    stop: &Arc<AtomicBool>,
+) -> Result<(), LoadTestError> {
     let _entered = runtime.enter();
     let handlers = (
         signal(SignalKind::interrupt()),
         signal(SignalKind::terminate()),
     );
     let (Ok(mut interrupt), Ok(mut terminate)) = handlers else {
-        return Err(LoadError::Server(
+        return Err(LoadTestError::Server(
             "cannot install the signal handlers".to_owned(),
         ));
     };

@@ -1,6 +1,6 @@
 //! The command line. Results go to stdout, and progress and errors go to stderr.
 //!
-//! Invariant: the exit code depends only on the variant of [`LoadError`].
+//! Invariant: the exit code depends only on the variant of [`LoadTestError`].
 
 mod compare;
 mod run;
@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand, ValueEnum};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::error::{self, LoadError};
+use crate::error::{self, LoadTestError};
 
 /// The top-level arguments.
 #[derive(Debug, Parser)]
@@ -24,13 +24,13 @@ use crate::error::{self, LoadError};
     after_help = "Example:\n  qiang demo &\n  qiang-load run spread --target 127.0.0.1:7400 --duration-s 10 --html report.html",
     arg_required_else_help = true
 )]
-struct Cli {
+struct LoadCli {
     #[command(subcommand)]
-    command: Command,
+    command: LoadCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum LoadCommand {
     /// Run a workload against running nodes, then audit every order
     Run(run::RunArgs),
     /// Benchmark qiang against Redis and a bare HTTP server on this machine
@@ -51,7 +51,7 @@ pub(crate) enum OutputFormat {
 
 /// Runs the command line and returns the exit code. `arguments` starts with the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let cli = match Cli::try_parse_from(arguments) {
+    let cli = match LoadCli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) => {
             // clap prints help and version to stdout (code 0), and usage errors to stderr (code 2).
@@ -64,13 +64,13 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     };
     raise_open_file_limit();
     let done = match cli.command {
-        Command::Run(args) => run::run(&args),
-        Command::Compare(args) => compare::run(&args),
-        Command::Soak(args) => soak::run(&args),
-        Command::BareServer => crate::compare::serve_bare(),
+        LoadCommand::Run(args) => run::run(&args),
+        LoadCommand::Compare(args) => compare::run(&args),
+        LoadCommand::Soak(args) => soak::run(&args),
+        LoadCommand::BareServer => crate::compare::serve_bare(),
     };
     match done {
-        Ok(()) | Err(LoadError::StdoutClosed) => ExitCode::SUCCESS,
+        Ok(()) | Err(LoadTestError::StdoutClosed) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");
             ExitCode::from(error.exit_code())
@@ -91,7 +91,7 @@ fn raise_open_file_limit() {
 }
 
 /// Prints a result to stdout.
-fn print(text: &str) -> Result<(), LoadError> {
+fn print(text: &str) -> Result<(), LoadTestError> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{text}")?;
     Ok(out.flush()?)

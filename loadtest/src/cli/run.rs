@@ -13,8 +13,8 @@ use tokio::runtime::{Builder, Runtime};
 use super::{OutputFormat, print};
 use crate::client::TargetAddress;
 use crate::drive::{LoadPlan, Pace, RunLimit};
-use crate::error::LoadError;
-use crate::progress::Progress;
+use crate::error::LoadTestError;
+use crate::progress::RunProgress;
 use crate::report::{RunSummary, page, report};
 use crate::workload::{Workload, WorkloadKind};
 use crate::{run, sale};
@@ -116,12 +116,12 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     }
 }
 
-pub(super) fn run(args: &RunArgs) -> Result<(), LoadError> {
+pub(super) fn run(args: &RunArgs) -> Result<(), LoadTestError> {
     let plan = plan(args)?;
     let runtime = runtime()?;
     stop_on_interrupt(&runtime, Arc::clone(&plan.stop));
     let title = format!("{:?}", args.workload).to_lowercase();
-    let mut progress = Progress::new(&title, plan.limit);
+    let mut progress = RunProgress::new(&title, plan.limit);
     let result = run::run(&runtime, &args.targets, &plan, None, &mut progress);
     progress.end();
     let result = result?;
@@ -129,7 +129,7 @@ pub(super) fn run(args: &RunArgs) -> Result<(), LoadError> {
     let summary = RunSummary::of(&plan, &targets, &result);
     if let Some(path) = &args.html {
         std::fs::write(path, page(&summary)).map_err(|error| {
-            LoadError::Server(format!(
+            LoadTestError::Server(format!(
                 "cannot write the HTML report to {}: {error}",
                 path.display()
             ))
@@ -144,7 +144,7 @@ pub(super) fn run(args: &RunArgs) -> Result<(), LoadError> {
     }
     let findings = result.findings;
     if findings.differences.count() > 0 {
-        return Err(LoadError::Audit(findings.differences.to_string()));
+        return Err(LoadTestError::Audit(findings.differences.to_string()));
     }
     if args.clean_up {
         runtime.block_on(async {
@@ -154,12 +154,12 @@ pub(super) fn run(args: &RunArgs) -> Result<(), LoadError> {
         eprintln!("cleaned up: cancelled the orders of this run and deleted its promotions");
     }
     match summary.broken {
-        Some(broken) => Err(LoadError::Server(broken)),
+        Some(broken) => Err(LoadTestError::Server(broken)),
         None => Ok(()),
     }
 }
 
-fn plan(args: &RunArgs) -> Result<LoadPlan, LoadError> {
+fn plan(args: &RunArgs) -> Result<LoadPlan, LoadTestError> {
     let mut workload = Workload::new(args.workload, args.seed);
     workload.promotions = args.promotions.unwrap_or(workload.promotions);
     workload.quantity = args.quantity.unwrap_or(workload.quantity);
@@ -192,28 +192,29 @@ fn plan(args: &RunArgs) -> Result<LoadPlan, LoadError> {
 }
 
 /// Builds the `Authorization` header from a token or from `@FILE`.
-fn authorization(token: &str) -> Result<HeaderValue, LoadError> {
+fn authorization(token: &str) -> Result<HeaderValue, LoadTestError> {
     let text = match token.strip_prefix('@') {
         None => token.to_owned(),
         Some(path) => std::fs::read_to_string(path).map_err(|error| {
-            LoadError::Usage(format!("cannot read a token from {path}: {error}"))
+            LoadTestError::Usage(format!("cannot read a token from {path}: {error}"))
         })?,
     };
     let mut lines = text.lines().map(str::trim);
     let token = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
     let mut value = HeaderValue::from_str(&format!("Bearer {}", token.unwrap_or_default()))
-        .map_err(|_| LoadError::Usage("the token contains invalid characters".to_owned()))?;
+        .map_err(|_| LoadTestError::Usage("the token contains invalid characters".to_owned()))?;
     value.set_sensitive(true);
     Ok(value)
 }
 
 /// The runtime for admin requests and the audit. Each load worker has its own runtime.
-pub(super) fn runtime() -> Result<Runtime, LoadError> {
+pub(super) fn runtime() -> Result<Runtime, LoadTestError> {
     let built = Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build();
-    built.map_err(|error| LoadError::Server(format!("cannot create the async runtime: {error}")))
+    built
+        .map_err(|error| LoadTestError::Server(format!("cannot create the async runtime: {error}")))
 }
 
 /// The first Ctrl-C stops the load, and the run is then audited and reported. A second Ctrl-C exits

@@ -9,7 +9,7 @@ use super::compare::{default_directory, find_qiang, stop_on_signals};
 use super::print;
 use super::run::runtime;
 use crate::compare::BenchEnv;
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 use crate::soak::{SETTLING_MINUTES, Soak};
 
 #[derive(Debug, Args)]
@@ -30,7 +30,7 @@ pub(super) struct SoakArgs {
     base_port: Option<u16>,
 }
 
-pub(super) fn run(args: &SoakArgs) -> Result<(), LoadError> {
+pub(super) fn run(args: &SoakArgs) -> Result<(), LoadTestError> {
     let env = BenchEnv {
         qiang: find_qiang(args.qiang.as_ref())?,
         directory: default_directory(),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 
 /// `host:port`, with or without `http://`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,15 +19,15 @@ impl TargetAddress {
     /// Resolves the address.
     ///
     /// # Errors
-    /// [`LoadError::Connect`] if the host name cannot be resolved.
-    pub fn resolve(&self) -> Result<SocketAddr, LoadError> {
+    /// [`LoadTestError::Connect`] if the host name cannot be resolved.
+    pub fn resolve(&self) -> Result<SocketAddr, LoadTestError> {
         let found = self.0.to_socket_addrs().map(|mut found| found.next());
         match found {
             Ok(Some(address)) => Ok(address),
-            Ok(None) => Err(LoadError::Connect(format!(
+            Ok(None) => Err(LoadTestError::Connect(format!(
                 "cannot resolve {self}: the host name has no address"
             ))),
-            Err(error) => Err(LoadError::Connect(format!(
+            Err(error) => Err(LoadTestError::Connect(format!(
                 "cannot resolve {self}: {error}"
             ))),
         }

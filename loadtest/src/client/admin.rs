@@ -1,7 +1,7 @@
 //! A general HTTP client for requests outside the measured load: setup, readiness, flows and
 //! counters.
 //!
-//! Every error is a [`LoadError`] of the matching variant that names the node.
+//! Every error is a [`LoadTestError`] of the matching variant that names the node.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 
 use super::TargetAddress;
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 
 /// Connect timeout. A node on the same network accepts within milliseconds, or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -67,7 +67,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// The connection failed, the request timed out, or the status is not 2xx.
-    pub async fn get(&self, path: &str) -> Result<Bytes, LoadError> {
+    pub async fn get(&self, path: &str) -> Result<Bytes, LoadTestError> {
         self.send(Method::GET, path, None).await
     }
 
@@ -75,11 +75,11 @@ impl AdminClient {
     ///
     /// # Errors
     /// As [`Self::get`], or the body is not JSON.
-    pub async fn get_json(&self, path: &str) -> Result<Value, LoadError> {
+    pub async fn get_json(&self, path: &str) -> Result<Value, LoadTestError> {
         let body = self.get(path).await?;
         serde_json::from_slice(&body).map_err(|error| {
             let address = &self.address;
-            LoadError::Server(format!(
+            LoadTestError::Server(format!(
                 "{address} returned invalid JSON for {path}: {error}"
             ))
         })
@@ -89,7 +89,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// As [`Self::get`].
-    pub async fn post(&self, path: &str, body: &Value) -> Result<Bytes, LoadError> {
+    pub async fn post(&self, path: &str, body: &Value) -> Result<Bytes, LoadTestError> {
         self.send(Method::POST, path, Some(body)).await
     }
 
@@ -97,7 +97,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// As [`Self::get`].
-    pub async fn put(&self, path: &str, body: &Value) -> Result<Bytes, LoadError> {
+    pub async fn put(&self, path: &str, body: &Value) -> Result<Bytes, LoadTestError> {
         self.send(Method::PUT, path, Some(body)).await
     }
 
@@ -105,7 +105,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// As [`Self::get`].
-    pub async fn delete(&self, path: &str) -> Result<Bytes, LoadError> {
+    pub async fn delete(&self, path: &str) -> Result<Bytes, LoadTestError> {
         self.send(Method::DELETE, path, None).await
     }
 
@@ -114,7 +114,7 @@ impl AdminClient {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Bytes, LoadError> {
+    ) -> Result<Bytes, LoadTestError> {
         let body = body.map(Value::to_string).unwrap_or_default();
         let mut request = Request::builder()
             .method(method)
@@ -125,7 +125,7 @@ impl AdminClient {
         let request = request
             .body(Full::new(Bytes::from(body)))
             .map_err(|error| {
-                LoadError::Usage(format!("cannot build the request for {path}: {error}"))
+                LoadTestError::Usage(format!("cannot build the request for {path}: {error}"))
             })?;
         let address = &self.address;
         let exchange = async {
@@ -133,16 +133,16 @@ impl AdminClient {
             let response = sent.map_err(|error| self.request_error(path, &error))?;
             let status = response.status();
             let body = response.into_body().collect().await.map_err(|error| {
-                LoadError::Server(format!(
+                LoadTestError::Server(format!(
                     "cannot read the response of {address} to {path}: {error}"
                 ))
             })?;
-            Ok::<_, LoadError>((status, body.to_bytes()))
+            Ok::<_, LoadTestError>((status, body.to_bytes()))
         };
         let completed = tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await;
         let (status, body) = completed.map_err(|_| {
             let seconds = RESPONSE_TIMEOUT.as_secs();
-            LoadError::Server(format!(
+            LoadTestError::Server(format!(
                 "{address} did not respond to {path} within {seconds} s"
             ))
         })??;
@@ -150,22 +150,22 @@ impl AdminClient {
             Ok(body)
         } else {
             let text = String::from_utf8_lossy(&body);
-            Err(LoadError::Server(format!(
+            Err(LoadTestError::Server(format!(
                 "{address} responded to {path} with status {}: {text}",
                 status.as_u16()
             )))
         }
     }
 
-    fn request_error(&self, path: &str, error: &legacy::Error) -> LoadError {
+    fn request_error(&self, path: &str, error: &legacy::Error) -> LoadTestError {
         let address = &self.address;
         let cause = root_cause(error);
         if error.is_connect() {
-            LoadError::Connect(format!(
+            LoadTestError::Connect(format!(
                 "cannot connect to {address}: {cause}; is a node running there? Use --target to choose another address"
             ))
         } else {
-            LoadError::Server(format!("{address} did not respond to {path}: {cause}"))
+            LoadTestError::Server(format!("{address} did not respond to {path}: {cause}"))
         }
     }
 }

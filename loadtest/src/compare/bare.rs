@@ -15,16 +15,16 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Builder;
 
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 
 /// The constant response body. It is as long as the response to a grab.
 const BODY: &[u8] = br#"{"order_id":"o-1234567-1234567","outcome":"granted","replayed":false,"pay_by":"2026-06-18T00:20:00.000Z","items":[{"promotion_id":"A-1234567","quantity":1,"remaining":99}]}"#;
 
 /// Prints the listen address, then serves until the process is killed.
-pub fn serve() -> Result<(), LoadError> {
+pub fn serve() -> Result<(), LoadTestError> {
     let runtime = Builder::new_multi_thread().enable_all().build();
     let served = runtime.and_then(|runtime| runtime.block_on(accept()));
-    served.map_err(|error| LoadError::Server(format!("the bare HTTP server failed: {error}")))
+    served.map_err(|error| LoadTestError::Server(format!("the bare HTTP server failed: {error}")))
 }
 
 async fn accept() -> std::io::Result<()> {

@@ -17,9 +17,9 @@ use super::process::{Servers, free_ports, interrupted};
 use super::redis::{self, RedisSettings, WAIT_REPLICAS};
 use crate::client::{AdminClient, HttpCodec, RedisScript, RespCodec, TargetAddress};
 use crate::drive::{DriveResult, LoadPlan, drive};
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 use crate::ids::RunId;
-use crate::progress::Progress;
+use crate::progress::RunProgress;
 use crate::run::{MonitoredServers, ServerUsage, measure, run, run_with};
 
 /// A server setup to measure.
@@ -83,7 +83,7 @@ impl Contender {
     ///
     /// # Errors
     /// A server failed to start.
-    pub fn start(self, env: &BenchEnv) -> Result<RunningContender, LoadError> {
+    pub fn start(self, env: &BenchEnv) -> Result<RunningContender, LoadTestError> {
         let mut servers = Servers::new(&env.directory, Arc::clone(&env.stop))?;
         let mut by_script = None;
         let (targets, pids) = match self {
@@ -124,7 +124,7 @@ impl RunningContender {
     ///
     /// # Errors
     /// The run failed, or the audit found a difference.
-    pub fn sample(&self, env: &BenchEnv, plan: &LoadPlan) -> Result<Sample, LoadError> {
+    pub fn sample(&self, env: &BenchEnv, plan: &LoadPlan) -> Result<Sample, LoadTestError> {
         let plan = &LoadPlan {
             targets: self
                 .by_script
@@ -145,7 +145,7 @@ impl RunningContender {
                 let round = plan.pipeline;
                 let codec =
                     |_| RespCodec::new(run, Arc::clone(workload), script, &sha, replicas, round);
-                let mut progress = Progress::hidden(plan.limit);
+                let mut progress = RunProgress::hidden(plan.limit);
                 measure(Some(self.monitored()), || {
                     drive(plan, &codec, &mut progress)
                 })?
@@ -156,7 +156,7 @@ impl RunningContender {
                 let codec = |_| {
                     HttpCodec::new(run, Arc::clone(&plan.workload), &host).without_order_id_check()
                 };
-                let mut progress = Progress::hidden(plan.limit);
+                let mut progress = RunProgress::hidden(plan.limit);
                 measure(Some(self.monitored()), || {
                     drive(plan, &codec, &mut progress)
                 })?
@@ -166,7 +166,7 @@ impl RunningContender {
             return Err(interrupted());
         }
         if let Some(broken) = &load.record.broken {
-            return Err(LoadError::Server(format!(
+            return Err(LoadTestError::Server(format!(
                 "{:?} sent an invalid response: {broken}",
                 self.contender
             )));
@@ -190,9 +190,9 @@ impl RunningContender {
         &self,
         env: &BenchEnv,
         plan: &LoadPlan,
-    ) -> Result<(DriveResult, f64, Option<ServerUsage>), LoadError> {
+    ) -> Result<(DriveResult, f64, Option<ServerUsage>), LoadTestError> {
         let targets: Vec<TargetAddress> = self.targets.iter().copied().map(Into::into).collect();
-        let mut progress = Progress::hidden(plan.limit);
+        let mut progress = RunProgress::hidden(plan.limit);
         let (runtime, monitored) = (&env.runtime, Some(self.monitored()));
         let result = if let Some(address) = self.by_script {
             let sha = redis::load_published(address)?;
@@ -207,7 +207,7 @@ impl RunningContender {
         };
         let findings = result.findings;
         if findings.differences.count() > 0 {
-            return Err(LoadError::Audit(findings.differences.to_string()));
+            return Err(LoadTestError::Audit(findings.differences.to_string()));
         }
         Ok((result.load, result.client_cpu_seconds, result.server))
     }
@@ -216,14 +216,16 @@ impl RunningContender {
     ///
     /// # Errors
     /// The request failed, or the node has no such metric.
-    pub fn metric(&self, env: &BenchEnv, name: &str) -> Result<f64, LoadError> {
+    pub fn metric(&self, env: &BenchEnv, name: &str) -> Result<f64, LoadTestError> {
         let node = AdminClient::new(self.targets[0].into());
         let body = env.runtime.block_on(node.get("/metrics"))?;
         let text = String::from_utf8_lossy(&body);
         let value = text
             .lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
-        value.ok_or_else(|| LoadError::Server(format!("{} has no metric {name}", node.address())))
+        value.ok_or_else(|| {
+            LoadTestError::Server(format!("{} has no metric {name}", node.address()))
+        })
     }
 
     /// The total size of the contender's files, in bytes.
@@ -238,7 +240,7 @@ type StartedServers = (Vec<SocketAddr>, Vec<u32>);
 fn start_one(
     servers: &mut Servers,
     env: &BenchEnv,
-) -> Result<(StartedServers, SocketAddr), LoadError> {
+) -> Result<(StartedServers, SocketAddr), LoadTestError> {
     let port = free_ports(3);
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let mut command = Command::new(&env.qiang);
@@ -262,7 +264,7 @@ pub fn start_four(
     env: &BenchEnv,
     port: Option<u16>,
     settings: &[(&str, &str)],
-) -> Result<StartedServers, LoadError> {
+) -> Result<StartedServers, LoadTestError> {
     const NODES: u16 = 4;
     let port = port.unwrap_or_else(|| free_ports(PEER_PORT_OFFSET + NODES));
     let mut command = Command::new(&env.qiang);
@@ -292,7 +294,7 @@ pub fn start_four(
         .map(|node| node["pid"].as_u64().map(|pid| pid as u32))
         .collect();
     let (Some(targets), Some(pids)) = (targets, pids) else {
-        return Err(LoadError::Server(format!(
+        return Err(LoadTestError::Server(format!(
             "cannot read the nodes from the output of qiang demo: {output}"
         )));
     };
@@ -302,20 +304,20 @@ pub fn start_four(
 }
 
 /// The Redis address of a running demo's first node.
-fn redis_of_demo(servers: &Servers) -> Result<SocketAddr, LoadError> {
+fn redis_of_demo(servers: &Servers) -> Result<SocketAddr, LoadTestError> {
     let output = super::process::first_json_line(servers.dir()).unwrap_or_default();
     let address = output["nodes"][0]["redis"].as_str();
     let address = address.and_then(|address| address.parse().ok());
     address.ok_or_else(|| {
-        LoadError::Server(format!(
+        LoadTestError::Server(format!(
             "the output of qiang demo has no Redis port: {output}"
         ))
     })
 }
 
-fn start_bare(servers: &mut Servers) -> Result<StartedServers, LoadError> {
+fn start_bare(servers: &mut Servers) -> Result<StartedServers, LoadTestError> {
     let own = std::env::current_exe().map_err(|error| {
-        LoadError::Server(format!("cannot find the path of qiang-load: {error}"))
+        LoadTestError::Server(format!("cannot find the path of qiang-load: {error}"))
     })?;
     servers.start(Command::new(own).arg("answer"))?;
     let dir = servers.dir().to_owned();
@@ -329,7 +331,7 @@ fn wait_ready(
     servers: &mut Servers,
     env: &BenchEnv,
     targets: &[SocketAddr],
-) -> Result<(), LoadError> {
+) -> Result<(), LoadTestError> {
     for target in targets {
         let node = AdminClient::new((*target).into());
         servers.wait("qiang", || env.runtime.block_on(node.get("/readyz")).ok())?;

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 
 /// The size of one write: one page, the smallest unit that a disk writes.
 const WRITE_BYTES: usize = 4 << 10;
@@ -30,10 +30,10 @@ pub struct DiskLatency {
 }
 
 /// Probes the disk that holds `directory`.
-pub fn probe(directory: &Path) -> Result<DiskLatency, LoadError> {
+pub fn probe(directory: &Path) -> Result<DiskLatency, LoadTestError> {
     measure_latency(directory).map_err(|error| {
         let directory = directory.display();
-        LoadError::Server(format!("cannot probe the disk in {directory}: {error}"))
+        LoadTestError::Server(format!("cannot probe the disk in {directory}: {error}"))
     })
 }
 

@@ -26,7 +26,7 @@ use figures::Figures;
 use rows::{Case, MeasureMethod};
 
 use crate::drive::{LoadPlan, Pace, RunLimit};
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 use crate::workload::Workload;
 
 /// The response timeout.
@@ -83,7 +83,7 @@ pub fn compare(
     rows: Vec<ComparisonRow>,
     effort: Effort,
     observer: &mut impl CompareObserver,
-) -> Result<Vec<ComparedRow>, LoadError> {
+) -> Result<Vec<ComparedRow>, LoadTestError> {
     let has_redis = redis::is_installed();
     if !has_redis && rows.iter().flat_map(|row| &row.cases).any(is_redis) {
         observer.on_note(
@@ -119,7 +119,7 @@ fn figures(
     method: MeasureMethod,
     case: &Case,
     effort: Effort,
-) -> Result<Figures, LoadError> {
+) -> Result<Figures, LoadTestError> {
     let running = case.contender.start(env)?;
     let plan = plan(env, case, effort);
     match method {

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 
 /// Startup timeout. A four-node cluster forms in seconds, or in tens of seconds on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
@@ -41,10 +41,10 @@ pub struct Servers {
 
 impl Servers {
     /// Creates an empty set of servers with a temporary directory in `parent`.
-    pub fn new(parent: &Path, stop: std::sync::Arc<AtomicBool>) -> Result<Self, LoadError> {
+    pub fn new(parent: &Path, stop: std::sync::Arc<AtomicBool>) -> Result<Self, LoadTestError> {
         let dir = TempDir::with_prefix_in("qiang-load-", parent).map_err(|error| {
             let parent = parent.display();
-            LoadError::Server(format!("cannot create a directory in {parent}: {error}"))
+            LoadTestError::Server(format!("cannot create a directory in {parent}: {error}"))
         })?;
         Ok(Self {
             children: Vec::new(),
@@ -60,18 +60,18 @@ impl Servers {
     }
 
     /// Creates a subdirectory in the temporary directory.
-    pub fn directory(&self, name: &str) -> Result<PathBuf, LoadError> {
+    pub fn directory(&self, name: &str) -> Result<PathBuf, LoadTestError> {
         let path = self.dir().join(name);
         fs::create_dir_all(&path).map_err(|error| {
-            LoadError::Server(format!("cannot create {}: {error}", path.display()))
+            LoadTestError::Server(format!("cannot create {}: {error}", path.display()))
         })?;
         Ok(path)
     }
 
     /// Starts a server and redirects its output to a log file.
-    pub fn start(&mut self, command: &mut Command) -> Result<(), LoadError> {
+    pub fn start(&mut self, command: &mut Command) -> Result<(), LoadTestError> {
         let failed = |error: std::io::Error, what: &str| {
-            LoadError::Server(format!("cannot start {what}: {error}"))
+            LoadTestError::Server(format!("cannot start {what}: {error}"))
         };
         let program = command.get_program().to_string_lossy().into_owned();
         let log = self.dir().join(format!("log-{}", self.children.len()));
@@ -114,7 +114,7 @@ impl Servers {
         &mut self,
         what: &str,
         mut up: impl FnMut() -> Option<T>,
-    ) -> Result<T, LoadError> {
+    ) -> Result<T, LoadTestError> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             if let Some(up) = up() {
@@ -135,7 +135,7 @@ impl Servers {
                 continue;
             };
             let captured_output = self.captured_output();
-            return Err(LoadError::Server(format!(
+            return Err(LoadTestError::Server(format!(
                 "{what} failed to start: {why}. Its output:\n{captured_output}"
             )));
         }
@@ -194,8 +194,8 @@ pub fn first_json_line(dir: &Path) -> Option<serde_json::Value> {
 }
 
 /// The error for a comparison that the user interrupted.
-pub fn interrupted() -> LoadError {
-    LoadError::Server("interrupted; the servers were stopped".to_owned())
+pub fn interrupted() -> LoadTestError {
+    LoadTestError::Server("interrupted; the servers were stopped".to_owned())
 }
 
 fn bytes_below(directory: &Path) -> u64 {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::process::{Servers, free_ports};
 use crate::client::{RedisScript, RespCodec, command};
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 use crate::ids::RunId;
 use crate::workload::Workload;
 
@@ -58,7 +58,7 @@ pub fn is_installed() -> bool {
 }
 
 /// Starts Redis, waits until its replicas are online, and returns the master's address.
-pub fn start(servers: &mut Servers, settings: RedisSettings) -> Result<SocketAddr, LoadError> {
+pub fn start(servers: &mut Servers, settings: RedisSettings) -> Result<SocketAddr, LoadTestError> {
     let first = free_ports(1 + settings.replicas);
     for number in 0..=settings.replicas {
         let mut command = Command::new("redis-server");
@@ -97,7 +97,7 @@ pub fn prepare(
     script: RedisScript,
     run: RunId,
     workload: &Workload,
-) -> Result<String, LoadError> {
+) -> Result<String, LoadTestError> {
     let prepared = SetupConnection::connect(address).and_then(|mut setup| {
         let text = match script {
             RedisScript::Full => FULL_SCRIPT,
@@ -122,15 +122,15 @@ pub fn prepare(
         }
         setup.call(&[b"SCRIPT", b"LOAD", text.as_bytes()])
     });
-    prepared.map_err(|error| LoadError::Server(format!("Redis at {address}: {error}")))
+    prepared.map_err(|error| LoadTestError::Server(format!("Redis at {address}: {error}")))
 }
 
 /// Loads the published script into qiang and returns its SHA-1.
-pub fn load_published(address: SocketAddr) -> Result<String, LoadError> {
+pub fn load_published(address: SocketAddr) -> Result<String, LoadTestError> {
     let load =
         |mut setup: SetupConnection| setup.call(&[b"SCRIPT", b"LOAD", PUBLISHED_SCRIPT.as_bytes()]);
     let loaded = SetupConnection::connect(address).and_then(load);
-    loaded.map_err(|error| LoadError::Server(format!("qiang's Redis port {address}: {error}")))
+    loaded.map_err(|error| LoadTestError::Server(format!("qiang's Redis port {address}: {error}")))
 }
 
 /// A blocking connection for setup commands, without pipelining.

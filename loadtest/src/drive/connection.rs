@@ -16,9 +16,9 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::pace::PaceDecision;
-use super::worker::Worker;
+use super::worker::LoadWorker;
 use crate::client::{Codec, ResponseStatus};
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 use crate::workload::{Behaviour, LoadStep, StepGenerator};
 
 /// The initial size of the read buffer. It grows to fit larger responses.
@@ -57,8 +57,8 @@ enum ConnectionEnd {
 }
 
 /// One of a worker's connections.
-pub(super) struct Connection<P> {
-    worker: Rc<Worker>,
+pub(super) struct LoadConnection<P> {
+    worker: Rc<LoadWorker>,
     target: SocketAddr,
     codec: P,
     generator: StepGenerator,
@@ -77,16 +77,16 @@ pub(super) struct Connection<P> {
 }
 
 /// Connects with `TCP_NODELAY`.
-pub(super) async fn connect(target: SocketAddr) -> Result<TcpStream, LoadError> {
+pub(super) async fn connect(target: SocketAddr) -> Result<TcpStream, LoadTestError> {
     let connecting = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await;
     let connected = connecting.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let stream = connected.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-    stream.map_err(|error| LoadError::Connect(format!("cannot connect to {target}: {error}")))
+    stream.map_err(|error| LoadTestError::Connect(format!("cannot connect to {target}: {error}")))
 }
 
-impl<P: Codec> Connection<P> {
+impl<P: Codec> LoadConnection<P> {
     pub(super) fn new(
-        worker: Rc<Worker>,
+        worker: Rc<LoadWorker>,
         target: SocketAddr,
         codec: P,
         generator: StepGenerator,

@@ -23,14 +23,14 @@ use tokio::task::LocalSet;
 
 pub use pace::Pace;
 
-use connection::{Connection, connect};
+use connection::{LoadConnection, connect};
 use pace::Pacer;
-use worker::{Worker, WorkerState};
+use worker::{LoadWorker, WorkerState};
 
 use crate::client::Codec;
-use crate::error::LoadError;
-use crate::ledger::{Ledger, WorkerLedger};
-use crate::record::{MeasuredWindow, Measurements, Recorder, SecondStats, TimeSeries};
+use crate::error::LoadTestError;
+use crate::ledger::{RunLedger, WorkerLedger};
+use crate::record::{MeasuredWindow, MeasurementRecorder, Measurements, SecondStats, TimeSeries};
 use crate::workload::{OrderSource, StepGenerator, Workload};
 
 /// The interval between progress updates.
@@ -80,7 +80,7 @@ pub enum RunLimit {
 #[derive(Debug)]
 pub struct DriveResult {
     /// The client's record of every order.
-    pub ledger: Ledger,
+    pub ledger: RunLedger,
     /// The measurements of the whole run.
     pub record: Measurements,
     /// The measurements per second.
@@ -105,7 +105,7 @@ pub fn drive<P: Codec + 'static>(
     plan: &LoadPlan,
     codec: &(impl Fn(SocketAddr) -> P + Sync),
     progress: &mut impl ProgressObserver,
-) -> Result<DriveResult, LoadError> {
+) -> Result<DriveResult, LoadTestError> {
     let start = OnceLock::new();
     // The workers and this thread meet twice: when all are connected, and when the start time is
     // set.
@@ -161,7 +161,7 @@ pub fn drive<P: Codec + 'static>(
             RunLimit::Orders(_) => last_response,
         };
         Ok(DriveResult {
-            ledger: Ledger::new(stripes),
+            ledger: RunLedger::new(stripes),
             record,
             seconds: all,
             measured,
@@ -182,10 +182,10 @@ impl WorkerSetup<'_> {
     fn run<P: Codec + 'static>(
         self,
         codec: &impl Fn(SocketAddr) -> P,
-    ) -> Result<(WorkerLedger, Measurements), LoadError> {
+    ) -> Result<(WorkerLedger, Measurements), LoadTestError> {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
-            LoadError::Server(format!("cannot create a worker's async runtime: {error}"))
+            LoadTestError::Server(format!("cannot create a worker's async runtime: {error}"))
         });
         let local = LocalSet::new();
         let streams = runtime.and_then(|runtime| {
@@ -201,7 +201,7 @@ impl WorkerSetup<'_> {
         local.block_on(&runtime, self.drive(streams, starts_at, codec))
     }
 
-    async fn connect_all(&self) -> Result<Vec<(usize, SocketAddr, TcpStream)>, LoadError> {
+    async fn connect_all(&self) -> Result<Vec<(usize, SocketAddr, TcpStream)>, LoadTestError> {
         let mut streams = Vec::new();
         for number in (self.number..self.plan.connections).step_by(self.plan.workers) {
             let target = self.plan.targets[number % self.plan.targets.len()];
@@ -215,7 +215,7 @@ impl WorkerSetup<'_> {
         streams: Vec<(usize, SocketAddr, TcpStream)>,
         starts_at: Instant,
         codec: &impl Fn(SocketAddr) -> P,
-    ) -> Result<(WorkerLedger, Measurements), LoadError> {
+    ) -> Result<(WorkerLedger, Measurements), LoadTestError> {
         let plan = self.plan;
         let (number, workers) = (self.number as u64, plan.workers as u64);
         let from = starts_at + plan.warm_up;
@@ -234,11 +234,11 @@ impl WorkerSetup<'_> {
         };
         let state = WorkerState {
             orders: OrderSource::new(number, workers, orders),
-            recorder: Recorder::new(window, self.past),
+            recorder: MeasurementRecorder::new(window, self.past),
             pacer: Pacer::new(plan.pace, number, workers, starts_at, until),
             idle: VecDeque::new(),
         };
-        let worker = Rc::new(Worker::new(
+        let worker = Rc::new(LoadWorker::new(
             state,
             plan.workload.clone(),
             plan.pipeline,
@@ -249,7 +249,7 @@ impl WorkerSetup<'_> {
         let mut connections = Vec::new();
         for (number, target, stream) in streams {
             let generator = StepGenerator::new(plan.workload.clone(), number as u64);
-            let connection = Connection::new(worker.clone(), target, codec(target), generator);
+            let connection = LoadConnection::new(worker.clone(), target, codec(target), generator);
             connections.push(tokio::task::spawn_local(connection.run(stream)));
         }
         let clock = matches!(plan.pace, Pace::Open { .. }).then(|| {
@@ -263,7 +263,7 @@ impl WorkerSetup<'_> {
             clock.abort();
             if let Ok(Err(error)) = clock.await {
                 let message = format!("the request timer failed: {error}");
-                return Err(LoadError::Server(message));
+                return Err(LoadTestError::Server(message));
             }
         }
         let worker = Rc::into_inner(worker).expect("its connections have ended");

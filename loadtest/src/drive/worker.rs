@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use super::pace::Pacer;
 use crate::client::ResponseStatus;
 use crate::ledger::{GrabResult, LedgerEntry, RequestResult};
-use crate::record::Recorder;
+use crate::record::MeasurementRecorder;
 use crate::workload::{LoadStep, OrderSource, StepResult, Workload};
 
 /// The minimum interval between checks for due requests, and so the maximum delay that it adds.
@@ -35,14 +35,14 @@ const DUE_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(100);
 /// The mutable state that a worker's connections share.
 pub(super) struct WorkerState {
     pub(super) orders: OrderSource,
-    pub(super) recorder: Recorder,
+    pub(super) recorder: MeasurementRecorder,
     pub(super) pacer: Pacer,
     /// Connections that wait for a request to become due, in FIFO order.
     pub(super) idle: VecDeque<Rc<Notify>>,
 }
 
 /// The state and settings of one worker thread.
-pub(super) struct Worker {
+pub(super) struct LoadWorker {
     state: RefCell<WorkerState>,
     workload: Arc<Workload>,
     pipeline: usize,
@@ -51,7 +51,7 @@ pub(super) struct Worker {
     stop: Arc<AtomicBool>,
 }
 
-impl Worker {
+impl LoadWorker {
     pub(super) fn new(
         state: WorkerState,
         workload: Arc<Workload>,
@@ -213,7 +213,7 @@ fn record_response(entry: &mut LedgerEntry, step: &LoadStep, response: ResponseS
                 RequestResult::Unknown => GrabResult::Unknown,
                 _ if denied => GrabResult::Contradicted,
                 _ => GrabResult::Refused,
-            })
+            });
         }
         LoadStep::Confirm { .. } => entry.on_confirm(result),
         LoadStep::Cancel { .. } => entry.on_cancel(result),

@@ -176,14 +176,14 @@ impl Measurements {
 
 /// Collects the measurements of one worker.
 #[derive(Debug)]
-pub struct Recorder {
+pub struct MeasurementRecorder {
     window: MeasuredWindow,
     record: Measurements,
     second: SecondStats,
     past: Sender<SecondStats>,
 }
 
-impl Recorder {
+impl MeasurementRecorder {
     /// Creates a recorder that sends each completed second to `past`.
     pub fn new(window: MeasuredWindow, past: Sender<SecondStats>) -> Self {
         Self {
@@ -270,7 +270,7 @@ mod tests {
             by_due: false,
         };
         let (past, seconds) = std::sync::mpsc::channel();
-        let mut recorder = Recorder::new(window, past);
+        let mut recorder = MeasurementRecorder::new(window, past);
         for now in [50, 100, 1_099, 1_100, 3_099, 3_100] {
             recorder.on_responses(RequestKind::Grab, at(now - 10), at(now), &granted(1));
         }
@@ -295,7 +295,7 @@ mod tests {
             until: Some(at(1_000)),
             by_due: true,
         };
-        let mut recorder = Recorder::new(window, std::sync::mpsc::channel().0);
+        let mut recorder = MeasurementRecorder::new(window, std::sync::mpsc::channel().0);
         recorder.on_responses(RequestKind::Grab, at(900), at(1_500), &granted(1));
         recorder.on_responses(RequestKind::Grab, at(1_000), at(1_100), &granted(1));
         let latency = recorder.finish().latency();
@@ -312,11 +312,11 @@ mod tests {
             by_due: false,
         };
         let (past, _seconds) = std::sync::mpsc::channel();
-        let mut recorder = Recorder::new(window, past.clone());
+        let mut recorder = MeasurementRecorder::new(window, past.clone());
         let later = start + Duration::from_micros(1_500);
         recorder.on_responses(RequestKind::Batch, start, later, &granted(1_000));
         let mut record = recorder.finish();
-        record.merge(Recorder::new(window, past).finish());
+        record.merge(MeasurementRecorder::new(window, past).finish());
         assert_eq!(record.latency().len(), 1);
         assert!((1_499..=1_501).contains(&record.latency().max()));
         assert_eq!(

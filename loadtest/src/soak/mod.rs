@@ -16,10 +16,10 @@ use crate::client::AdminClient;
 use crate::compare::BenchEnv;
 use crate::compare::contender::start_four;
 use crate::compare::process::{Servers, interrupted};
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 use crate::usage::ProcessUsage;
 use curve::Curve;
-use shop::{ROUNDS_PER_SECOND, Shop};
+use shop::{ROUNDS_PER_SECOND, SoakShop};
 
 /// The minutes until retention deletes as much as the load adds. The growth check ignores them.
 pub const SETTLING_MINUTES: u64 = 2;
@@ -70,8 +70,8 @@ impl Soak {
     pub fn run(
         self,
         env: &BenchEnv,
-        print: impl Fn(&str) -> Result<(), LoadError>,
-    ) -> Result<(), LoadError> {
+        print: impl Fn(&str) -> Result<(), LoadTestError>,
+    ) -> Result<(), LoadTestError> {
         let mut servers = Servers::new(&env.directory, Arc::clone(&env.stop))?;
         let (targets, pids) = start_four(&mut servers, env, self.base_port, &SETTINGS)?;
         let nodes: Vec<AdminClient> = targets
@@ -83,7 +83,7 @@ impl Soak {
             slack,
             values: Vec::new(),
         });
-        let mut shop = Shop::new(&nodes, self.rate);
+        let mut shop = SoakShop::new(&nodes, self.rate);
         let mut failures_left = self.minutes * 60 * ROUNDS_PER_SECOND / FAILING_ONE_IN;
         print(&line("minute", CURVES.map(|(name, _)| name.to_owned())))?;
         for minute in 1..=self.minutes {
@@ -124,10 +124,10 @@ fn line(first: &str, cells: [String; CURVES.len()]) -> String {
 }
 
 async fn sell_until_next_sample(
-    shop: &mut Shop<'_>,
+    shop: &mut SoakShop<'_>,
     env: &BenchEnv,
     failures_left: &mut u64,
-) -> Result<(), LoadError> {
+) -> Result<(), LoadTestError> {
     let mut pace = tokio::time::interval(Duration::from_millis(1_000 / ROUNDS_PER_SECOND));
     pace.tick().await;
     for _ in 0..60 / SAMPLES_PER_MINUTE * ROUNDS_PER_SECOND {
@@ -148,7 +148,7 @@ async fn sample_usage(
     nodes: &[AdminClient],
     pids: &[u32],
     servers: &Servers,
-) -> Result<[f64; CURVES.len()], LoadError> {
+) -> Result<[f64; CURVES.len()], LoadTestError> {
     let disk_mb = servers.stored_bytes() as f64 / 1e6 / nodes.len() as f64;
     let mut highest = [0.0_f64; CURVES.len()];
     for (node, pid) in nodes.iter().zip(pids) {
@@ -181,38 +181,38 @@ async fn sample_usage(
 }
 
 /// The sum of a metric over all its labels.
-fn metric(page: &str, name: &str) -> Result<f64, LoadError> {
+fn metric(page: &str, name: &str) -> Result<f64, LoadTestError> {
     let lines = page
         .lines()
         .filter(|line| line.split([' ', '{']).next() == Some(name));
     let values = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
     let sum = values.reduce(|sum, value| sum + value);
-    sum.ok_or_else(|| LoadError::Server(format!("a node has no metric {name}")))
+    sum.ok_or_else(|| LoadTestError::Server(format!("a node has no metric {name}")))
 }
 
-fn node_exited() -> LoadError {
-    LoadError::Server("a node's process has exited".to_owned())
+fn node_exited() -> LoadTestError {
+    LoadTestError::Server("a node's process has exited".to_owned())
 }
 
-fn verify(env: &BenchEnv, node: &AdminClient) -> Result<(), LoadError> {
+fn verify(env: &BenchEnv, node: &AdminClient) -> Result<(), LoadTestError> {
     let server = format!("http://{}", node.address());
     let mut command = Command::new(&env.qiang);
     let output = command
         .args(["flows", "verify", "--server", &server])
         .output();
     let output =
-        output.map_err(|error| LoadError::Server(format!("cannot start qiang: {error}")))?;
+        output.map_err(|error| LoadTestError::Server(format!("cannot start qiang: {error}")))?;
     if output.status.success() {
         return Ok(());
     }
     let text = [output.stdout, output.stderr].concat();
-    Err(LoadError::Audit(format!(
+    Err(LoadTestError::Audit(format!(
         "qiang flows verify: {}",
         String::from_utf8_lossy(&text)
     )))
 }
 
-fn check_growth(curves: &[Curve]) -> Result<(), LoadError> {
+fn check_growth(curves: &[Curve]) -> Result<(), LoadTestError> {
     let settling = (SETTLING_MINUTES * SAMPLES_PER_MINUTE) as usize;
     let growth = |curve: &Curve| {
         let (earlier, later) = curve.growth(settling)?;
@@ -222,7 +222,7 @@ fn check_growth(curves: &[Curve]) -> Result<(), LoadError> {
     if growing.is_empty() {
         Ok(())
     } else {
-        Err(LoadError::Audit(format!(
+        Err(LoadTestError::Audit(format!(
             "resource usage is still growing: {}",
             growing.join(", ")
         )))

@@ -10,7 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use crate::client::AdminClient;
-use crate::error::LoadError;
+use crate::error::LoadTestError;
 
 /// Rounds per second. Each round puts a promotion on sale.
 pub const ROUNDS_PER_SECOND: u64 = 2;
@@ -31,7 +31,7 @@ const CARTS_ONE_IN: u64 = 4;
 const SUBSCRIPTION_DURATION: Duration = Duration::from_secs(5);
 
 /// The client that generates the soak test's load.
-pub struct Shop<'a> {
+pub struct SoakShop<'a> {
     nodes: &'a [AdminClient],
     orders_per_round: u64,
     /// The number of completed rounds.
@@ -41,10 +41,10 @@ pub struct Shop<'a> {
     pub granted: u64,
 }
 
-impl<'a> Shop<'a> {
+impl<'a> SoakShop<'a> {
     /// Creates a shop that sends `rate` orders per second.
     pub fn new(nodes: &'a [AdminClient], rate: u64) -> Self {
-        Shop {
+        SoakShop {
             nodes,
             orders_per_round: rate / ROUNDS_PER_SECOND,
             rounds: 0,
@@ -54,7 +54,7 @@ impl<'a> Shop<'a> {
     }
 
     /// Runs the next round against the next node. The next call repeats a round that failed.
-    pub async fn run_round(&mut self) -> Result<(), LoadError> {
+    pub async fn run_round(&mut self) -> Result<(), LoadTestError> {
         let (round, nodes) = (self.rounds, self.nodes);
         let node = |index: u64| &nodes[index as usize % nodes.len()];
         let every = |seconds: u64| {
@@ -83,7 +83,7 @@ impl<'a> Shop<'a> {
     }
 
     /// Creates one promotion that gets orders, and one that ends without any.
-    async fn create_promotions(&self, node: &AdminClient) -> Result<(), LoadError> {
+    async fn create_promotions(&self, node: &AdminClient) -> Result<(), LoadTestError> {
         let sale = json!({
             "promotion_id": format!("sale-{}", self.rounds),
             "quantity": 1_000_000,
@@ -101,7 +101,7 @@ impl<'a> Shop<'a> {
     }
 
     /// Sends one round's orders. One is confirmed, one is cancelled, and the rest expire.
-    async fn sell(&mut self, node: &AdminClient) -> Result<(), LoadError> {
+    async fn sell(&mut self, node: &AdminClient) -> Result<(), LoadTestError> {
         for (verb, body) in [
             ("confirm", json!({})),
             ("cancel", json!({"reason": "user"})),
@@ -121,7 +121,7 @@ impl<'a> Shop<'a> {
         self.granted += granted as u64;
         if granted < grabs.len() {
             let (address, requested) = (node.address(), grabs.len());
-            return Err(LoadError::Server(format!(
+            return Err(LoadTestError::Server(format!(
                 "{address} granted {granted} of {requested} orders"
             )));
         }
@@ -146,7 +146,7 @@ impl<'a> Shop<'a> {
         })
     }
 
-    async fn read(&self, node: &AdminClient) -> Result<(), LoadError> {
+    async fn read(&self, node: &AdminClient) -> Result<(), LoadTestError> {
         node.get("/v1/promotions?state=active&limit=10").await?;
         // This promotion is old enough to exist on every replica.
         if let Some(sale) = self.rounds.checked_sub(ON_SALE_ROUNDS) {
@@ -161,7 +161,7 @@ impl<'a> Shop<'a> {
 }
 
 /// Stores a new version of the cluster configuration, with the shortest retention.
-async fn configure(node: &AdminClient) -> Result<(), LoadError> {
+async fn configure(node: &AdminClient) -> Result<(), LoadTestError> {
     let config = node.get_json("/v1/config").await?;
     let version = config["version"].as_u64().unwrap_or_default();
     let next = json!({

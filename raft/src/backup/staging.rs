@@ -12,7 +12,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use qiang_storage::give_to_owner;
+use qiang_storage::chown_to_directory_owner;
 
 use super::restore::RestoreError;
 
@@ -71,7 +71,8 @@ impl StagingDir {
     /// Moves all files up, the identity file last.
     pub(super) fn finish(mut self) -> Result<(), RestoreError> {
         let dir = self.dir.clone();
-        give_to_owner(&dir).map_err(system("set the owner of all files to that of", &dir))?;
+        chown_to_directory_owner(&dir)
+            .map_err(system("set the owner of all files to that of", &dir))?;
         self.move_up().map_err(system("finish", &dir))?;
         self.finished = true;
         Ok(())

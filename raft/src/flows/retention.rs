@@ -87,7 +87,7 @@ impl FlowRetention {
         if id == SALES {
             record_deleted(groups, &log, end);
         }
-        log.forget_below(end).map_err(io::Error::other)
+        log.delete_below(end).map_err(io::Error::other)
     }
 }
 

@@ -112,12 +112,15 @@ impl LogStore {
 
     /// Waits until the store can accept a write without blocking.
     async fn wait_for_capacity(&self) {
-        while !self.log.has_room() {
+        while !self.log.has_queue_capacity() {
             sleep(CAPACITY_POLL_INTERVAL).await;
         }
     }
 
-    async fn write_durably(&self, write: impl FnOnce(qiang_storage::Done)) -> io::Result<()> {
+    async fn write_durably(
+        &self,
+        write: impl FnOnce(qiang_storage::WriteCallback),
+    ) -> io::Result<()> {
         self.wait_for_capacity().await;
         let (sender, receiver) = oneshot::channel();
         write(Box::new(move |result: Result<(), WriteError>| {

@@ -435,7 +435,7 @@ mod tests {
             log.purge(last, encode_log_id(&log_id(last))).unwrap();
         }
         let log = store.log(SALES).unwrap();
-        log.forget_below(forgotten_below).unwrap();
+        log.delete_below(forgotten_below).unwrap();
         drop((log, store));
         let offline = open(dir.path()).unwrap();
         let parts = offline.parts().unwrap();

@@ -60,7 +60,8 @@ pub fn import<T>(
     file: &SnapshotFile,
     read: impl FnOnce(SnapshotReader) -> io::Result<T>,
 ) -> io::Result<T> {
-    log.make_way(file.index).map_err(io::Error::other)?;
+    log.prepare_for_snapshot(file.index)
+        .map_err(io::Error::other)?;
     let here = snapshots.list().map_err(io::Error::other)?;
     if here.iter().all(|known| known.path != file.path) {
         snapshots.import(&file.path).map_err(io::Error::other)?;
@@ -69,7 +70,7 @@ pub fn import<T>(
     let last = read_meta(&reader)?.last_log_id;
     let state = read(reader)?;
     if let Some(last) = last {
-        let goes_on = log.go_on_after(last.index, encode_log_id(&last));
+        let goes_on = log.resume_after_snapshot(last.index, encode_log_id(&last));
         goes_on.map_err(io::Error::other)?;
     }
     Ok(state)

@@ -112,7 +112,7 @@ fn what_is_left_when_flows_were_deleted_is_folded_after_a_snapshot_only() {
     shelf.build(6).expect("all is there");
     let floor = shelf.log.purge(6, encode_log_id(&log_id(6)));
     floor.expect("it is taken");
-    shelf.log.forget_below(5).expect("it is below the floor");
+    shelf.log.delete_below(5).expect("it is below the floor");
     shelf.build(8).expect("the snapshot has what is gone");
     assert_eq!(shelf.promotions(8), 9);
 

@@ -154,7 +154,7 @@ impl SimulatedDisk {
     }
 
     /// Resets the disk of a stopped node to `image`. Everything written since is lost.
-    pub fn put_back(&self, image: &DiskImage) {
+    pub fn restore(&self, image: &DiskImage) {
         let mut state = self.state();
         state.durable = image.0.clone();
         state.written = image.0.clone();

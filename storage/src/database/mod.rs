@@ -25,7 +25,7 @@ use crate::GroupId;
 const BATCH_CAPACITY_BYTES: usize = 16 << 10;
 
 /// An open database. It has one column family for each group's entries, and one for metadata.
-pub(crate) enum Database {
+pub(crate) enum KeyValueDb {
     Rocks(RocksDb),
     #[cfg(feature = "simulation")]
     Memory(MemoryDb),
@@ -63,7 +63,7 @@ pub(crate) enum BatchError {
     Memory(#[from] memory::DiskFull),
 }
 
-impl Database {
+impl KeyValueDb {
     /// The database's path, for error messages.
     pub(crate) fn path(&self) -> &Path {
         match self {

@@ -17,7 +17,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, chownat, openat
 ///
 /// # Errors
 /// A `chown` failed, or `root` cannot be read.
-pub fn give_to_owner(root: &Path) -> io::Result<()> {
+pub fn chown_to_directory_owner(root: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
@@ -74,7 +74,7 @@ mod tests {
         }
         symlink(at("elsewhere"), at("data/link")).unwrap();
         fs::hard_link(at("elsewhere/second"), at("data/second")).unwrap();
-        give_to_owner(&at("data")).unwrap();
+        chown_to_directory_owner(&at("data")).unwrap();
         let owner = |name: &str| fs::metadata(at(name)).unwrap().uid();
         for (name, expected) in [
             ("data/db", OWNER),

@@ -28,11 +28,11 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{FlockOperation, flock};
 
-use crate::directory::chown::give_to_owner;
+use crate::directory::chown::chown_to_directory_owner;
 use crate::directory::owner::Owner;
 use crate::directory::watermark::SyncWatermark;
 use crate::identity::{self, FIRST_START_FORMAT, IDENTITY, INTEGRITY_MARKS_FORMAT};
-use crate::{Identity, IncarnationError, OldLogs, OpenError, legacy};
+use crate::{Identity, IdentityError, OldLogs, OpenError, legacy};
 
 const LOCK: &str = "lock";
 const IDENTITY_NEW: &str = "identity.json.new";
@@ -156,7 +156,7 @@ impl DataDirectory {
             });
         }
         let lock = lock(root, false)?;
-        if let Err(error) = give_to_owner(root) {
+        if let Err(error) = chown_to_directory_owner(root) {
             tracing::warn!(dir = %root.display(), %error, "cannot change the owner of root's files; the directory's owner may be unable to access them");
         }
         let (identity, format) = identity::read(root)?;
@@ -187,10 +187,10 @@ impl DataDirectory {
         &self,
         incarnation: u64,
         history: Option<String>,
-    ) -> Result<(), IncarnationError> {
+    ) -> Result<(), IdentityError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if incarnation < identity.incarnation {
-            return Err(IncarnationError::Backwards {
+            return Err(IdentityError::Backwards {
                 dir: self.root.clone(),
                 found: identity.incarnation,
                 given: incarnation,
@@ -207,7 +207,7 @@ impl DataDirectory {
 
     /// Durably records that the cluster has moved on to `incarnation` without this node. Does
     /// nothing unless that is later than both the node's own and the recorded incarnation.
-    pub(crate) fn set_outlived_by(&self, incarnation: u64) -> Result<(), IncarnationError> {
+    pub(crate) fn set_outlived_by(&self, incarnation: u64) -> Result<(), IdentityError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if incarnation <= identity.incarnation || Some(incarnation) <= identity.outlived_by {
             return Ok(());
@@ -220,7 +220,7 @@ impl DataDirectory {
     }
 
     /// Durably records that all shards now share one log, and where the former logs ended.
-    pub(crate) fn set_old_logs(&self, old_logs: OldLogs) -> Result<(), IncarnationError> {
+    pub(crate) fn set_old_logs(&self, old_logs: OldLogs) -> Result<(), IdentityError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         let next = Identity {
             logs: 1,
@@ -231,7 +231,7 @@ impl DataDirectory {
     }
 
     /// Durably records that Raft groups have been initialized in this directory.
-    pub(crate) fn set_has_history(&self) -> Result<(), IncarnationError> {
+    pub(crate) fn set_has_history(&self) -> Result<(), IdentityError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if identity.has_history {
             return Ok(());
@@ -250,7 +250,7 @@ impl DataDirectory {
     }
 
     /// Durably raises the format version. Does nothing if `format` is not higher.
-    pub(crate) fn raise_format(&self, format: u64) -> Result<(), IncarnationError> {
+    pub(crate) fn raise_format(&self, format: u64) -> Result<(), IdentityError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if format <= self.format() {
             return Ok(());
@@ -261,7 +261,7 @@ impl DataDirectory {
         Ok(())
     }
 
-    fn replace(&self, identity: &mut Identity, next: Identity) -> Result<(), IncarnationError> {
+    fn replace(&self, identity: &mut Identity, next: Identity) -> Result<(), IdentityError> {
         self.replace_in(self.format(), identity, next)
     }
 
@@ -270,7 +270,7 @@ impl DataDirectory {
         format: u64,
         identity: &mut Identity,
         next: Identity,
-    ) -> Result<(), IncarnationError> {
+    ) -> Result<(), IdentityError> {
         let replaced = || -> io::Result<()> {
             let unfinished = self.root.join(IDENTITY_NEXT);
             identity::write(&unfinished, &next, format)?;
@@ -284,7 +284,7 @@ impl DataDirectory {
                 .unwrap_or_else(PoisonError::into_inner) = identity.clone();
             synced
         };
-        replaced().map_err(|error| IncarnationError::Io {
+        replaced().map_err(|error| IdentityError::Io {
             path: self.root.join(IDENTITY),
             source: error,
         })

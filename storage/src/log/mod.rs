@@ -22,7 +22,7 @@ use crossbeam::channel::Sender;
 use crate::database::encoding::{MetaKind, index_and_marker, meta_key};
 use crate::log::reader::RunError;
 use crate::log::state::{GroupState, LogState};
-use crate::operation::{Done, LogEdit, WriteOperation};
+use crate::operation::{LogEdit, WriteCallback, WriteOperation};
 use crate::store::StoreHandle;
 use crate::{GroupId, ReadError, WriteError};
 
@@ -49,7 +49,7 @@ impl GroupLog {
     /// The entries are readable when this returns. `done` is called when they are durable or the
     /// write has failed. After a failure, the next open may or may not find them. This blocks while
     /// the writer's queue is full.
-    pub fn append(&self, first_index: u64, values: Vec<Bytes>, done: Done) {
+    pub fn append(&self, first_index: u64, values: Vec<Bytes>, done: WriteCallback) {
         if let Err(error) = self.writable() {
             return self.refuse(done, error);
         }
@@ -241,7 +241,7 @@ impl GroupLog {
     }
 
     /// Stores Raft's vote, in order with appends. `done` is called when it is durable.
-    pub fn save_vote(&self, vote: Bytes, done: Done) {
+    pub fn save_vote(&self, vote: Bytes, done: WriteCallback) {
         if let Err(error) = self.writable() {
             return self.refuse(done, error);
         }
@@ -302,18 +302,18 @@ impl GroupLog {
     }
 
     /// Whether the writer's queue is at most half full, so that the next few calls will not block.
-    pub fn has_room(&self) -> bool {
+    pub fn has_queue_capacity(&self) -> bool {
         let queue = self.inner.queue.read();
         let queue = queue.unwrap_or_else(PoisonError::into_inner);
-        let has_room = |queue: &Sender<WriteOperation>| {
+        let has_queue_capacity = |queue: &Sender<WriteOperation>| {
             let free = queue.capacity().unwrap_or(usize::MAX);
             queue.len() <= free / 2
         };
-        queue.as_ref().is_none_or(has_room)
+        queue.as_ref().is_none_or(has_queue_capacity)
     }
 
     /// Fails an operation immediately.
-    fn refuse(&self, done: Done, error: WriteError) {
+    fn refuse(&self, done: WriteCallback, error: WriteError) {
         if self.inner.has_ended() {
             return;
         }
@@ -324,7 +324,7 @@ impl GroupLog {
         &self,
         edits: Vec<LogEdit>,
         end: Option<(u64, u64)>,
-        done: Option<Done>,
+        done: Option<WriteCallback>,
     ) {
         self.submit(WriteOperation::Change {
             group: self.group.clone(),

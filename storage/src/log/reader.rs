@@ -12,7 +12,7 @@ use crate::database::encoding::{
     MetaKind, decode_value, gap_key, hex, log_key, meta_key, parse_index_and_marker, parse_log_key,
     parse_meta_key,
 };
-use crate::database::{Database, DbCursor};
+use crate::database::{DbCursor, KeyValueDb};
 use crate::log::state::LogState;
 use crate::log::tail::TailCache;
 use crate::{GroupId, ReadError};
@@ -29,7 +29,7 @@ pub(crate) enum RunError {
 
 /// Reads the entries in `range`, up to about `bytes_max` bytes but at least one.
 pub(crate) fn read_run(
-    database: &Database,
+    database: &KeyValueDb,
     group: GroupId,
     range: Range<u64>,
     bytes_max: usize,
@@ -69,7 +69,7 @@ pub(crate) fn read_run(
 /// Reads one entry with a point lookup. This can succeed next to damaged data, where [`read_run`]
 /// fails because its iterator reads ahead.
 pub(crate) fn read_one(
-    database: &Database,
+    database: &KeyValueDb,
     group: GroupId,
     index: u64,
 ) -> Result<Bytes, ReadError> {
@@ -85,7 +85,7 @@ pub(crate) fn read_one(
 
 /// The error for an entry that is damaged or missing.
 pub(crate) fn corrupt(
-    database: &Database,
+    database: &KeyValueDb,
     group: GroupId,
     index: u64,
     detail: impl Into<String>,
@@ -107,7 +107,7 @@ impl From<ReadError> for RunError {
 
 /// The groups that have entries, a floor or a committed index. A vote or a tombstone does not
 /// count, because these outlive their group.
-pub(crate) fn groups(database: &Database) -> Result<Vec<GroupId>, ReadError> {
+pub(crate) fn groups(database: &KeyValueDb) -> Result<Vec<GroupId>, ReadError> {
     let mut found = database.cursor(database.meta(), ReadOptions::default());
     let mut groups = Vec::new();
     found.seek(&0_u16.to_be_bytes());
@@ -131,7 +131,7 @@ pub(crate) fn groups(database: &Database) -> Result<Vec<GroupId>, ReadError> {
 
 /// Loads a group's metadata and checks it against the stored entries.
 pub(crate) fn load(
-    database: &Database,
+    database: &KeyValueDb,
     group: GroupId,
     tail_bytes: usize,
 ) -> Result<LogState, ReadError> {
@@ -200,7 +200,7 @@ pub(crate) fn load(
 }
 
 /// The first entry in the database, including entries that retention has logically deleted.
-pub(crate) fn first_entry(database: &Database, group: GroupId) -> Result<Option<u64>, ReadError> {
+pub(crate) fn first_entry(database: &KeyValueDb, group: GroupId) -> Result<Option<u64>, ReadError> {
     let mut found = database.cursor(database.log(group), ReadOptions::default());
     found.seek(&log_key(group, 0));
     let index = found.item().and_then(|(key, _)| parse_log_key(key));
@@ -208,7 +208,7 @@ pub(crate) fn first_entry(database: &Database, group: GroupId) -> Result<Option<
     Ok(index.map(|(_, index)| index))
 }
 
-pub(crate) fn last_entry(database: &Database, group: GroupId) -> Result<Option<u64>, ReadError> {
+pub(crate) fn last_entry(database: &KeyValueDb, group: GroupId) -> Result<Option<u64>, ReadError> {
     let mut options = ReadOptions::default();
     options.set_iterate_lower_bound(log_key(group, 0));
     let mut found = database.cursor(database.log(group), options);
@@ -227,7 +227,10 @@ pub(crate) fn last_entry(database: &Database, group: GroupId) -> Result<Option<u
     Ok(Some(index))
 }
 
-pub(crate) fn read_gaps(database: &Database, group: GroupId) -> Result<Vec<(u64, u64)>, ReadError> {
+pub(crate) fn read_gaps(
+    database: &KeyValueDb,
+    group: GroupId,
+) -> Result<Vec<(u64, u64)>, ReadError> {
     let meta_value = MetaValue {
         database,
         group,
@@ -254,7 +257,7 @@ pub(crate) fn read_gaps(database: &Database, group: GroupId) -> Result<Vec<(u64,
 
 /// Identifies one metadata value of a group, to read it and to name it in errors.
 pub(crate) struct MetaValue<'a> {
-    pub(crate) database: &'a Database,
+    pub(crate) database: &'a KeyValueDb,
     pub(crate) group: GroupId,
     pub(crate) kind: MetaKind,
 }
@@ -315,7 +318,7 @@ impl MetaValue<'_> {
 
 /// Checks whether an iterator stopped because of an error instead of the end of the data.
 fn check_iterator(
-    database: &Database,
+    database: &KeyValueDb,
     found: &DbCursor<'_>,
     group: GroupId,
     index: u64,
@@ -326,7 +329,7 @@ fn check_iterator(
     })
 }
 
-fn io(database: &Database, error: &rocksdb::Error) -> ReadError {
+fn io(database: &KeyValueDb, error: &rocksdb::Error) -> ReadError {
     ReadError::Io {
         file: database.path().to_path_buf(),
         detail: error.to_string(),

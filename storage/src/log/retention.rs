@@ -10,7 +10,7 @@ use super::fill::put_gap;
 use super::{GroupLog, put_first, truncate};
 use crate::database::encoding::gap_key;
 use crate::log::state::LogState;
-use crate::operation::{Done, LogEdit};
+use crate::operation::{LogEdit, WriteCallback};
 use crate::{GroupId, WriteError};
 
 impl GroupLog {
@@ -24,7 +24,7 @@ impl GroupLog {
     ///
     /// # Errors
     /// `index` is above the floor, where Raft may still need the entries, or the write fails.
-    pub fn forget_below(&self, index: u64) -> Result<(), WriteError> {
+    pub fn delete_below(&self, index: u64) -> Result<(), WriteError> {
         self.writable()?;
         let id = self.group.id;
         let (done, durable) = completion_channel();
@@ -58,7 +58,7 @@ impl GroupLog {
     ///
     /// # Errors
     /// The store does not accept writes, or this write fails.
-    pub fn make_way(&self, through: u64) -> Result<(), WriteError> {
+    pub fn prepare_for_snapshot(&self, through: u64) -> Result<(), WriteError> {
         self.writable()?;
         let (done, durable) = completion_channel();
         {
@@ -90,7 +90,7 @@ impl GroupLog {
     ///
     /// # Errors
     /// The store does not accept writes, or this write fails.
-    pub fn go_on_after(&self, through: u64, marker: Bytes) -> Result<(), WriteError> {
+    pub fn resume_after_snapshot(&self, through: u64, marker: Bytes) -> Result<(), WriteError> {
         let reaches = self.group.state().end.is_some_and(|end| end > through);
         if reaches {
             return Ok(());
@@ -113,7 +113,7 @@ impl GroupLog {
 }
 
 /// Creates a callback and a channel that receives its result.
-pub(super) fn completion_channel() -> (Done, Receiver<Result<(), WriteError>>) {
+pub(super) fn completion_channel() -> (WriteCallback, Receiver<Result<(), WriteError>>) {
     let (sender, receiver) = channel::bounded(1);
     let done = Box::new(move |result| {
         // Sending fails only if the caller's thread has ended.

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::database::encoding::MetaKind;
-use crate::database::{Database, RocksDb};
+use crate::database::{KeyValueDb, RocksDb};
 use crate::log::reader::{self, MetaValue};
 use crate::log::state::LogState;
 use crate::log::tail::TailCache;
@@ -213,7 +213,7 @@ impl<W: Write> WalWriter<W> {
 }
 
 /// Loads a group's state from the metadata and entries that are intact.
-pub(crate) fn load(database: &Database, group: GroupId, tail_bytes: usize) -> LogState {
+pub(crate) fn load(database: &KeyValueDb, group: GroupId, tail_bytes: usize) -> LogState {
     let meta_value = |kind| MetaValue {
         database,
         group,

@@ -238,7 +238,7 @@ impl SnapshotReader {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn to_send(path: &Path) -> io::Result<(File, u64)> {
+    pub fn open_for_sending(path: &Path) -> io::Result<(File, u64)> {
         let file = File::open(path)?;
         let (_, bytes) = owner_tag::read(&file)?;
         Ok((file, bytes))

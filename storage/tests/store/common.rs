@@ -5,7 +5,9 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use qiang_storage::{Bytes, Done, GroupId, GroupLog, Identity, Options, Store, WriteError};
+use qiang_storage::{
+    Bytes, GroupId, GroupLog, Identity, Options, Store, WriteCallback, WriteError,
+};
 
 /// The timeout for any write. A test that waits this long has failed.
 pub const DEADLINE: Duration = Duration::from_secs(30);
@@ -45,7 +47,7 @@ pub fn values(group: u16, range: std::ops::Range<u64>) -> Vec<Bytes> {
 }
 
 /// Creates a callback and a channel that receives its result.
-pub fn completion_channel() -> (Done, mpsc::Receiver<Result<(), WriteError>>) {
+pub fn completion_channel() -> (WriteCallback, mpsc::Receiver<Result<(), WriteError>>) {
     let (sender, receiver) = mpsc::channel();
     (
         Box::new(move |result| sender.send(result).unwrap()),

@@ -97,14 +97,14 @@ fn retention_drops_only_gaps_before_deleted_entries() {
     handle.purge(299, Bytes::from("snapshot")).unwrap();
     append(&handle, 300..310).unwrap();
     // Retention deletes no stored entry, so the gap before them may still be within retention.
-    handle.forget_below(100).unwrap();
+    handle.delete_below(100).unwrap();
     assert_eq!(
         parts(&handle),
         "[100..200, 300..310] without [0..100, 200..300]"
     );
-    handle.forget_below(150).unwrap();
+    handle.delete_below(150).unwrap();
     assert_eq!(parts(&handle), "[150..200, 300..310] without [200..300]");
-    handle.forget_below(200).unwrap();
+    handle.delete_below(200).unwrap();
     assert_eq!(parts(&handle), "[300..310] without [200..300]");
     fill(&handle, 250..300);
     assert_eq!(parts(&handle), "[250..310] without [200..250]");

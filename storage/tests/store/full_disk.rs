@@ -73,7 +73,7 @@ fn a_full_disk_stops_writing_but_not_reading_and_loses_nothing_acknowledged() {
     assert_eq!(save_vote(&handle, "after"), Err(error.clone()));
     assert_eq!(handle.purge(1, Bytes::new()), Err(error.clone()));
     assert_eq!(handle.truncate_after(1), Err(error.clone()));
-    assert_eq!(handle.forget_below(0), Err(error));
+    assert_eq!(handle.delete_below(0), Err(error));
     check(&handle, 0..end, 10_000);
     drop(handle);
     store.close();

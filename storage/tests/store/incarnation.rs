@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use qiang_storage::{
-    FIRST_START_FORMAT, FORMAT_VERSION, Identity, IncarnationError, OpenError, Store,
+    FIRST_START_FORMAT, FORMAT_VERSION, Identity, IdentityError, OpenError, Store,
 };
 
 use crate::common::{append, check, content, identity, log, open, small};
@@ -51,7 +51,7 @@ fn an_incarnation_never_goes_down() {
     for lower in [0, 1, 3] {
         let error = store.set_incarnation(lower, None).unwrap_err();
         assert!(
-            matches!(&error, IncarnationError::Backwards { found: 4, given, .. } if *given == lower),
+            matches!(&error, IdentityError::Backwards { found: 4, given, .. } if *given == lower),
             "{error}"
         );
     }
@@ -170,14 +170,14 @@ fn an_incarnation_that_cannot_be_written_is_an_error_and_changes_nothing() {
     // A directory at this path makes writing the new identity fail.
     fs::create_dir(dir.path().join("identity.json.next")).unwrap();
     let error = store.set_incarnation(2, None).unwrap_err();
-    assert!(matches!(error, IncarnationError::Io { .. }), "{error}");
+    assert!(matches!(error, IdentityError::Io { .. }), "{error}");
     assert_eq!(store.identity().incarnation, 1);
     fs::remove_dir(dir.path().join("identity.json.next")).unwrap();
     drop(store);
     let offline = Store::open_offline(dir.path()).unwrap();
     assert!(matches!(
         offline.set_incarnation(2, None),
-        Err(IncarnationError::ReadOnly { .. })
+        Err(IdentityError::ReadOnly { .. })
     ));
     assert_eq!(on_disk(dir.path())["incarnation"], 1);
 }

@@ -152,7 +152,7 @@ fn write_for_ever(store: &Store, group: u16) {
         }
         if iteration % 500 == 499 {
             log.purge(next - 200, Bytes::from("m")).unwrap();
-            log.forget_below(next - 1000.min(next)).unwrap();
+            log.delete_below(next - 1000.min(next)).unwrap();
         }
         let waiting = pending.0.lock().unwrap();
         let _unused = pending

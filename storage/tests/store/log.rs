@@ -236,13 +236,13 @@ fn uncommitted_entries_are_durably_removed_before_a_snapshot_is_installed() {
     let handle = log(&store, 1);
     append(&handle, 0..20).unwrap();
     handle.save_committed(14, Bytes::from("c"));
-    handle.make_way(19).unwrap();
+    handle.prepare_for_snapshot(19).unwrap();
     assert_eq!(
         runs(&handle),
         "[0..20]",
         "it reaches as far as the snapshot"
     );
-    handle.make_way(20).unwrap();
+    handle.prepare_for_snapshot(20).unwrap();
     assert_eq!(runs(&handle), "[0..15]");
     // The removal survives a restart, although nothing was written after it.
     drop((handle, store));
@@ -261,7 +261,9 @@ fn a_shorter_log_continues_after_an_installed_snapshot() {
     let (empty, longer) = (log(&store, 1), log(&store, 2));
     append(&longer, 0..20).unwrap();
     for handle in [&empty, &longer] {
-        handle.go_on_after(9, Bytes::from("snapshot")).unwrap();
+        handle
+            .resume_after_snapshot(9, Bytes::from("snapshot"))
+            .unwrap();
     }
     assert_eq!(longer.floor(), None);
     drop((empty, longer, store));
@@ -320,9 +322,9 @@ fn a_floor_beyond_the_log_keeps_committed_flows_and_drops_the_rest() {
             "a read stops at a gap"
         );
     }
-    handle.forget_below(103).unwrap();
+    handle.delete_below(103).unwrap();
     assert_eq!(runs(&handle), "[103..106, 200..201]");
-    handle.forget_below(150).unwrap();
+    handle.delete_below(150).unwrap();
     assert_eq!(
         (runs(&handle), handle.first_index()),
         ("[200..201]".into(), Some(200))
@@ -372,7 +374,7 @@ fn retention_deletes_flows_and_gives_their_space_back() {
                 .unwrap();
         }
     }
-    let refused = logs[0].forget_below(10).unwrap_err();
+    let refused = logs[0].delete_below(10).unwrap_err();
     assert!(
         matches!(refused, WriteError::AcrossFloor { .. }),
         "{refused}"
@@ -390,7 +392,7 @@ fn retention_deletes_flows_and_gives_their_space_back() {
     let before = tables(dir.path());
     for log in &logs {
         log.purge(7_899, Bytes::from("m")).unwrap();
-        log.forget_below(7_800).unwrap();
+        log.delete_below(7_800).unwrap();
         assert_eq!(
             (log.first_index(), log.last_index()),
             (Some(7_800), Some(7_999))
@@ -398,7 +400,7 @@ fn retention_deletes_flows_and_gives_their_space_back() {
         assert!(log.read(7_799, 7_801, usize::MAX).unwrap().is_empty());
         assert_eq!(log.read(7_800, 7_850, usize::MAX).unwrap().len(), 50);
         assert!(matches!(
-            log.forget_below(7_901),
+            log.delete_below(7_901),
             Err(WriteError::AcrossFloor { .. })
         ));
     }
@@ -412,7 +414,7 @@ fn retention_deletes_flows_and_gives_their_space_back() {
         );
         std::thread::sleep(Duration::from_millis(20));
     }
-    logs[0].forget_below(7_900).unwrap();
+    logs[0].delete_below(7_900).unwrap();
     drop(logs);
     store.close();
     let store = open(dir.path());
@@ -430,7 +432,7 @@ fn the_log_continues_after_retention_deleted_all_entries() {
     let handle = log(&store, 1);
     append(&handle, 0..10).unwrap();
     handle.purge(9, Bytes::from("m")).unwrap();
-    handle.forget_below(10).unwrap();
+    handle.delete_below(10).unwrap();
     assert_eq!(
         (handle.first_index(), handle.last_index(), runs(&handle)),
         (None, None, "[]".into())
@@ -534,7 +536,7 @@ fn a_stopped_nodes_directory_can_be_read_but_not_written() {
     assert_eq!(save_vote(&handle, "w"), Err(WriteError::ReadOnly));
     assert_eq!(handle.truncate_after(3), Err(WriteError::ReadOnly));
     assert_eq!(handle.purge(3, Bytes::new()), Err(WriteError::ReadOnly));
-    assert_eq!(handle.forget_below(3), Err(WriteError::ReadOnly));
+    assert_eq!(handle.delete_below(3), Err(WriteError::ReadOnly));
     drop((handle, store));
     assert_eq!(crate::common::content(dir.path()), before);
     check(&log(&open(dir.path()), 4), 0..300, 500);
@@ -568,7 +570,7 @@ fn deleting_below_an_entry_keeps_that_entry() {
     log.purge(29_999, Bytes::from("m")).unwrap();
     // Some of these indexes may fall on the last entry of a table file.
     for below in (1..29_999).step_by(97) {
-        log.forget_below(below).unwrap();
+        log.delete_below(below).unwrap();
         check(&log, below..below + 1, 1);
         check(&log, 29_990..30_000, 1000);
     }

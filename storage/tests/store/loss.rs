@@ -240,7 +240,7 @@ fn an_imported_snapshot_gets_this_nodes_owner_tag() {
     let [own, node, _] = three_stores();
     let (sender, store) = (Store::open_offline(node.path()).unwrap(), open(own.path()));
     let sent = sender.snapshots(GroupId(1)).list().unwrap().remove(0);
-    let (mut file, bytes) = qiang_storage::SnapshotReader::to_send(&sent.path).unwrap();
+    let (mut file, bytes) = qiang_storage::SnapshotReader::open_for_sending(&sent.path).unwrap();
     let received = own.path().join("received");
     let mut target = fs::File::create(&received).unwrap();
     std::io::copy(&mut std::io::Read::take(&mut file, bytes), &mut target).unwrap();
@@ -270,9 +270,9 @@ fn a_disk_that_went_back_in_time_is_refused_in_a_simulation_too() {
     log(&store, 1).save_committed(5, Bytes::new());
     disk.crash(|unsynced| unsynced);
     let whole = disk.image();
-    disk.put_back(&image);
+    disk.restore(&image);
     assert!(matches!(opened(), Err(OpenError::Corrupt { .. })));
-    disk.put_back(&whole);
+    disk.restore(&whole);
     check(&log(&opened().unwrap(), 1), 0..6, 1000);
 }
 

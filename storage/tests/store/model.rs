@@ -31,11 +31,11 @@ pub enum LogOp {
         group: u16,
         ahead: u64,
     },
-    MakeWay {
+    PrepareForSnapshot {
         group: u16,
         ahead: u64,
     },
-    GoOnAfter {
+    ResumeAfterSnapshot {
         group: u16,
         ahead: u64,
     },
@@ -45,7 +45,7 @@ pub enum LogOp {
         at: prop::sample::Index,
         length: u64,
     },
-    Forget {
+    Delete {
         group: u16,
         back: u64,
     },
@@ -73,11 +73,11 @@ pub fn step() -> impl Strategy<Value = LogOp> {
         2 => (group.clone(), 0..12_u64).prop_map(|(group, back)| LogOp::Truncate { group, back }),
         2 => (group.clone(), 0..20_u64).prop_map(|(group, back)| LogOp::Purge { group, back }),
         1 => (group.clone(), 1..20_u64).prop_map(|(group, ahead)| LogOp::PurgeBeyond { group, ahead }),
-        1 => (group.clone(), 0..8_u64).prop_map(|(group, ahead)| LogOp::MakeWay { group, ahead }),
-        1 => (group.clone(), 0..8_u64).prop_map(|(group, ahead)| LogOp::GoOnAfter { group, ahead }),
+        1 => (group.clone(), 0..8_u64).prop_map(|(group, ahead)| LogOp::PrepareForSnapshot { group, ahead }),
+        1 => (group.clone(), 0..8_u64).prop_map(|(group, ahead)| LogOp::ResumeAfterSnapshot { group, ahead }),
         2 => (group.clone(), any::<prop::sample::Index>(), 1..12_u64)
             .prop_map(|(group, at, length)| LogOp::Fill { group, at, length }),
-        2 => (group.clone(), 0..20_u64).prop_map(|(group, back)| LogOp::Forget { group, back }),
+        2 => (group.clone(), 0..20_u64).prop_map(|(group, back)| LogOp::Delete { group, back }),
         1 => (group.clone(), any::<u32>()).prop_map(|(group, vote)| LogOp::Vote { group, vote }),
         2 => (group.clone(), 0..6_u64).prop_map(|(group, back)| LogOp::Commit { group, back }),
         4 => (group, 0..150_u64, 0..100_u64, 0..20_000_usize)
@@ -207,7 +207,7 @@ impl ModelledStore {
     }
 
     /// Models installing a snapshot beyond the end of the log. Uncommitted entries are removed.
-    fn goes_on_after(&mut self, group: u16, through: u64) {
+    fn resume_after(&mut self, group: u16, through: u64) {
         let model = &mut self.models[usize::from(group)];
         let kept_end = model
             .raft_first()
@@ -248,20 +248,20 @@ impl ModelledStore {
                 let through = self.models[usize::from(group)].end + ahead;
                 let log = self.log(group);
                 log.purge(through, marker(through)).unwrap();
-                self.goes_on_after(group, through);
+                self.resume_after(group, through);
                 self.models[usize::from(group)].committed = Some(through);
                 log.save_committed(through, Bytes::from("c"));
             }
-            LogOp::GoOnAfter { group, ahead } => {
+            LogOp::ResumeAfterSnapshot { group, ahead } => {
                 let end = self.models[usize::from(group)].end;
                 let through = snapshot_at(end, ahead);
                 let log = self.log(group);
-                log.go_on_after(through, marker(through)).unwrap();
+                log.resume_after_snapshot(through, marker(through)).unwrap();
                 if end <= through {
-                    self.goes_on_after(group, through);
+                    self.resume_after(group, through);
                 }
             }
-            LogOp::MakeWay { group, ahead } => {
+            LogOp::PrepareForSnapshot { group, ahead } => {
                 let model = &mut self.models[usize::from(group)];
                 let through = snapshot_at(model.end, ahead);
                 if model.end <= through {
@@ -272,9 +272,9 @@ impl ModelledStore {
                     model.entries.retain(|index, _| *index < kept_end);
                     model.end = kept_end;
                 }
-                self.log(group).make_way(through).unwrap();
+                self.log(group).prepare_for_snapshot(through).unwrap();
             }
-            LogOp::Forget { group, back } => {
+            LogOp::Delete { group, back } => {
                 let model = &mut self.models[usize::from(group)];
                 let below = model.raft_first().saturating_sub(back);
                 // A gap before the first entry is kept unless retention also deletes that entry.
@@ -287,7 +287,7 @@ impl ModelledStore {
                     model.missing.retain(|index| *index >= below);
                 }
                 model.entries.retain(|index, _| *index >= below);
-                self.log(group).forget_below(below).unwrap();
+                self.log(group).delete_below(below).unwrap();
             }
             LogOp::Fill { group, at, length } => {
                 let filled = self.models[usize::from(group)].fillable(at, length);

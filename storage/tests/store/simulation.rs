@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex};
 
 use proptest::prelude::*;
 use qiang_storage::{
-    Bytes, Done, GroupId, GroupLog, OpenError, Options, SimulatedDisk, Store, WriteError, Written,
+    Bytes, GroupId, GroupLog, OpenError, Options, SimulatedDisk, Store, WriteCallback, WriteError,
+    WrittenBatch,
 };
 
 use crate::common::{check, identity, log, small, values};
@@ -25,7 +26,7 @@ struct Callbacks(Arc<Mutex<Vec<Callback>>>);
 type Callback = (&'static str, Result<(), WriteError>);
 
 impl Callbacks {
-    fn named(&self, name: &'static str) -> Done {
+    fn named(&self, name: &'static str) -> WriteCallback {
         let callbacks = self.0.clone();
         Box::new(move |result| callbacks.lock().unwrap().push((name, result)))
     }
@@ -45,7 +46,7 @@ impl Callbacks {
     }
 }
 
-fn append(log: &GroupLog, range: std::ops::Range<u64>, done: Done) {
+fn append(log: &GroupLog, range: std::ops::Range<u64>, done: WriteCallback) {
     log.append(range.start, values(log.group().0, range), done);
 }
 
@@ -108,7 +109,7 @@ fn a_power_failure_leaves_what_was_synced_and_a_prefix_of_the_rest() {
         let handle = log(&store, 1);
         append(&handle, 0..10, Box::new(|_| ()));
         store.simulated_sync(&store.simulated_write().unwrap());
-        let mut written: Vec<Written> = Vec::new();
+        let mut written: Vec<WrittenBatch> = Vec::new();
         for batch in 1..4_u64 {
             append(&handle, batch * 10..batch * 10 + 10, Box::new(|_| ()));
             written.push(store.simulated_write().unwrap());
@@ -155,7 +156,8 @@ fn an_ended_process_writes_nothing_and_gets_no_callbacks() {
         let begin = handle.last_index().map_or(0, |last| last + 1);
         append(&handle, begin..begin + 5, Box::new(|_| ()));
         write_and_sync(&old);
-        let never = || -> Done { Box::new(|_| panic!("a callback of a process that is gone")) };
+        let never =
+            || -> WriteCallback { Box::new(|_| panic!("a callback of a process that is gone")) };
         append(&handle, begin + 5..begin + 6, never());
         let written = old.simulated_write().unwrap();
         append(&handle, begin + 6..begin + 7, never());
@@ -175,7 +177,7 @@ fn an_ended_process_writes_nothing_and_gets_no_callbacks() {
         handle.save_committed(begin, Bytes::from("old"));
         handle.truncate_after(begin).unwrap();
         assert_eq!(
-            handle.go_on_after(5_000, Bytes::new()),
+            handle.resume_after_snapshot(5_000, Bytes::new()),
             Err(WriteError::Closed)
         );
         assert!(old.simulated_write().is_none());
@@ -227,7 +229,7 @@ fn a_full_disk_faults_the_store_and_loses_nothing_acknowledged() {
         disk.set_full(false);
         append(&handle, 14..15, callbacks.named("c"));
         assert_eq!(callbacks.take(), [("c", fault.clone())]);
-        assert_eq!(handle.go_on_after(5_000, Bytes::new()), fault);
+        assert_eq!(handle.resume_after_snapshot(5_000, Bytes::new()), fault);
         check(&handle, 0..14, 1000);
         drop((store, handle));
         disk.crash(|_| 0);
@@ -248,7 +250,7 @@ fn calls_that_block_drive_the_simulation_themselves() {
     let written = store.simulated_write().unwrap();
     handle.purge(250, Bytes::from("m")).unwrap();
     append(&handle, 300..310, callbacks.named("b"));
-    handle.forget_below(200).unwrap();
+    handle.delete_below(200).unwrap();
     assert_eq!(callbacks.take_good(), ["a", "b"]);
     store.simulated_sync(&written);
     disk.crash(|unsynced| {
@@ -260,7 +262,7 @@ fn calls_that_block_drive_the_simulation_themselves() {
     assert_eq!(handle.first_index(), Some(200));
     assert!(handle.read(199, 200, 0).unwrap().is_empty());
     check(&handle, 200..310, 1000);
-    handle.go_on_after(400, Bytes::from("m")).unwrap();
+    handle.resume_after_snapshot(400, Bytes::from("m")).unwrap();
     disk.crash(|_| 0);
     let floor = log(&open(dir.path(), &disk), 1).floor();
     assert_eq!(floor, Some((400, Bytes::from("m"))));
@@ -346,7 +348,9 @@ fn resuming_after_a_snapshot_is_durable_on_return() {
     let disk = SimulatedDisk::new();
     let store = open(dir.path(), &disk);
     let handle = log(&store, 1);
-    handle.go_on_after(9, Bytes::from("snapshot")).unwrap();
+    handle
+        .resume_after_snapshot(9, Bytes::from("snapshot"))
+        .unwrap();
     disk.crash(|_| 0);
     let store = open(dir.path(), &disk);
     assert_eq!(store.groups().unwrap(), [GroupId(1)]);
@@ -393,7 +397,7 @@ struct CrashSimulation {
     /// The state that survives any failure.
     durable: ExpectedState,
     /// The batches written after that state.
-    unsynced: VecDeque<(Written, ExpectedState)>,
+    unsynced: VecDeque<(WrittenBatch, ExpectedState)>,
 }
 
 impl CrashSimulation {
@@ -428,13 +432,13 @@ impl CrashSimulation {
                 let drives = match step {
                     LogOp::Reopen => true,
                     // These write nothing if there is nothing to delete or to backfill.
-                    LogOp::Forget { .. } | LogOp::Fill { .. } => self.pair.models != before,
+                    LogOp::Delete { .. } | LogOp::Fill { .. } => self.pair.models != before,
                     // These write nothing if the log already contains the snapshot's index.
-                    LogOp::MakeWay { group, ahead } => {
+                    LogOp::PrepareForSnapshot { group, ahead } => {
                         let end = before[usize::from(*group)].end;
                         end > 0 && end <= snapshot_at(end, *ahead)
                     }
-                    LogOp::GoOnAfter { group, ahead } => {
+                    LogOp::ResumeAfterSnapshot { group, ahead } => {
                         let end = before[usize::from(*group)].end;
                         end <= snapshot_at(end, *ahead)
                     }

@@ -176,9 +176,9 @@ impl Machine {
             return Ok(());
         };
         let whole = self.disk.image();
-        self.disk.put_back(lost);
+        self.disk.restore(lost);
         let opened = self.open(true);
-        self.disk.put_back(&whole);
+        self.disk.restore(&whole);
         match opened {
             Err(why) if why.contains("had been synced up to") => Ok(()),
             Err(why) => Err(why),

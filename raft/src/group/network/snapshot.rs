@@ -37,7 +37,7 @@ impl Connection {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let path = snapshot.snapshot.path.clone();
         let broken = |error: std::io::Error| StreamingError::from(NetworkError::new(&error));
-        let opened = blocking(move || SnapshotReader::to_send(&path)).await;
+        let opened = blocking(move || SnapshotReader::open_for_sending(&path)).await;
         let (file, bytes) = opened.and_then(|opened| opened).map_err(broken)?;
         let file = Arc::new(file);
         let index = snapshot.snapshot.index;
