@@ -217,7 +217,7 @@ fn bytes_that_are_not_http_are_refused_without_affecting_other_clients() {
         match raw.read(RESPONSE_WITHIN) {
             RawRead::Closed(_) => {}
             RawRead::Response(response) => {
-                assert!((400..600).contains(&response.status), "{response}")
+                assert!((400..600).contains(&response.status), "{response}");
             }
             RawRead::Silent(seen) => panic!("{bytes:?} left open: {seen:?}"),
         }

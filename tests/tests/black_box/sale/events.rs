@@ -92,7 +92,7 @@ fn live_subscribers_receive_every_end_and_new_ones_only_the_last_thousand() {
     };
     expect_for_all("active", &|id| drop(node.promotion(id).create()));
     expect_for_all("ended", &|id| {
-        drop(node.promotion_by_id(id).delete().expect(200))
+        drop(node.promotion_by_id(id).delete().expect(200));
     });
     node.promotion("last").create();
     let mut later = node.subscribe();

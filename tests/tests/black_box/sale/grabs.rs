@@ -651,7 +651,7 @@ fn concurrent_duplicates_of_a_grab_are_granted_once_and_otherwise_replayed() {
                 .collect();
             let responses = clients
                 .into_iter()
-                .map(|asker| asker.join().expect("the client does not panic"));
+                .map(|thread| thread.join().expect("the client does not panic"));
             responses.filter(|first| *first).count()
         });
         assert_eq!(firsts, 1, "{order}");
