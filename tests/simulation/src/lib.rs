@@ -16,31 +16,16 @@
 //!
 //! Invariant: the same seed gives the same trace.
 
-mod backup;
-mod buyers;
-mod clocks;
-mod crowd;
-mod doors;
+mod checks;
+mod environment;
 mod faults;
-mod hours;
-mod judge;
-mod machine;
-mod net;
-mod organisers;
-mod partners;
-mod patrons;
-mod programs;
-mod readers;
-mod restored;
-mod retention;
+mod scenario;
 mod schedule;
 #[cfg(test)]
 mod seeds_tests;
-mod shop;
-mod stock;
-mod story;
+mod sim;
 mod trace;
-mod versions;
+mod workloads;
 
 use std::time::Duration;
 
@@ -52,16 +37,16 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The parameters of a run.
 #[derive(Debug, Clone, Copy)]
-pub struct Shape {
+pub struct RunConfig {
     /// How long faults are injected, in simulated time.
     pub faults_last: Duration,
     /// The number of concurrent buyers.
     pub buyers: usize,
 }
 
-impl Default for Shape {
+impl Default for RunConfig {
     fn default() -> Self {
-        Shape {
+        RunConfig {
             faults_last: Duration::from_secs(20),
             buyers: 6,
         }
@@ -72,8 +57,8 @@ impl Default for Shape {
 ///
 /// # Errors
 /// The trace of a run that violated an invariant.
-pub fn run(seed: u64, shape: Shape) -> Result<Trace, Trace> {
-    let trace = simulated(seed, story::play(seed, shape));
+pub fn run(seed: u64, config: RunConfig) -> Result<Trace, Trace> {
+    let trace = simulated(seed, scenario::play(seed, config));
     if trace.violation().is_some() {
         Err(trace)
     } else {
@@ -86,8 +71,8 @@ pub fn run(seed: u64, shape: Shape) -> Result<Trace, Trace> {
 ///
 /// # Errors
 /// The violated invariant.
-pub fn run_held_up(seed: u64) -> Result<bool, String> {
-    simulated(seed, schedule::held_up::play(seed))
+pub fn run_delayed_acks(seed: u64) -> Result<bool, String> {
+    simulated(seed, schedule::delayed_acks::play(seed))
 }
 
 /// Runs the `slow_clock` schedule. Returns whether it reached the dangerous state.
@@ -102,8 +87,8 @@ pub fn run_slow_clock(seed: u64) -> Result<bool, String> {
 ///
 /// # Errors
 /// The violated invariant.
-pub fn run_handed_over(seed: u64) -> Result<bool, String> {
-    simulated(seed, schedule::handed_over::play(seed))
+pub fn run_leader_transfer(seed: u64) -> Result<bool, String> {
+    simulated(seed, schedule::leader_transfer::play(seed))
 }
 
 /// Runs the `full_disk` schedule. Returns whether the disk filled up during a sale.
@@ -119,8 +104,8 @@ pub fn run_full_disk(seed: u64) -> Result<bool, String> {
 ///
 /// # Errors
 /// The violated invariant.
-pub fn run_left_behind(seed: u64) -> Result<bool, String> {
-    simulated(seed, schedule::left_behind::play(seed))
+pub fn run_removed_leader(seed: u64) -> Result<bool, String> {
+    simulated(seed, schedule::removed_leader::play(seed))
 }
 
 /// Runs the `lost_voter` schedule.
@@ -140,14 +125,14 @@ pub fn run_wrong_clock(seed: u64) -> Result<(), String> {
 }
 
 /// Runs a future on this thread with simulated time and seeded randomness.
-fn simulated<T>(seed: u64, story: impl Future<Output = T>) -> T {
+fn simulated<T>(seed: u64, scenario: impl Future<Output = T>) -> T {
     qiang_raft::runtime::seed_this_thread(Some(seed));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()
         .expect("a runtime of one thread");
-    let outcome = runtime.block_on(story);
+    let outcome = runtime.block_on(scenario);
     // Drop the remaining tasks while the thread's randomness is still seeded.
     drop(runtime);
     qiang_raft::runtime::seed_this_thread(None);

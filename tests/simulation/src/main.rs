@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use qiang_simulation::{Shape, run};
+use qiang_simulation::{RunConfig, run};
 
 /// Runs one cluster per seed with simulated time, network, disks and clocks, and checks its
 /// invariants.
@@ -49,9 +49,9 @@ fn main() -> ExitCode {
     } else {
         arguments.threads
     };
-    let shape = Shape {
+    let config = RunConfig {
         faults_last: Duration::from_secs(arguments.seconds),
-        ..Shape::default()
+        ..RunConfig::default()
     };
     let (next, failed) = (AtomicU64::new(arguments.from), AtomicBool::new(false));
     let (granted, events) = (AtomicU64::new(0), AtomicU64::new(0));
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
                     if seed >= arguments.from + arguments.seeds {
                         return;
                     }
-                    let played = run(seed, shape);
+                    let played = run(seed, config);
                     let (Ok(trace) | Err(trace)) = &played;
                     granted.fetch_add(trace.granted(), Ordering::Relaxed);
                     events.fetch_add(trace.events() as u64, Ordering::Relaxed);
@@ -76,7 +76,7 @@ fn main() -> ExitCode {
                         println!("{trace}");
                     }
                     if arguments.twice {
-                        let (Ok(again) | Err(again)) = run(seed, shape);
+                        let (Ok(again) | Err(again)) = run(seed, config);
                         if again.hash() != trace.hash() {
                             failed.store(true, Ordering::Relaxed);
                             println!(

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::{Shape, run};
+use crate::{RunConfig, run};
 
 fn variable(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
@@ -35,7 +35,7 @@ fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
                         if seed >= from + count {
                             return failed;
                         }
-                        if let Err(trace) = run(seed, Shape::default()) {
+                        if let Err(trace) = run(seed, RunConfig::default()) {
                             failed.push(trace.to_string());
                         }
                     }
@@ -57,13 +57,13 @@ fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let shape = Shape {
+    let config = RunConfig {
         faults_last: Duration::from_secs(5),
-        ..Shape::default()
+        ..RunConfig::default()
     };
     for seed in 1..=3 {
-        let (Ok(first) | Err(first)) = run(seed, shape);
-        let (Ok(second) | Err(second)) = run(seed, shape);
+        let (Ok(first) | Err(first)) = run(seed, config);
+        let (Ok(second) | Err(second)) = run(seed, config);
         assert_eq!(first.lines(), second.lines(), "seed {seed}");
         assert!(first.granted() > 0, "seed {seed} granted nothing:\n{first}");
     }

@@ -10,26 +10,30 @@ use qiang_storage::{new_node_id, node_number};
 use rand::RngExt;
 
 use super::Faults;
-use super::lost_centre::join_all;
-use crate::judge::Judge;
-use crate::story::Stage;
+use super::lost_data_centre::join_all;
+use crate::checks::invariants::InvariantChecker;
+use crate::sim::Sim;
 
 impl Faults {
     /// Loses one machine's disk, and returns when that machine is a member again.
-    pub async fn lose_disk(&mut self, stage: &Arc<Stage>, judge: &mut Judge) -> Result<(), String> {
+    pub async fn lose_disk(
+        &mut self,
+        sim: &Arc<Sim>,
+        checker: &mut InvariantChecker,
+    ) -> Result<(), String> {
         // Temporary nodes would interfere with this join.
         let others_join = std::mem::replace(&mut self.others_join, false);
         let place = Random.random_range(0..self.machines.len());
         let (lost, dc) = self.machines.remove(place);
         let number = node_number(lost);
-        stage.trace.note(format_args!("{number} loses its disk"));
-        self.is_well(lost);
-        stage.machine_goes(lost);
+        sim.trace.note(format_args!("{number} loses its disk"));
+        self.clear_faults(lost);
+        sim.remove_machine(lost);
         let id = new_node_id(number, random_u64()).expect("machines have small numbers");
         let (first, _) = self.any_machine();
-        let operator = stage.clone();
+        let operator = sim.clone();
         let joining = async move { join_all(&operator, first, &[(id, dc)]).await };
-        self.wait_amid(stage, judge, joining).await?;
+        self.inject_until(sim, checker, joining).await?;
         self.machines.push((id, dc));
         self.others_join = others_join;
         Ok(())

@@ -15,15 +15,15 @@ use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
 use super::Faults;
-use crate::buyers::ask_of_promotion;
-use crate::programs::Programs;
-use crate::story::Stage;
+use crate::environment::binaries::Binaries;
+use crate::sim::Sim;
+use crate::workloads::buyers::promotion_command;
 
 /// One in this many runs starts with the older binary.
 const UPGRADES_ONE_IN: u32 = 3;
 
 /// The timeout for a healthy cluster to switch to a protocol that all its nodes support.
-const SPOKEN_WITHIN: Duration = Duration::from_secs(30);
+const SWITCHED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Only the newer protocol compares clocks between nodes. Until that has happened, a leader may
 /// distrust a correction of its own clock. Afterwards it closes the promotions that have ended.
@@ -31,15 +31,15 @@ const CLOCKS_COMPARED_WITHIN: Duration = Duration::from_secs(2);
 
 /// In some runs, assigns the older binary to the first machine (which bootstraps the cluster) and
 /// to some others. Returns whether this is such a run.
-pub fn begin_older(stage: &Stage, machines: &[u64]) -> bool {
+pub fn begin_older(sim: &Sim, machines: &[u64]) -> bool {
     if Random.random_range(0..UPGRADES_ONE_IN) != 0 {
         return false;
     }
     let is_older = |id: &u64| *id == machines[0] || Random.random_range(0..2) == 0;
     let older: BTreeSet<u64> = machines.iter().copied().filter(is_older).collect();
-    let trace = &stage.trace;
-    trace.note(format_args!("{older:?} have the older program"));
-    *stage.programs() = Programs {
+    let trace = &sim.trace;
+    trace.note(format_args!("{older:?} run the older binary"));
+    *sim.binaries() = Binaries {
         never_upgraded: older.clone(),
         older,
         has_refused: false,
@@ -48,17 +48,15 @@ pub fn begin_older(stage: &Stage, machines: &[u64]) -> bool {
 }
 
 /// Waits until all nodes use the newer protocol and have had time to compare clocks.
-pub async fn all_speak_newer(stage: &Stage) -> Result<(), String> {
-    let until = Instant::now() + SPOKEN_WITHIN;
+pub async fn wait_for_newer_protocol(sim: &Sim) -> Result<(), String> {
+    let until = Instant::now() + SWITCHED_WITHIN;
     loop {
-        let mut members = stage.members().into_iter();
+        let mut members = sim.members().into_iter();
         let older = members.find(|(_, process)| process.node.protocol() < protocol::NEWEST);
         match older {
             None => break,
             Some((id, _)) if Instant::now() >= until => {
-                return Err(format!(
-                    "node {id} does not come to speak the newer protocol"
-                ));
+                return Err(format!("node {id} never switched to the newer protocol"));
             }
             Some(_) => sleep(Duration::from_millis(100)).await,
         }
@@ -69,7 +67,7 @@ pub async fn all_speak_newer(stage: &Stage) -> Result<(), String> {
 
 /// Leaves a closed promotion without orders, which other workloads rarely do. The record that
 /// purges it exists only in the newer protocol.
-async fn create_and_delete(stage: Arc<Stage>, number: usize) {
+async fn create_and_delete(sim: Arc<Sim>, number: usize) {
     let id = PromotionId::new(&format!("U{number}")).expect("an id");
     let create = Command::CreatePromotion {
         promotion_id: id.clone(),
@@ -79,62 +77,61 @@ async fn create_and_delete(stage: Arc<Stage>, number: usize) {
     let promotion_id = id.clone();
     for command in [create, Command::DeletePromotion { promotion_id }] {
         // Failures do not matter, because this runs many times.
-        drop(ask_of_promotion(&stage, &id, command).await);
+        drop(promotion_command(&sim, &id, command).await);
     }
 }
 
 impl Faults {
     /// Takes the next step of the upgrade.
-    pub(super) fn upgrade_on(&mut self, stage: &Arc<Stage>) {
-        if let Some(process) = stage.any_process() {
+    pub(super) fn upgrade_step(&mut self, sim: &Arc<Sim>) {
+        if let Some(process) = sim.any_process() {
             // Send a request that exists only in the newer protocol and that no workload sends.
             let node = process.node.clone();
-            let asking = async move { node.query_timelines(Bytes::new()).await };
-            process.life.spawn(asking);
+            let request = async move { node.query_timelines(Bytes::new()).await };
+            process.life.spawn(request);
         }
-        let leaving = create_and_delete(stage.clone(), self.operators.len());
+        let leaving = create_and_delete(sim.clone(), self.operators.len());
         self.operators.push(tokio::spawn(leaving));
-        let mut processes = stage.processes().into_iter();
-        let is_spoken = processes.any(|(_, process)| process.node.protocol() > protocol::OLDEST);
-        let is_raised = is_spoken || stage.programs().has_refused;
+        let mut processes = sim.processes().into_iter();
+        let is_newer_in_use =
+            processes.any(|(_, process)| process.node.protocol() > protocol::OLDEST);
+        let is_raised = is_newer_in_use || sim.binaries().has_refused;
         let ids = || self.machines.iter().map(|(id, _)| *id);
-        let left_out = ids().find(|id| stage.programs().never_upgraded.contains(id));
+        let left_out = ids().find(|id| sim.binaries().never_upgraded.contains(id));
         if let Some(id) = left_out.filter(|_| is_raised) {
-            let trace = &stage.trace;
+            let trace = &sim.trace;
             trace.violate(format_args!(
-                "the way back is closed before {id} was upgraded"
+                "rollback became impossible before {id} was upgraded"
             ));
         }
         let older: Vec<u64> = ids()
-            .filter(|id| stage.programs().older.contains(id))
+            .filter(|id| sim.binaries().older.contains(id))
             .collect();
         let id = match Random.random_range(0..10) {
             0..=4 if !older.is_empty() => {
                 let id = older[Random.random_range(0..older.len())];
-                stage.trace.note(format_args!("{id} is upgraded"));
-                stage.programs().upgrade(id);
+                sim.trace.note(format_args!("{id} is upgraded"));
+                sim.binaries().upgrade(id);
                 id
             }
             5 => {
                 let (id, _) = self.any_machine();
-                let spoken = if is_spoken { ", too late" } else { "" };
-                stage
-                    .trace
-                    .note(format_args!("{id} is rolled back{spoken}"));
-                stage.programs().older.insert(id);
+                let suffix = if is_newer_in_use { ", too late" } else { "" };
+                sim.trace.note(format_args!("{id} is rolled back{suffix}"));
+                sim.binaries().older.insert(id);
                 id
             }
             _ => return,
         };
-        self.tell_to_stop(stage, id);
+        self.stop_gracefully(sim, id);
     }
 
     /// Restarts every machine that still has the older binary with the newer one.
-    pub(super) fn upgrade_all(&mut self, stage: &Arc<Stage>) {
-        let older = stage.programs().older.clone();
+    pub(super) fn upgrade_all(&mut self, sim: &Arc<Sim>) {
+        let older = sim.binaries().older.clone();
         for id in older {
-            stage.programs().upgrade(id);
-            self.crash_for(stage, id, 0);
+            sim.binaries().upgrade(id);
+            self.crash_for(sim, id, 0);
         }
     }
 }

@@ -9,17 +9,17 @@ use rand::RngExt;
 use tokio::time::sleep;
 
 use super::{Leader, grab};
-use crate::machine::any_speed;
-use crate::story::Stage;
+use crate::environment::machine::any_speed;
+use crate::sim::Sim;
 
 /// How long the leader is idle first, in runs without a sale.
 const IDLE_FOR: Duration = Duration::from_secs(4);
 
 /// Runs the schedule. Returns whether the disk filled up during a sale.
 pub async fn play(seed: u64) -> Result<bool, String> {
-    let schedule = async |stage: &Arc<Stage>| {
-        let promotion = &stage.offers[1].id;
-        let leader = Leader::of(stage, promotion).await?;
+    let schedule = async |sim: &Arc<Sim>| {
+        let promotion = &sim.offers[1].id;
+        let leader = Leader::of(sim, promotion).await?;
         let is_sale = Random.random_range(0..2) == 0;
         if !is_sale {
             sleep(IDLE_FOR).await;
@@ -35,10 +35,10 @@ pub async fn play(seed: u64) -> Result<bool, String> {
                 sleep(Duration::from_micros(Random.random_range(0..2_000))).await;
             }
         }
-        stage.fill_disk(leader.id);
+        sim.fill_disk(leader.id);
         // The next write makes the leader notice the full disk.
         come(0);
-        leader.is_succeeded(stage, |_| {}).await?;
+        leader.check_after_failover(sim, |_| {}).await?;
         Ok(is_sale)
     };
     super::play(seed, |_| any_speed(), schedule).await

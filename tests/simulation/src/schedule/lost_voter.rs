@@ -7,9 +7,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{Leader, grab};
-use crate::judge::Judge;
-use crate::machine::any_speed;
-use crate::story::{Stage, join, settle};
+use crate::checks::invariants::InvariantChecker;
+use crate::environment::machine::any_speed;
+use crate::scenario::{join, settle};
+use crate::sim::Sim;
 
 /// The voter that is lost first, and one in the other data centre that is lost later.
 const LOST: [u64; 2] = [2, 4];
@@ -22,29 +23,29 @@ const REPLACED_WITHIN: [Duration; 2] = [Duration::from_mins(8), Duration::from_m
 
 /// Runs the schedule.
 pub async fn play(seed: u64) -> Result<(), String> {
-    let schedule = async |stage: &Arc<Stage>| {
-        stage.machine_comes(FOLLOWER.0, FOLLOWER.1);
-        join(stage, 1, FOLLOWER).await?;
-        settle(stage, &mut Judge::default()).await?;
-        stage.crash(LOST[0]);
+    let schedule = async |sim: &Arc<Sim>| {
+        sim.add_machine(FOLLOWER.0, FOLLOWER.1);
+        join(sim, 1, FOLLOWER).await?;
+        settle(sim, &mut InvariantChecker::default()).await?;
+        sim.crash(LOST[0]);
         let lost_at = Instant::now();
         let votes = || {
-            let cluster = stage.newest_cluster();
+            let cluster = sim.newest_cluster();
             cluster.is_some_and(|cluster| cluster.voters().contains(&FOLLOWER.0))
         };
         while !votes() {
             if lost_at.elapsed() > REPLACED_WITHIN[1] {
-                return Err("nobody votes in the place of who is lost".to_owned());
+                return Err("no learner replaced the lost voter".to_owned());
             }
             sleep(Duration::from_secs(1)).await;
         }
         if lost_at.elapsed() < REPLACED_WITHIN[0] {
-            return Err("it might have come back".to_owned());
+            return Err("the lost voter was replaced too early".to_owned());
         }
-        settle(stage, &mut Judge::default()).await?;
-        stage.crash(LOST[1]);
-        let promotion = &stage.offers[1].id;
-        let leader = Leader::of(stage, promotion).await?;
+        settle(sim, &mut InvariantChecker::default()).await?;
+        sim.crash(LOST[1]);
+        let promotion = &sim.offers[1].id;
+        let leader = Leader::of(sim, promotion).await?;
         grab(&leader.process, promotion, "later").await.map(drop)
     };
     super::play(seed, |_| any_speed(), schedule).await

@@ -5,11 +5,11 @@
 //! Invariant: once a successor has granted an order, the old leader serves no read from before that
 //! grant.
 
+pub mod delayed_acks;
 pub mod full_disk;
-pub mod handed_over;
-pub mod held_up;
-pub mod left_behind;
+pub mod leader_transfer;
 pub mod lost_voter;
+pub mod removed_leader;
 pub mod slow_clock;
 #[cfg(test)]
 mod tests;
@@ -26,14 +26,15 @@ use qiang_engine::{Command, Pin, PromotionId};
 use qiang_raft::{ClusterChange, GroupStatus};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::buyers::order_id;
-use crate::machine::Process;
-use crate::retention::Retention;
-use crate::story::{Stage, create_offers, form, home};
+use crate::environment::machine::Process;
+use crate::environment::retention::Retention;
+use crate::scenario::{create_offers, form, home};
+use crate::sim::Sim;
 use crate::trace::Trace;
+use crate::workloads::buyers::order_id;
 
 /// Long enough for a message to arrive.
-const HEARD_WITHIN: Duration = Duration::from_millis(8);
+const DELIVERED_WITHIN: Duration = Duration::from_millis(8);
 
 /// The timeout for a read on the old leader. With a lease, it responds immediately.
 const READER_WAITS: Duration = Duration::from_millis(3);
@@ -52,23 +53,23 @@ struct Leader<'a> {
 async fn play<T>(
     seed: u64,
     speed: impl Fn(u64) -> u64,
-    schedule: impl AsyncFnOnce(&Arc<Stage>) -> Result<T, String>,
+    schedule: impl AsyncFnOnce(&Arc<Sim>) -> Result<T, String>,
 ) -> Result<T, String> {
     let home = home();
-    let stage = Stage::new(
+    let sim = Sim::new(
         Trace::new(seed, home.path()),
         home.path(),
         Retention::long(),
         speed,
     );
     let played = async {
-        form(&stage).await?;
-        create_offers(&stage).await?;
-        schedule(&stage).await
+        form(&sim).await?;
+        create_offers(&sim).await?;
+        schedule(&sim).await
     };
     let played = played.await;
-    stage.strike();
-    match stage.trace.violation() {
+    sim.crash_all();
+    match sim.trace.violation() {
         Some(why) => Err(why),
         None => played,
     }
@@ -76,10 +77,11 @@ async fn play<T>(
 
 impl<'a> Leader<'a> {
     /// Finds the leader of a promotion's shard.
-    async fn of(stage: &Stage, promotion: &'a PromotionId) -> Result<Self, String> {
-        let somebody = stage.process(1).ok_or("node 1 does not run")?;
+    async fn of(sim: &Sim, promotion: &'a PromotionId) -> Result<Self, String> {
+        let somebody = sim.process(1).ok_or("node 1 does not run")?;
         grab(&somebody, promotion, "first").await?;
-        let (id, process) = decider(stage, promotion, None).ok_or("nobody decides")?;
+        let (id, process) =
+            active_leader(sim, promotion, None).ok_or("no leader accepts writes")?;
         Ok(Leader {
             id,
             process,
@@ -88,8 +90,8 @@ impl<'a> Leader<'a> {
     }
 
     /// All other running nodes.
-    fn followers(&self, stage: &Stage) -> Vec<(u64, Process)> {
-        let mut others = stage.processes();
+    fn followers(&self, sim: &Sim) -> Vec<(u64, Process)> {
+        let mut others = sim.processes();
         others.retain(|(id, _)| *id != self.id);
         others
     }
@@ -101,14 +103,18 @@ impl<'a> Leader<'a> {
     /// Grabs on the successor as soon as there is one, and then reads the stock from this leader.
     /// `on_poll` is called repeatedly with whether there is a successor, and again after each
     /// grant.
-    async fn is_succeeded(&self, stage: &Stage, mut look: impl FnMut(bool)) -> Result<(), String> {
+    async fn check_after_failover(
+        &self,
+        sim: &Sim,
+        mut on_poll: impl FnMut(bool),
+    ) -> Result<(), String> {
         let until = Instant::now() + SOLD_WITHIN;
         for number in 0.. {
             if Instant::now() >= until {
                 break;
             }
-            let successor = decider(stage, self.promotion, Some(self.id));
-            look(successor.is_some());
+            let successor = active_leader(sim, self.promotion, Some(self.id));
+            on_poll(successor.is_some());
             let Some((_, successor)) = successor else {
                 sleep(Duration::from_millis(1)).await;
                 continue;
@@ -117,24 +123,24 @@ impl<'a> Leader<'a> {
             let Ok(sold) = grab(&successor, self.promotion, &order).await else {
                 continue;
             };
-            look(true);
+            on_poll(true);
             let (remaining, id) = (sold.items[0].remaining, self.id);
-            let told = remaining_by(&self.process, self.promotion).await;
-            if told.is_some_and(|told| told > remaining) {
+            let observed = remaining_by(&self.process, self.promotion).await;
+            if observed.is_some_and(|observed| observed > remaining) {
                 return Err(format!(
-                    "{remaining} remain, and node {id}, which was deposed, tells {told:?}"
+                    "{remaining} remain, but the deposed leader {id} reports {observed:?}"
                 ));
             }
         }
-        let succeeded = decider(stage, self.promotion, Some(self.id)).is_some();
+        let succeeded = active_leader(sim, self.promotion, Some(self.id)).is_some();
         succeeded
             .then_some(())
-            .ok_or("no successor came".to_owned())
+            .ok_or("no successor was elected".to_owned())
     }
 }
 
 /// Asks `process` to transfer the leadership to `node_id`.
-async fn ask_to_lead(process: &Process, node_id: u64) -> Result<(), String> {
+async fn transfer_leadership(process: &Process, node_id: u64) -> Result<(), String> {
     let (node, change) = (process.node.clone(), ClusterChange::Lead { node_id });
     let changing = process
         .life
@@ -145,12 +151,12 @@ async fn ask_to_lead(process: &Process, node_id: u64) -> Result<(), String> {
 }
 
 /// The leader that accepts writes for a promotion, ignoring the node `not`.
-fn decider(stage: &Stage, promotion: &PromotionId, not: Option<u64>) -> Option<(u64, Process)> {
+fn active_leader(sim: &Sim, promotion: &PromotionId, not: Option<u64>) -> Option<(u64, Process)> {
     let decides = |(id, process): &(u64, Process)| {
         let status = status(process, promotion);
         Some(*id) != not && status.leads && status.deciding
     };
-    stage.processes().into_iter().find(decides)
+    sim.processes().into_iter().find(decides)
 }
 
 fn status(process: &Process, promotion: &PromotionId) -> GroupStatus {
@@ -186,6 +192,6 @@ async fn remaining_by(process: &Process, promotion: &PromotionId) -> Option<u64>
     let reading = process
         .life
         .spawn(async move { service.promotion(&id, read).await });
-    let told = timeout(READER_WAITS, reading).await.ok()?.ok()?;
-    Some(told.ok()?.0.promotion.counters.remaining)
+    let observed = timeout(READER_WAITS, reading).await.ok()?.ok()?;
+    Some(observed.ok()?.0.promotion.counters.remaining)
 }

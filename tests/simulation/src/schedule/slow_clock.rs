@@ -12,60 +12,62 @@ use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
-use super::{HEARD_WITHIN, Leader, SOLD_WITHIN, ask_to_lead, decider};
-use crate::judge::Judge;
-use crate::machine::{FASTEST, SLOWEST};
-use crate::story::Stage;
+use super::{DELIVERED_WITHIN, Leader, SOLD_WITHIN, active_leader, transfer_leadership};
+use crate::checks::invariants::InvariantChecker;
+use crate::environment::machine::{FASTEST, SLOWEST};
+use crate::sim::Sim;
 
 /// The machine with the slow clock.
 const SLOW: u64 = 1;
 
 /// The follower that loses contact first.
-const DEAF: u64 = 4;
+const CUT_OFF: u64 = 4;
 
 /// How long only that follower has no contact. It is enough for its timeout to expire.
-const DEAF_MS: Range<u64> = 800..1_200;
+const CUT_OFF_MS: Range<u64> = 800..1_200;
 
 /// Runs the schedule. Returns whether the successor took over while a lease without its safety
 /// margin would still have been valid.
 pub async fn play(seed: u64) -> Result<bool, String> {
     let speed = |id| if id == SLOW { SLOWEST } else { FASTEST };
-    let schedule = async |stage: &Arc<Stage>| {
-        let promotion = &stage.offers[1].id;
-        lead(stage, promotion).await?;
-        let leader = Leader::of(stage, promotion).await?;
-        sleep(HEARD_WITHIN).await;
-        stage.net.cut(leader.id, DEAF);
-        sleep(Duration::from_millis(Random.random_range(DEAF_MS))).await;
-        for (follower, _) in leader.followers(stage) {
-            stage.net.cut(leader.id, follower);
+    let schedule = async |sim: &Arc<Sim>| {
+        let promotion = &sim.offers[1].id;
+        lead(sim, promotion).await?;
+        let leader = Leader::of(sim, promotion).await?;
+        sleep(DELIVERED_WITHIN).await;
+        sim.net.cut(leader.id, CUT_OFF);
+        sleep(Duration::from_millis(Random.random_range(CUT_OFF_MS))).await;
+        for (follower, _) in leader.followers(sim) {
+            sim.net.cut(leader.id, follower);
         }
         let timing = leader.process.timing;
         let margin = timing.liveness_timeout().saturating_sub(timing.lease());
-        let (mut vouched_for_at, mut tempted) = (Instant::now(), false);
-        let mut judge = Judge::default();
-        let look = |succeeded| {
-            judge.look(stage);
+        let (mut had_quorum_at, mut was_at_risk) = (Instant::now(), false);
+        let mut checker = InvariantChecker::default();
+        let on_poll = |succeeded| {
+            checker.check(sim);
             let (now, status) = (Instant::now(), leader.status());
             if status.leads && status.has_quorum {
-                vouched_for_at = now;
+                had_quorum_at = now;
             }
-            tempted |= succeeded && now < vouched_for_at + margin;
+            was_at_risk |= succeeded && now < had_quorum_at + margin;
         };
-        leader.is_succeeded(stage, look).await?;
-        Ok(tempted)
+        leader.check_after_failover(sim, on_poll).await?;
+        Ok(was_at_risk)
     };
     super::play(seed, speed, schedule).await
 }
 
 /// Transfers the leadership to the machine with the slow clock.
-async fn lead(stage: &Stage, promotion: &PromotionId) -> Result<(), String> {
-    let process = stage.process(SLOW).ok_or("the slow one does not run")?;
-    ask_to_lead(&process, SLOW).await?;
+async fn lead(sim: &Sim, promotion: &PromotionId) -> Result<(), String> {
+    let process = sim
+        .process(SLOW)
+        .ok_or("the node with the slow clock is not running")?;
+    transfer_leadership(&process, SLOW).await?;
     let until = Instant::now() + SOLD_WITHIN;
-    while decider(stage, promotion, None).is_none_or(|(id, _)| id != SLOW) {
+    while active_leader(sim, promotion, None).is_none_or(|(id, _)| id != SLOW) {
         if Instant::now() >= until {
-            return Err("the slow one does not lead".to_owned());
+            return Err("the node with the slow clock did not become leader".to_owned());
         }
         sleep(Duration::from_millis(20)).await;
     }

@@ -2,40 +2,40 @@
 //! seeds, the test also asserts that at least one did.
 
 use crate::{
-    run_full_disk, run_handed_over, run_held_up, run_left_behind, run_lost_voter, run_slow_clock,
-    run_wrong_clock,
+    run_delayed_acks, run_full_disk, run_leader_transfer, run_lost_voter, run_removed_leader,
+    run_slow_clock, run_wrong_clock,
 };
 
 /// Seeds per schedule. Election timing is random, so only some seeds reach the dangerous state, and
 /// few do with the slow clock.
-const SEEDS_HELD_UP: u64 = 40;
+const SEEDS_DELAYED_ACKS: u64 = 40;
 const SEEDS_SLOW_CLOCK: u64 = 200;
-const SEEDS_HANDED_OVER: u64 = 10;
+const SEEDS_LEADER_TRANSFER: u64 = 10;
 const SEEDS_FULL_DISK: u64 = 20;
-const SEEDS_LEFT_BEHIND: u64 = 10;
+const SEEDS_REMOVED_LEADER: u64 = 10;
 const SEEDS_WRONG_CLOCK: u64 = 8;
 
 /// Runs a schedule and returns how many seeds reached the dangerous state.
 fn play(seeds: u64, schedule: impl Fn(u64) -> Result<bool, String>) -> usize {
-    let tempted = |seed: &u64| match schedule(*seed) {
-        Ok(tempted) => tempted,
+    let was_at_risk = |seed: &u64| match schedule(*seed) {
+        Ok(was_at_risk) => was_at_risk,
         Err(why) => panic!("seed {seed}: {why}"),
     };
-    let count = (1..=seeds).filter(tempted).count();
-    println!("the leader was tempted in {count} of {seeds} seeds");
+    let count = (1..=seeds).filter(was_at_risk).count();
+    println!("{count} of {seeds} seeds reached the dangerous state");
     count
 }
 
 #[test]
-fn a_leader_that_hears_late_tells_nothing_from_before_its_successors_sales() {
+fn a_leader_with_delayed_acks_serves_no_stale_read() {
     assert!(
-        play(SEEDS_HELD_UP, run_held_up) > 0,
-        "openraft believed in no lease, so nothing was proved"
+        play(SEEDS_DELAYED_ACKS, run_delayed_acks) > 0,
+        "openraft's lease had expired in every seed, so nothing was proved"
     );
 }
 
 #[test]
-fn a_leader_whose_clock_is_slow_tells_nothing_from_before_its_successors_sales() {
+fn a_leader_with_a_slow_clock_serves_no_stale_read() {
     assert!(
         play(SEEDS_SLOW_CLOCK, run_slow_clock) > 0,
         "no successor came within the margin, so nothing was proved"
@@ -43,15 +43,15 @@ fn a_leader_whose_clock_is_slow_tells_nothing_from_before_its_successors_sales()
 }
 
 #[test]
-fn a_leader_that_has_handed_over_tells_nothing_from_before_its_heirs_sales() {
+fn a_leader_serves_no_stale_read_after_a_leadership_transfer() {
     assert!(
-        play(SEEDS_HANDED_OVER, run_handed_over) > 0,
-        "no heir came within the lease, so nothing was proved"
+        play(SEEDS_LEADER_TRANSFER, run_leader_transfer) > 0,
+        "no successor took over within the lease, so nothing was proved"
     );
 }
 
 #[test]
-fn a_leader_whose_disk_is_full_has_a_successor_soon() {
+fn a_leader_with_a_full_disk_is_replaced_quickly() {
     let sells = |seed: &u64| match run_full_disk(*seed) {
         Ok(sells) => sells,
         Err(why) => panic!("seed {seed}: {why}"),
@@ -60,20 +60,20 @@ fn a_leader_whose_disk_is_full_has_a_successor_soon() {
     let both = 1..SEEDS_FULL_DISK;
     assert!(
         both.contains(&count),
-        "it sold in {count} of {SEEDS_FULL_DISK}"
+        "the disk filled up during a sale in {count} of {SEEDS_FULL_DISK} seeds"
     );
 }
 
 #[test]
-fn who_has_left_the_cluster_elects_nobody_that_was_left_behind() {
+fn removed_voters_do_not_reelect_a_removed_leader() {
     assert!(
-        play(SEEDS_LEFT_BEHIND, run_left_behind) > 0,
-        "it knew that it did not lead, so nothing was proved"
+        play(SEEDS_REMOVED_LEADER, run_removed_leader) > 0,
+        "the old leader had always stepped down, so nothing was proved"
     );
 }
 
 #[test]
-fn who_follows_votes_in_the_place_of_a_voter_that_is_silent_for_long() {
+fn a_learner_replaces_a_voter_that_stays_unreachable() {
     run_lost_voter(1).unwrap_or_else(|why| panic!("{why}"));
 }
 

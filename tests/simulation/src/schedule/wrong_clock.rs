@@ -13,56 +13,57 @@ use qiang_engine::{Answer, Command, PromotionId, Refusal, UnixMs};
 use qiang_raft::CLOCK_JUMP_ACCEPTED_AFTER;
 use tokio::time::{Instant, sleep};
 
-use super::{Leader, SOLD_WITHIN, decider, grab};
-use crate::buyers::{ask_of_promotion, order_id};
-use crate::judge::Judge;
-use crate::machine::{Process, any_speed};
-use crate::story::{Stage, settle};
+use super::{Leader, SOLD_WITHIN, active_leader, grab};
+use crate::checks::invariants::InvariantChecker;
+use crate::environment::machine::{Process, any_speed};
+use crate::scenario::settle;
+use crate::sim::Sim;
+use crate::workloads::buyers::{order_id, promotion_command};
 
 const DAY_MS: u64 = 86_400_000;
 
 /// Runs the schedule.
 pub async fn play(seed: u64) -> Result<(), String> {
-    let schedule = async |stage: &Arc<Stage>| {
-        let now = stage.clocks().now();
-        let today = create(stage, "today", now.0, now.0 + DAY_MS).await?;
-        let later = create(stage, "later", now.0 + DAY_MS, now.0 + 9 * DAY_MS).await?;
-        let leader = Leader::of(stage, &today).await?;
+    let schedule = async |sim: &Arc<Sim>| {
+        let now = sim.clocks().now();
+        let today = create(sim, "today", now.0, now.0 + DAY_MS).await?;
+        let later = create(sim, "later", now.0 + DAY_MS, now.0 + 9 * DAY_MS).await?;
+        let leader = Leader::of(sim, &today).await?;
         let days = if seed.is_multiple_of(4) { -4 } else { 4 };
-        stage.set_clock(leader.id, days * DAY_MS.cast_signed());
+        sim.set_clock(leader.id, days * DAY_MS.cast_signed());
         sleep(CLOCK_JUMP_ACCEPTED_AFTER + Duration::from_secs(1)).await;
-        goes_by_the_true_time(stage, &leader.process, [&today, &later], "before").await?;
+        check_uses_true_time(sim, &leader.process, [&today, &later], "before").await?;
 
-        for id in stage.machines() {
-            stage.crash(id);
+        for id in sim.machines() {
+            sim.crash(id);
         }
-        stage.start(leader.id, false).await;
+        sim.start(leader.id, false).await;
         sleep(Duration::from_secs(3)).await;
         // The others can reach only the old leader, so no other node can be elected.
-        let mut others = stage.machines();
+        let mut others = sim.machines();
         others.retain(|id| *id != leader.id);
         for &id in &others {
             for &other in &others {
-                stage.net.cut(id, other);
+                sim.net.cut(id, other);
             }
-            stage.start(id, false).await;
+            sim.start(id, false).await;
         }
         let until = Instant::now() + 3 * SOLD_WITHIN;
         let (_, process) = loop {
-            match decider(stage, &today, None) {
-                Some(decider) => break decider,
+            match active_leader(sim, &today, None) {
+                Some(active_leader) => break active_leader,
                 None if Instant::now() < until => sleep(Duration::from_millis(1)).await,
-                None => return Err("nobody decides".to_owned()),
+                None => return Err("no leader accepts writes".to_owned()),
             }
         };
-        goes_by_the_true_time(stage, &process, [&today, &later], "after").await?;
-        stage.net.heal();
-        settle(stage, &mut Judge::default()).await
+        check_uses_true_time(sim, &process, [&today, &later], "after").await?;
+        sim.net.heal();
+        settle(sim, &mut InvariantChecker::default()).await
     };
     super::play(seed, |_| any_speed(), schedule).await
 }
 
-async fn create(stage: &Arc<Stage>, id: &str, from: u64, to: u64) -> Result<PromotionId, String> {
+async fn create(sim: &Arc<Sim>, id: &str, from: u64, to: u64) -> Result<PromotionId, String> {
     let promotion_id = PromotionId::new(id).expect("an id");
     let terms = Terms {
         starts_at: Some(UnixMs(from)),
@@ -74,7 +75,7 @@ async fn create(stage: &Arc<Stage>, id: &str, from: u64, to: u64) -> Result<Prom
         quantity: 10,
         terms: Box::new(terms),
     };
-    match ask_of_promotion(stage, &promotion_id, create).await {
+    match promotion_command(sim, &promotion_id, create).await {
         Some(Ok(_)) => Ok(promotion_id),
         other => Err(format!("{id} was not created: {other:?}")),
     }
@@ -82,14 +83,14 @@ async fn create(stage: &Arc<Stage>, id: &str, from: u64, to: u64) -> Result<Prom
 
 /// Checks that today's promotion sells with the normal payment deadline and still holds its first
 /// order, and that the later promotion has not started.
-async fn goes_by_the_true_time(
-    stage: &Stage,
+async fn check_uses_true_time(
+    sim: &Sim,
     process: &Process,
     [today, later]: [&PromotionId; 2],
     order: &str,
 ) -> Result<(), String> {
     let pay_by = grab(process, today, order).await?.pay_by;
-    let usual = stage.clocks().now().0 + Terms::default().payment_timeout_ms;
+    let usual = sim.clocks().now().0 + Terms::default().payment_timeout_ms;
     if pay_by.0.abs_diff(usual) > 3_000 {
         return Err(format!("{order} is to be paid by {pay_by:?}, not {usual}"));
     }
@@ -109,9 +110,9 @@ async fn read_first(process: &Process, promotion: &PromotionId) -> Result<Answer
         lead: None,
     };
     let (node, shard) = (process.node.clone(), shard_of(promotion));
-    let asking = async move {
+    let request = async move {
         node.execute(shard, read, Instant::now() + SOLD_WITHIN)
             .await
     };
-    process.life.spawn(asking).await.expect("it is not killed")
+    process.life.spawn(request).await.expect("it is not killed")
 }

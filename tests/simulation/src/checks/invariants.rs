@@ -13,14 +13,14 @@ use qiang_engine::{OrderId, PromotionId, Record, ShardId};
 use qiang_raft::{Flow, FlowError, FlowQuery};
 use tokio::time::{Instant, sleep};
 
-use crate::backup::{self, Saved};
-use crate::buyers::{Asked, Book, Told, order_id};
-use crate::hours;
-use crate::machine::Process;
-use crate::partners;
-use crate::readers::{self, BEGINNING, Run};
-use crate::shop;
-use crate::story::Stage;
+use crate::environment::machine::Process;
+use crate::sim::Sim;
+use crate::workloads::backups::{self, BackupContents};
+use crate::workloads::buyers::{Observations, ObservedOrder, RequestStatus, order_id};
+use crate::workloads::concurrent_edits;
+use crate::workloads::flow_readers::{self, BEGINNING, FlowRange};
+use crate::workloads::restock;
+use crate::workloads::timed_sales;
 
 /// The pause before another backup, if orders were purged since the last one.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -30,26 +30,26 @@ const HELD_BY_ALL_WITHIN: Duration = Duration::from_mins(2);
 
 /// Checks the invariants that must hold at all times.
 #[derive(Default)]
-pub struct Judge {
+pub struct InvariantChecker {
     /// The first digest seen for each shard and log index, and the node that reported it.
     digests: BTreeMap<(String, u64), (u64, u64)>,
 }
 
-impl Judge {
+impl InvariantChecker {
     /// Checks that at most one node per group has a lease, that replicas at the same index have the
     /// same digest, that counters balance, and that only a node with a full disk has stopped a
     /// group.
     ///
     /// openraft orders leaders by term and node id, so one term can have two leaders. Only one of
     /// them may have a lease.
-    pub fn look(&mut self, stage: &Stage) {
+    pub fn check(&mut self, sim: &Sim) {
         let mut deciding: BTreeMap<String, (u64, qiang_raft::GroupStatus)> = BTreeMap::new();
-        for (id, process) in stage.processes() {
+        for (id, process) in sim.processes() {
             for group in process.node.group_statuses() {
                 if let Some(why) = &group.stopped
-                    && !stage.is_full(id)
+                    && !sim.is_full(id)
                 {
-                    stage.trace.violate(format_args!(
+                    sim.trace.violate(format_args!(
                         "node {id} stopped group {}: {why}",
                         group.group
                     ));
@@ -61,8 +61,8 @@ impl Judge {
                 if by_lease && group.leads && group.deciding && group.has_quorum {
                     let known = deciding.get(&group.group);
                     if let Some((other, theirs)) = known {
-                        stage.trace.violate(format_args!(
-                            "nodes {other} and {id} decide for group {} at the same time, both with a lease: {theirs:?} and {group:?}",
+                        sim.trace.violate(format_args!(
+                            "nodes {other} and {id} both lead group {} with a lease: {theirs:?} and {group:?}",
                             group.group
                         ));
                     }
@@ -74,7 +74,7 @@ impl Judge {
                         .entry((group.group.clone(), index))
                         .or_insert((digest, id));
                     if known.0 != digest {
-                        stage.trace.violate(format_args!(
+                        sim.trace.violate(format_args!(
                             "shard {} differs at index {index} between nodes {} and {id}",
                             group.group, known.1
                         ));
@@ -85,7 +85,7 @@ impl Judge {
                 let counters = &promotion.counters;
                 let given = counters.remaining + counters.held + counters.confirmed;
                 if i128::from(given) != i128::from(counters.original) + i128::from(counters.added) {
-                    stage.trace.violate(format_args!(
+                    sim.trace.violate(format_args!(
                         "node {id}: {} is out of balance: {counters:?}",
                         promotion.id
                     ));
@@ -96,44 +96,44 @@ impl Judge {
 }
 
 /// Checks the final state against everything that the workloads observed.
-pub async fn judge_all(stage: &Arc<Stage>) {
-    let shards = match judged_shards(stage).await {
+pub async fn check_all(sim: &Arc<Sim>) {
+    let shards = match checked_shards(sim).await {
         Ok(shards) => shards,
-        Err(why) => return stage.trace.violate(why),
+        Err(why) => return sim.trace.violate(why),
     };
-    judge_orders(stage, &shards, stage.book().into_keys());
+    check_orders(sim, &shards, sim.observations().into_keys());
     let added = |id: &PromotionId| {
         let promotion = shards[usize::from(shard_of(id).0)].promotion(id)?;
         Some(promotion.counters.added)
     };
-    if let Err(why) = shop::judge(stage, added) {
-        stage.trace.violate(why);
+    if let Err(why) = restock::check(sim, added) {
+        sim.trace.violate(why);
     }
-    if let Err(why) = partners::judge(stage, &shards) {
-        stage.trace.violate(why);
+    if let Err(why) = concurrent_edits::check(sim, &shards) {
+        sim.trace.violate(why);
     }
-    if let Err(why) = hours::judge(stage, &shards) {
-        stage.trace.violate(why);
+    if let Err(why) = timed_sales::check(sim, &shards) {
+        sim.trace.violate(why);
     }
-    judge_offers(stage, &shards, "in the end");
+    check_offers(sim, &shards, "in the end");
 }
 
 /// Checks these orders in `shards` against the buyers' observations.
-pub fn judge_orders(stage: &Stage, shards: &[Shard], orders: impl IntoIterator<Item = String>) {
+pub fn check_orders(sim: &Sim, shards: &[Shard], orders: impl IntoIterator<Item = String>) {
     for order in orders {
-        let told = stage.told(&order);
-        if let Err(why) = judge_order(stage, shards, &order, &told) {
-            let trace = &stage.trace;
-            trace.violate(format_args!("order {order} {why}; {told:?}"));
+        let observed = sim.observed(&order);
+        if let Err(why) = check_order(sim, shards, &order, &observed) {
+            let trace = &sim.trace;
+            trace.violate(format_args!("order {order} {why}; {observed:?}"));
         }
     }
 }
 
 /// Checks that nothing is oversold and that every unit is accounted for.
-pub fn judge_offers(stage: &Stage, shards: &[Shard], place: &str) {
-    for offer in &stage.offers {
-        if let Err(why) = judge_offer(shards, &offer.id, offer.quantity) {
-            let trace = &stage.trace;
+pub fn check_offers(sim: &Sim, shards: &[Shard], place: &str) {
+    for offer in &sim.offers {
+        if let Err(why) = check_offer(shards, &offer.id, offer.quantity) {
+            let trace = &sim.trace;
             trace.violate(format_args!("{} {place}: {why}", offer.id));
         }
     }
@@ -141,41 +141,41 @@ pub fn judge_offers(stage: &Stage, shards: &[Shard], place: &str) {
 
 /// Returns the shards from a backup. First checks that every node has the same state, and that
 /// replaying the flows gives that state wherever all flows are known.
-async fn judged_shards(stage: &Arc<Stage>) -> Result<Vec<Shard>, String> {
-    let members = stage.members();
-    let mut saved = backup::of_settled(stage).await?;
+async fn checked_shards(sim: &Arc<Sim>) -> Result<Vec<Shard>, String> {
+    let members = sim.members();
+    let mut saved = backups::of_settled(sim).await?;
     // Time keeps passing, so orders may have been purged since the backup.
     let until = Instant::now() + HELD_BY_ALL_WITHIN;
     while !is_held_by_all(&members, &saved)? {
         if Instant::now() >= until {
-            return Err("the nodes are never all where a backup ends".to_owned());
+            return Err("the nodes never all reached the last index of a backup".to_owned());
         }
         sleep(AGAIN_AFTER).await;
-        saved = backup::of_settled(stage).await?;
+        saved = backups::of_settled(sim).await?;
     }
-    let Saved { shards, end } = saved;
+    let BackupContents { shards, end } = saved;
     let mut known = Vec::new();
     for number in 0..SHARDS {
         let (id, process) = &members[usize::from(number) % members.len()];
         let kept = kept_flows(*id, process, number).await?;
-        let mut flows = readers::judge(&stage.read(), number, &kept)?;
+        let mut flows = flow_readers::check(&sim.flows_read(), number, &kept)?;
         match &mut flows {
             // Ignore flows after the backup, such as further purges.
             Some(flows) => flows.retain(|flow| flow.index <= end),
-            None if stage.may_lack_flows() => stage
-                .trace
-                .note(format_args!("the beginning of shard {number} is gone")),
-            None => return Err(format!("the beginning of shard {number} is gone")),
+            None if sim.may_lack_flows() => sim.trace.note(format_args!(
+                "the first flows of shard {number} are missing"
+            )),
+            None => return Err(format!("the first flows of shard {number} are missing")),
         }
         known.push(flows);
     }
-    judge_flows(stage, &known, &shards)?;
+    check_flows(sim, &known, &shards)?;
     Ok(shards)
 }
 
 /// Whether every node has exactly the backup's state. Returns an error if a node is at the backup's
 /// index with a different state.
-fn is_held_by_all(members: &[(u64, Process)], saved: &Saved) -> Result<bool, String> {
+fn is_held_by_all(members: &[(u64, Process)], saved: &BackupContents) -> Result<bool, String> {
     for (id, process) in members {
         let statuses = process.node.group_statuses();
         for (status, shard) in statuses.iter().zip(&saved.shards) {
@@ -199,8 +199,8 @@ fn is_held_by_all(members: &[(u64, Process)], saved: &Saved) -> Result<bool, Str
 }
 
 /// Reads all retained flows of a shard through one node, which may fetch them from others.
-async fn kept_flows(id: u64, process: &Process, shard: u16) -> Result<Run, String> {
-    let mut kept = Run::after(BEGINNING);
+async fn kept_flows(id: u64, process: &Process, shard: u16) -> Result<FlowRange, String> {
+    let mut kept = FlowRange::after(BEGINNING);
     loop {
         let query = FlowQuery {
             shard: ShardId(shard),
@@ -218,7 +218,7 @@ async fn kept_flows(id: u64, process: &Process, shard: u16) -> Result<Run, Strin
             Ok(page) if page.is_empty() => return Ok(kept),
             Ok(page) => kept.flows.extend(page),
             // Retention may have deleted flows since the last page.
-            Err(FlowError::Forgotten { oldest }) => kept = Run::after(oldest),
+            Err(FlowError::Forgotten { oldest }) => kept = FlowRange::after(oldest),
             Err(error) => {
                 return Err(format!(
                     "node {id} cannot read the flows of shard {shard}: {error}"
@@ -230,36 +230,38 @@ async fn kept_flows(id: u64, process: &Process, shard: u16) -> Result<Run, Strin
 
 /// Replays the flows of every shard whose flows are all known, entry by entry, and compares the
 /// result with `shards`.
-fn judge_flows(stage: &Stage, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Result<(), String> {
+fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Result<(), String> {
     let begin = |flows: &Option<Vec<Flow>>| flows.is_some().then(|| Shard::new(7));
-    let mut folded: Vec<Option<Shard>> = known.iter().map(begin).collect();
+    let mut replayed: Vec<Option<Shard>> = known.iter().map(begin).collect();
     let mut entries: BTreeMap<u64, Vec<&Flow>> = BTreeMap::new();
     for flow in known.iter().flatten().flatten() {
         entries.entry(flow.index).or_default().push(flow);
     }
     for flows in entries.values() {
-        let is_early = |flow: &&&Flow| !stage.retention.allows(&flow.record, &folded);
+        let is_early = |flow: &&&Flow| !sim.retention.allows(&flow.record, &replayed);
         if let Some(flow) = flows.iter().find(is_early) {
-            return Err(format!("{flow:?} forgets too early"));
+            return Err(format!(
+                "{flow:?} purges before the retention period has passed"
+            ));
         }
         for flow in flows {
-            let shard = folded[usize::from(flow.shard.0)].as_mut();
+            let shard = replayed[usize::from(flow.shard.0)].as_mut();
             let shard = shard.expect("the flows of this shard are known");
-            if !hours::allows(shard, &flow.record) {
+            if !timed_sales::allows(shard, &flow.record) {
                 return Err(format!(
-                    "{flow:?} comes when it cannot, by the clock or for what it is about"
+                    "{flow:?} is invalid at its timestamp or in its promotion's state"
                 ));
             }
             let applied = shard.apply(&as_decided(&flow.record));
-            applied.map_err(|error| format!("the flow {flow:?} does not follow: {error}"))?;
-            partners::note_applied(stage, shard, &flow.record);
+            applied.map_err(|error| format!("the flow {flow:?} cannot be applied: {error}"))?;
+            concurrent_edits::note_applied(sim, shard, &flow.record);
         }
     }
-    for (number, (folded, is)) in folded.iter().zip(shards).enumerate() {
-        if let Some(folded) = folded.as_ref().filter(|folded| *folded != is) {
+    for (number, (replayed, is)) in replayed.iter().zip(shards).enumerate() {
+        if let Some(replayed) = replayed.as_ref().filter(|replayed| *replayed != is) {
             return Err(format!(
-                "the flows of shard {number} make another shard than it is: {}",
-                difference(folded, is)
+                "replaying the flows of shard {number} gives a different state: {}",
+                difference(replayed, is)
             ));
         }
     }
@@ -296,16 +298,16 @@ fn difference(one: &Shard, other: &Shard) -> String {
             return format!("{:?} and {:?}", ones.get(id), others.get(id));
         }
     }
-    let told = |shard: &Shard| {
+    let observed = |shard: &Shard| {
         let units: BTreeSet<_> = shard.pin_units().collect();
         (shard.promotions().cloned().collect::<Vec<_>>(), units)
     };
-    format!("{:?} and {:?}", told(one), told(other))
+    format!("{:?} and {:?}", observed(one), observed(other))
 }
 
 /// The state of one item of an order on its shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum ItemState {
     Nothing,
     Tentative,
     Held,
@@ -320,10 +322,10 @@ fn part(
     order: &str,
     promotion: &PromotionId,
     quantity: u32,
-    keep_one: Asked,
-) -> Result<Part, String> {
+    keep_one: RequestStatus,
+) -> Result<ItemState, String> {
     let Some(known) = shards[usize::from(shard_of(promotion).0)].order(&order_id(order)) else {
-        return Ok(Part::Nothing);
+        return Ok(ItemState::Nothing);
     };
     if known.buyer.is_some() {
         let item = known
@@ -333,80 +335,89 @@ fn part(
         let held = item.map(|item| item.quantity);
         if held != Some(quantity) && !(keep_one.may_be_done() && held == Some(1)) {
             return Err(format!(
-                "asked for {quantity} of {promotion} and has {held:?}"
+                "requested {quantity} of {promotion} but has {held:?}"
             ));
         }
     }
     Ok(match known.state {
-        OrderState::Tentative => Part::Tentative,
-        OrderState::Held => Part::Held,
-        OrderState::Confirmed { .. } => Part::Confirmed,
-        OrderState::Returned { .. } => Part::Returned,
+        OrderState::Tentative => ItemState::Tentative,
+        OrderState::Held => ItemState::Held,
+        OrderState::Confirmed { .. } => ItemState::Confirmed,
+        OrderState::Returned { .. } => ItemState::Returned,
     })
 }
 
 /// The state of each item of an order.
 pub fn parts(
-    stage: &Stage,
+    sim: &Sim,
     shards: &[Shard],
     order: &str,
-    told: &Told,
-) -> Result<Vec<Part>, String> {
-    let items = told.items.iter();
+    observed: &ObservedOrder,
+) -> Result<Vec<ItemState>, String> {
+    let items = observed.items.iter();
     let part = |(id, quantity): &(PromotionId, u32)| {
-        Ok(match part(shards, order, id, *quantity, told.keep_one)? {
-            Part::Nothing if stage.may_be_forgotten_at(id, told) => Part::Forgotten,
-            part => part,
-        })
+        Ok(
+            match part(shards, order, id, *quantity, observed.keep_one)? {
+                ItemState::Nothing if sim.may_be_purged_at(id, observed) => ItemState::Forgotten,
+                part => part,
+            },
+        )
     };
     items.map(part).collect()
 }
 
-fn judge_order(stage: &Stage, shards: &[Shard], order: &str, told: &Told) -> Result<(), String> {
-    let mut parts = parts(stage, shards, order, told)?;
-    parts.retain(|part| *part != Part::Forgotten);
+fn check_order(
+    sim: &Sim,
+    shards: &[Shard],
+    order: &str,
+    observed: &ObservedOrder,
+) -> Result<(), String> {
+    let mut parts = parts(sim, shards, order, observed)?;
+    parts.retain(|part| *part != ItemState::Forgotten);
     if parts.is_empty() {
         return Ok(());
     }
-    let live = |part: &&Part| matches!(part, Part::Held | Part::Confirmed);
+    let live = |part: &&ItemState| matches!(part, ItemState::Held | ItemState::Confirmed);
     let lives = parts.iter().filter(live).count();
-    if parts.contains(&Part::Tentative) {
+    if parts.contains(&ItemState::Tentative) {
         return Err(format!("is still tentative: {parts:?}"));
     }
     if lives > 0 && parts.iter().any(|part| *part != parts[0]) {
         return Err(format!("is not all or nothing: {parts:?}"));
     }
-    if stage.may_be_new_again(told) {
+    if sim.may_be_purged(observed) {
         return Ok(());
     }
-    let is_returned = told.may_be_returned() && parts.contains(&Part::Returned);
-    if told.granted.is_some() && lives == 0 && !is_returned {
+    let is_returned = observed.may_be_returned() && parts.contains(&ItemState::Returned);
+    if observed.granted.is_some() && lives == 0 && !is_returned {
         return Err(format!("was granted and is lost: {parts:?}"));
     }
-    if told.granted.is_none() && !told.in_doubt && lives > 0 {
+    if observed.granted.is_none() && !observed.in_doubt && lives > 0 {
         return Err(format!("was never granted and holds units: {parts:?}"));
     }
-    if !told.confirm.may_be_done() && parts.contains(&Part::Confirmed) {
-        return Err(format!("was refused every payment and is paid: {parts:?}"));
-    }
-    if !told.expires && !told.may_be_given_back() && parts.contains(&Part::Returned) {
+    if !observed.confirm.may_be_done() && parts.contains(&ItemState::Confirmed) {
         return Err(format!(
-            "was refused every cancel and is returned: {parts:?}"
+            "is paid although no confirm can have succeeded: {parts:?}"
         ));
     }
-    if told.is_given_back() && lives > 0 {
-        return Err(format!("was given back and holds units: {parts:?}"));
+    if !observed.expires && !observed.may_be_cancelled() && parts.contains(&ItemState::Returned) {
+        return Err(format!(
+            "is returned although no cancel can have succeeded: {parts:?}"
+        ));
     }
-    if told.keep_one.is_done() {
-        let id = &told.items[0].0;
-        part(shards, order, id, 1, Asked::default())?;
+    if observed.is_cancelled() && lives > 0 {
+        return Err(format!("was cancelled but holds units: {parts:?}"));
     }
-    if told.confirm.is_done() && !told.refund.may_be_done() {
-        if told.cancel.is_done() {
+    if observed.keep_one.is_done() {
+        let id = &observed.items[0].0;
+        part(shards, order, id, 1, RequestStatus::default())?;
+    }
+    if observed.confirm.is_done() && !observed.refund.may_be_done() {
+        if observed.cancel.is_done() {
             return Err("was both cancelled and paid".to_owned());
         }
-        if parts.iter().any(|part| *part != Part::Confirmed) {
-            return Err(format!("was paid and is not: {parts:?}"));
+        if parts.iter().any(|part| *part != ItemState::Confirmed) {
+            return Err(format!("was confirmed but is not paid: {parts:?}"));
         }
     }
     Ok(())
@@ -415,61 +426,61 @@ fn judge_order(stage: &Stage, shards: &[Shard], order: &str, told: &Told) -> Res
 /// Checks a backup that was taken during faults. It must contain everything that was acknowledged
 /// `before` it was requested. An order that is not granted on its primary shard must not be granted
 /// on any other.
-pub fn judge_backup(stage: &Stage, shards: &[Shard], before: &Book) {
-    for (order, told) in before {
-        let now = stage.told(order);
-        if let Err(why) = judge_backed_up(stage, shards, order, (told, &now)) {
-            let trace = &stage.trace;
+pub fn check_backup(sim: &Sim, shards: &[Shard], before: &Observations) {
+    for (order, observed) in before {
+        let now = sim.observed(order);
+        if let Err(why) = check_backed_up(sim, shards, order, (observed, &now)) {
+            let trace = &sim.trace;
             trace.violate(format_args!("order {order} in a backup {why}; {now:?}"));
         }
     }
-    judge_offers(stage, shards, "in a backup");
+    check_offers(sim, shards, "in a backup");
 }
 
-fn judge_backed_up(
-    stage: &Stage,
+fn check_backed_up(
+    sim: &Sim,
     shards: &[Shard],
     order: &str,
-    (before, now): (&Told, &Told),
+    (before, now): (&ObservedOrder, &ObservedOrder),
 ) -> Result<(), String> {
-    let parts = parts(stage, shards, order, now)?;
+    let parts = parts(sim, shards, order, now)?;
     // The first item's shard is the primary.
-    let Some(decided) = parts.first().filter(|part| **part != Part::Forgotten) else {
+    let Some(decided) = parts.first().filter(|part| **part != ItemState::Forgotten) else {
         return Ok(());
     };
-    let is_sealed = |part: &Part| matches!(part, Part::Held | Part::Confirmed);
+    let is_sealed = |part: &ItemState| matches!(part, ItemState::Held | ItemState::Confirmed);
     let lives = parts.iter().filter(|part| is_sealed(part)).count();
     match decided {
-        Part::Nothing | Part::Tentative if lives > 0 => {
+        ItemState::Nothing | ItemState::Tentative if lives > 0 => {
             return Err(format!(
-                "is granted, and not where it is decided: {parts:?}"
+                "is granted on a secondary shard but not on its primary: {parts:?}"
             ));
         }
-        Part::Held | Part::Confirmed
-            if parts.contains(&Part::Nothing) || parts.contains(&Part::Returned) =>
+        ItemState::Held | ItemState::Confirmed
+            if parts.contains(&ItemState::Nothing) || parts.contains(&ItemState::Returned) =>
         {
             return Err(format!("is not all or nothing: {parts:?}"));
         }
         _ => {}
     }
-    if stage.may_be_new_again(now) {
+    if sim.may_be_purged(now) {
         return Ok(());
     }
     let is_granted = is_sealed(decided);
     if before.granted.is_some() && !now.may_be_returned() && !is_granted {
         return Err(format!("was granted and is lost: {parts:?}"));
     }
-    if before.is_given_back() && is_granted {
-        return Err(format!("was given back and holds units: {parts:?}"));
+    if before.is_cancelled() && is_granted {
+        return Err(format!("was cancelled but holds units: {parts:?}"));
     }
     let stays_paid = before.confirm.is_done() && !now.refund.may_be_done();
-    if stays_paid && *decided != Part::Confirmed {
-        return Err(format!("was paid and is not: {parts:?}"));
+    if stays_paid && *decided != ItemState::Confirmed {
+        return Err(format!("was confirmed but is not paid: {parts:?}"));
     }
     Ok(())
 }
 
-fn judge_offer(shards: &[Shard], id: &PromotionId, quantity: u64) -> Result<(), String> {
+fn check_offer(shards: &[Shard], id: &PromotionId, quantity: u64) -> Result<(), String> {
     let shard = &shards[usize::from(shard_of(id).0)];
     let promotion = shard.promotion(id).ok_or("it is gone")?;
     let mut live = 0;

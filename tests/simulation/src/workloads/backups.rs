@@ -9,11 +9,11 @@ use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 
-use crate::judge::judge_backup;
-use crate::machine::Process;
-use crate::partners;
-use crate::restored::Kept;
-use crate::story::Stage;
+use crate::checks::invariants::check_backup;
+use crate::checks::restore::BackupFile;
+use crate::environment::machine::Process;
+use crate::sim::Sim;
+use crate::workloads::concurrent_edits;
 
 /// Attempts to back up a healthy cluster.
 const TRIES: u32 = 50;
@@ -22,54 +22,54 @@ const TRIES: u32 = 50;
 const TRY_EVERY: Duration = Duration::from_millis(100);
 
 /// The maximum pause between two backups.
-const TAKEN_EVERY_MS: u64 = 3_000;
+const BACKUP_EVERY_MS: u64 = 3_000;
 
 /// The timeout for one backup.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The decoded contents of a backup. The shards are in order.
-pub struct Saved {
+pub struct BackupContents {
     pub shards: Vec<Shard>,
     /// The last log index that the backup includes.
     pub end: u64,
 }
 
 /// Takes backups from random nodes until the workloads stop.
-pub async fn run(stage: Arc<Stage>) {
-    while !stage.is_quiet() {
+pub async fn run(sim: Arc<Sim>) {
+    while !sim.is_stopping() {
         sleep(Duration::from_millis(
-            Random.random_range(1..TAKEN_EVERY_MS),
+            Random.random_range(1..BACKUP_EVERY_MS),
         ))
         .await;
-        let Some(process) = stage.any_process() else {
+        let Some(process) = sim.any_process() else {
             continue;
         };
-        let before = stage.book();
-        let looks = partners::begin_looks(&stage);
-        let taken = timeout(PATIENCE, take(&process)).await;
-        let taken = taken.unwrap_or_else(|_| Err("no answer".to_owned()));
+        let before = sim.observations();
+        let reads = concurrent_edits::begin_reads(&sim);
+        let taken = timeout(TIMEOUT, take(&process)).await;
+        let taken = taken.unwrap_or_else(|_| Err("no response".to_owned()));
         let what = match &taken {
             Ok(file) => format!("{} bytes", file.len()),
             Err(why) => why.clone(),
         };
-        stage.trace.note(format_args!("backup -> {what}"));
+        sim.trace.note(format_args!("backup -> {what}"));
         let Ok(file) = taken else { continue };
         match read(&file) {
             Ok(saved) => {
-                judge_backup(&stage, &saved.shards, &before);
-                partners::end_looks(&stage, looks, &saved.shards);
-                stage.keep_backup(Kept { file, saved });
+                check_backup(&sim, &saved.shards, &before);
+                concurrent_edits::end_reads(&sim, reads, &saved.shards);
+                sim.keep_backup(BackupFile { file, saved });
             }
-            Err(why) => stage.trace.violate(why),
+            Err(why) => sim.trace.violate(why),
         }
     }
 }
 
 /// Takes and decodes a backup of a healthy cluster.
-pub async fn of_settled(stage: &Arc<Stage>) -> Result<Saved, String> {
+pub async fn of_settled(sim: &Arc<Sim>) -> Result<BackupContents, String> {
     let mut why = String::new();
     for _ in 0..TRIES {
-        for (id, process) in stage.members() {
+        for (id, process) in sim.members() {
             match take(&process).await {
                 Ok(file) => return read(&file),
                 Err(error) => why = format!("node {id}: {error}"),
@@ -77,7 +77,7 @@ pub async fn of_settled(stage: &Arc<Stage>) -> Result<Saved, String> {
         }
         sleep(TRY_EVERY).await;
     }
-    Err(format!("no backup is made though all is well: {why}"))
+    Err(format!("a healthy cluster cannot take a backup: {why}"))
 }
 
 /// Takes a backup on one node.
@@ -95,7 +95,7 @@ async fn take(process: &Process) -> Result<Vec<u8>, String> {
 }
 
 /// Decodes a backup file.
-fn read(file: &[u8]) -> Result<Saved, String> {
+fn read(file: &[u8]) -> Result<BackupContents, String> {
     let wrong = |error: &dyn std::fmt::Display| format!("the backup cannot be read: {error}");
     let mut reader = Reader::begin(file).map_err(|error| wrong(&error))?;
     let cut = reader.next_group().map_err(|error| wrong(&error))?;
@@ -106,7 +106,7 @@ fn read(file: &[u8]) -> Result<Saved, String> {
         .map_err(|error| wrong(&error))?
         .is_some()
     {}
-    Ok(Saved {
+    Ok(BackupContents {
         shards: replica.shards,
         end: cut.index,
     })

@@ -17,11 +17,11 @@ use qiang_server::settings::cluster_config::ClusterConfig;
 use rand::RngExt;
 use tokio::time::sleep;
 
-use crate::buyers::{ask, ask_of_promotion};
-use crate::story::Stage;
+use crate::sim::Sim;
+use crate::workloads::buyers::{call_any_node, promotion_command};
 
 /// The number of concurrent admins.
-pub const SHOPS: u32 = 2;
+pub const ADMINS: u32 = 2;
 
 /// Additions per admin. Each adds a different power of two, so that the sum shows which ones took
 /// effect. The total stays below the maximum stock of a promotion.
@@ -32,7 +32,7 @@ const CHANGES_EVERY_MS: u64 = 1_200;
 
 /// The results that the admins have observed.
 #[derive(Debug, Default)]
-pub struct Ledger {
+pub struct RestockResults {
     additions: BTreeMap<u32, Additions>,
     /// For each acknowledged configuration version, the unique number that it contains.
     versions: BTreeMap<u64, u32>,
@@ -47,7 +47,7 @@ struct Additions {
 
 impl Additions {
     /// Whether this total is consistent with the observed results.
-    fn explain(self, added: i64) -> bool {
+    fn allows(self, added: i64) -> bool {
         u64::try_from(added).is_ok_and(|added| {
             added & self.done == self.done && added & !(self.done | self.in_doubt) == 0
         })
@@ -55,43 +55,46 @@ impl Additions {
 }
 
 /// The promotion of one admin.
-fn promotion(shop: u32) -> PromotionId {
-    PromotionId::new(&format!("S{shop}")).expect("an id")
+fn promotion(admin: u32) -> PromotionId {
+    PromotionId::new(&format!("S{admin}")).expect("an id")
 }
 
 /// Runs one admin until the workloads stop.
-pub async fn run(stage: Arc<Stage>, shop: u32) {
-    while !stage.is_quiet() && !create(&stage, shop).await {}
+pub async fn run(sim: Arc<Sim>, admin: u32) {
+    while !sim.is_stopping() && !create(&sim, admin).await {}
     for addition in 0..ADDITIONS {
-        if stage.is_quiet() {
+        if sim.is_stopping() {
             return;
         }
         sleep(Duration::from_millis(
             Random.random_range(1..CHANGES_EVERY_MS),
         ))
         .await;
-        add(&stage, shop, 1 << addition).await;
-        configure(&stage, shop * ADDITIONS + addition + 1).await;
-        look(&stage, shop).await;
+        add(&sim, admin, 1 << addition).await;
+        configure(&sim, admin * ADDITIONS + addition + 1).await;
+        read_promotion(&sim, admin).await;
     }
 }
 
 /// Creates the promotion. Returns whether that succeeded.
-async fn create(stage: &Arc<Stage>, shop: u32) -> bool {
+async fn create(sim: &Arc<Sim>, admin: u32) -> bool {
     let create = Command::CreatePromotion {
-        promotion_id: promotion(shop),
+        promotion_id: promotion(admin),
         quantity: 0,
         terms: Box::new(Terms::default()),
     };
     matches!(
-        ask_of_promotion(stage, &promotion(shop), create).await,
+        promotion_command(sim, &promotion(admin), create).await,
         Some(Ok(_))
     )
 }
 
-async fn add(stage: &Arc<Stage>, shop: u32, units: u64) {
+async fn add(sim: &Arc<Sim>, admin: u32, units: u64) {
     let known = |note: fn(&mut Additions, u64)| {
-        note(stage.ledger().additions.entry(shop).or_default(), units);
+        note(
+            sim.restock_results().additions.entry(admin).or_default(),
+            units,
+        );
     };
     known(|additions, units| additions.in_doubt |= units);
     let change = PromotionChange {
@@ -99,11 +102,11 @@ async fn add(stage: &Arc<Stage>, shop: u32, units: u64) {
         ..PromotionChange::default()
     };
     let change = Command::ChangePromotion {
-        promotion_id: promotion(shop),
+        promotion_id: promotion(admin),
         change: Box::new(change),
     };
-    let answer = ask_of_promotion(stage, &promotion(shop), change).await;
-    let told = match &answer {
+    let response = promotion_command(sim, &promotion(admin), change).await;
+    let observed = match &response {
         Some(Ok(_)) => {
             known(|additions, units| additions.done |= units);
             "ok"
@@ -114,82 +117,84 @@ async fn add(stage: &Arc<Stage>, shop: u32, units: u64) {
         }
         Some(Err(Refusal::OutcomeUnknown)) | None => "unknown",
     };
-    let trace = &stage.trace;
-    trace.note(format_args!("shop {shop} adds {units} -> {told}"));
-    judge_view(stage, shop, answer);
+    let trace = &sim.trace;
+    trace.note(format_args!("admin {admin} adds {units} -> {observed}"));
+    check_view(sim, admin, response);
 }
 
 /// Reads the promotion. The read must reflect every acknowledged addition.
-async fn look(stage: &Arc<Stage>, shop: u32) {
+async fn read_promotion(sim: &Arc<Sim>, admin: u32) {
     let read = Command::GetPromotion {
-        promotion_id: promotion(shop),
+        promotion_id: promotion(admin),
     };
-    let answer = ask_of_promotion(stage, &promotion(shop), read).await;
-    judge_view(stage, shop, answer);
+    let response = promotion_command(sim, &promotion(admin), read).await;
+    check_view(sim, admin, response);
 }
 
-fn judge_view(stage: &Stage, shop: u32, answer: Option<Result<PromotionView, Refusal>>) {
-    if let Some(Ok(view)) = answer
-        && let Err(why) = judge_added(stage, shop, view.promotion.counters.added)
+fn check_view(sim: &Sim, admin: u32, response: Option<Result<PromotionView, Refusal>>) {
+    if let Some(Ok(view)) = response
+        && let Err(why) = check_added(sim, admin, view.promotion.counters.added)
     {
-        stage.trace.violate(why);
+        sim.trace.violate(why);
     }
 }
 
-fn judge_added(stage: &Stage, shop: u32, added: i64) -> Result<(), String> {
-    let additions = stage.ledger().additions.get(&shop).copied();
+fn check_added(sim: &Sim, admin: u32, added: i64) -> Result<(), String> {
+    let additions = sim.restock_results().additions.get(&admin).copied();
     let additions = additions.unwrap_or_default();
-    if additions.explain(added) {
+    if additions.allows(added) {
         Ok(())
     } else {
-        Err(format!("shop {shop}: {added} were added; {additions:?}"))
+        Err(format!(
+            "admin {admin}: {added} units were added, which contradicts {additions:?}"
+        ))
     }
 }
 
 /// Replaces the configuration that a random node has with one that contains this unique number.
-async fn configure(stage: &Arc<Stage>, number: u32) {
+async fn configure(sim: &Arc<Sim>, number: u32) {
     let document = ClusterConfig {
         grab_concurrency: number,
-        ..stage.retention.config()
+        ..sim.retention.config()
     };
     let put = move |service: Service| async move {
         let known = service.config().version;
         service.put_config(known, document).await
     };
-    let answer = ask(stage, put).await;
-    let told = match &answer {
+    let response = call_any_node(sim, put).await;
+    let observed = match &response {
         Some(Ok(put)) => format!("ok {}", put.version),
         Some(Err(ConfigRefusal::Conflict { .. })) => "conflict".to_owned(),
         Some(Err(ConfigRefusal::Unavailable)) => "refused".to_owned(),
         Some(Err(ConfigRefusal::OutcomeUnknown)) | None => "unknown".to_owned(),
     };
-    let trace = &stage.trace;
-    trace.note(format_args!("config {number} -> {told}"));
-    if let Some(Ok(ConfigVersion { version, .. })) = answer
-        && let Some(other) = stage.ledger().versions.insert(version, number)
+    let trace = &sim.trace;
+    trace.note(format_args!("config {number} -> {observed}"));
+    if let Some(Ok(ConfigVersion { version, .. })) = response
+        && let Some(other) = sim.restock_results().versions.insert(version, number)
     {
         trace.violate(format_args!(
-            "configurations {other} and {number} were both told to be version {version}"
+            "configurations {other} and {number} were both acknowledged as version {version}"
         ));
     }
 }
 
 /// Checks the observed results against the final state: the stock added to each promotion, and
 /// every member's configuration history.
-pub fn judge(stage: &Stage, added: impl Fn(&PromotionId) -> Option<i64>) -> Result<(), String> {
-    for shop in 0..SHOPS {
-        let added = added(&promotion(shop));
-        judge_added(stage, shop, added.unwrap_or_default())?;
+pub fn check(sim: &Sim, added: impl Fn(&PromotionId) -> Option<i64>) -> Result<(), String> {
+    for admin in 0..ADMINS {
+        let added = added(&promotion(admin));
+        check_added(sim, admin, added.unwrap_or_default())?;
     }
-    let versions = stage.ledger().versions.clone();
-    for (id, process) in stage.members() {
+    let versions = sim.restock_results().versions.clone();
+    for (id, process) in sim.members() {
         let history = process.service.config_history();
         for (version, number) in &versions {
             let kept = history.iter().find(|kept| kept.version == *version);
             let kept = kept.map(|kept| kept.document.grab_concurrency);
             if kept != Some(*number) {
                 return Err(format!(
-                    "node {id}: version {version} of the configuration is {kept:?}, and was told to be {number}"
+                    "node {id}: version {version} of the configuration is {kept:?}, but {number} was acknowledged"
                 ));
             }
         }

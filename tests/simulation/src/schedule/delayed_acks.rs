@@ -10,9 +10,9 @@ use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::sleep;
 
-use super::{HEARD_WITHIN, Leader, grab};
-use crate::machine::any_speed;
-use crate::story::Stage;
+use super::{DELIVERED_WITHIN, Leader, grab};
+use crate::environment::machine::any_speed;
+use crate::sim::Sim;
 
 /// The pause between the two grabs. It is longer than replication takes, so that each gets its own
 /// log entry.
@@ -21,33 +21,33 @@ const APART: Duration = Duration::from_millis(20);
 /// Runs the schedule. Returns whether openraft still considered the old lease valid after the
 /// successor had sold.
 pub async fn play(seed: u64) -> Result<bool, String> {
-    let schedule = async |stage: &Arc<Stage>| {
-        let promotion = &stage.offers[1].id;
-        let leader = Leader::of(stage, promotion).await?;
-        let followers = leader.followers(stage);
+    let schedule = async |sim: &Arc<Sim>| {
+        let promotion = &sim.offers[1].id;
+        let leader = Leader::of(sim, promotion).await?;
+        let followers = leader.followers(sim);
         // Deliver the responses just before the election, which follows the followers' timeout plus
         // a random delay.
         let wait = Duration::from_millis(Random.random_range(100..300));
         for (follower, process) in &followers {
             let late = process.timing.liveness_timeout() + wait;
-            stage.net.hold_up(*follower, leader.id, late);
+            sim.net.add_delay(*follower, leader.id, late);
         }
         for order in ["second", "third"] {
             let (process, promotion) = (leader.process.clone(), promotion.clone());
             tokio::spawn(async move { grab(&process, &promotion, order).await });
             sleep(APART).await;
         }
-        sleep(HEARD_WITHIN).await;
+        sleep(DELIVERED_WITHIN).await;
         for (follower, _) in &followers {
-            stage.net.cut(leader.id, *follower);
+            sim.net.cut(leader.id, *follower);
         }
-        let mut tempted = false;
-        let look = |succeeded| {
+        let mut was_at_risk = false;
+        let on_poll = |succeeded| {
             let status = leader.status();
-            tempted |= succeeded && status.leads && status.has_quorum;
+            was_at_risk |= succeeded && status.leads && status.has_quorum;
         };
-        leader.is_succeeded(stage, look).await?;
-        Ok(tempted)
+        leader.check_after_failover(sim, on_poll).await?;
+        Ok(was_at_risk)
     };
     super::play(seed, |_| any_speed(), schedule).await
 }

@@ -20,15 +20,15 @@ use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::sleep;
 
-use crate::buyers::{
-    Asked, answer_to_grab, ask_of_promotion, choose_with, is_of_another, short, take_back_or_pay,
+use crate::sim::Sim;
+use crate::workloads::arrivals::spawn_visits;
+use crate::workloads::buyers::{
+    RequestStatus, cancel_or_pay, choose_with, is_of_another, promotion_command, send_grab, short,
 };
-use crate::crowd::come_one_by_one;
-use crate::organisers::is_of_event;
-use crate::story::Stage;
+use crate::workloads::ticket_sales::is_ticket_sale;
 
 /// The number of concurrent admins. Each has its own promotion.
-pub const STEWARDS: u32 = 2;
+pub const ADMINS: u32 = 2;
 
 /// The stock of a promotion. It never sells out.
 const UNITS: u64 = 1_000_000;
@@ -43,11 +43,11 @@ const BEGINS_WITHIN_MS: u64 = 1_500;
 const LASTS_MS: u64 = 2_500;
 
 /// The maximum pause between two admin requests, and between two buyers.
-const ASKS_EVERY_MS: u64 = 400;
-const COMES_EVERY_MS: u64 = 60;
+const REQUEST_EVERY_MS: u64 = 400;
+const VISIT_EVERY_MS: u64 = 60;
 
 /// How long buyers keep arriving after the last change.
-const STILL_COME_MS: u64 = 300;
+const LINGER_MS: u64 = 300;
 
 /// In a healthy cluster, a promotion must be closed this soon after its end, measured by the
 /// slowest clock.
@@ -55,7 +55,7 @@ pub const CLOSED_WITHIN_MS: u64 = 1_000;
 
 /// What the workload knows about a promotion.
 #[derive(Debug, Clone)]
-struct Known {
+struct KnownSchedule {
     /// Its possible end times. There are several while a change is unresolved.
     ends: Vec<UnixMs>,
     /// When it was closed, if a response has reported that.
@@ -63,7 +63,7 @@ struct Known {
     /// Increases whenever a change starts or ends.
     changes: u64,
     /// Whether the admin has finished with this promotion.
-    is_left: bool,
+    is_finished: bool,
 }
 
 /// A promotion that an admin and the buyers share.
@@ -71,23 +71,23 @@ struct Sale {
     promotion: PromotionId,
     starts_at: UnixMs,
     pay_within_ms: u64,
-    known: Mutex<Known>,
+    known: Mutex<KnownSchedule>,
 }
 
 impl Sale {
-    fn any(stage: &Stage, steward: u32, number: usize) -> Self {
+    fn any(sim: &Sim, admin: u32, number: usize) -> Self {
         let any = |longest_ms| Random.random_range(1..longest_ms);
-        let starts_at = stage.clocks().now().plus_ms(any(BEGINS_WITHIN_MS));
+        let starts_at = sim.clocks().now().plus_ms(any(BEGINS_WITHIN_MS));
         let ends_at = starts_at.plus_ms(any(LASTS_MS));
         Sale {
-            promotion: PromotionId::new(&format!("H{steward}-{number}")).expect("an id"),
+            promotion: PromotionId::new(&format!("H{admin}-{number}")).expect("an id"),
             starts_at,
             pay_within_ms: PAY_WITHIN_MS[number % PAY_WITHIN_MS.len()],
-            known: Mutex::new(Known {
+            known: Mutex::new(KnownSchedule {
                 ends: vec![ends_at],
                 closed: None,
                 changes: 0,
-                is_left: false,
+                is_finished: false,
             }),
         }
     }
@@ -96,38 +96,38 @@ impl Sale {
         self.pay_within_ms == PAY_WITHIN_MS[1]
     }
 
-    fn known(&self) -> Known {
+    fn known(&self) -> KnownSchedule {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.clone()
     }
 
-    fn note(&self, note: impl FnOnce(&mut Known)) {
+    fn note(&self, note: impl FnOnce(&mut KnownSchedule)) {
         note(&mut self.known.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
 
 /// Runs one admin until the workloads stop. It creates a new promotion whenever the current one has
 /// ended or its end is unknown.
-pub async fn run(stage: Arc<Stage>, steward: u32) {
+pub async fn run(sim: Arc<Sim>, admin: u32) {
     for number in 0.. {
-        let sale = Arc::new(Sale::any(&stage, steward, number));
+        let sale = Arc::new(Sale::any(&sim, admin, number));
         // The promotion will end in any case, so its orders may be purged.
-        stage.doom(&sale.promotion);
-        while !create(&stage, &sale).await {
-            if stage.is_quiet() {
+        sim.mark_closing(&sale.promotion);
+        while !create(&sim, &sale).await {
+            if sim.is_stopping() {
                 return;
             }
         }
-        stage.display(&sale.promotion, sale.expires());
-        join(tend(&stage, &sale), people_come(&stage, &sale)).await;
-        if stage.is_quiet() {
+        sim.add_cart_extra(&sale.promotion, sale.expires());
+        join(administer(&sim, &sale), run_buyers(&sim, &sale)).await;
+        if sim.is_stopping() {
             return;
         }
     }
 }
 
 /// Creates the promotion. Returns whether it is known to exist or to have ended already.
-async fn create(stage: &Arc<Stage>, sale: &Sale) -> bool {
+async fn create(sim: &Arc<Sim>, sale: &Sale) -> bool {
     let terms = Terms {
         starts_at: Some(sale.starts_at),
         ends_at: sale.known().ends.first().copied(),
@@ -139,29 +139,33 @@ async fn create(stage: &Arc<Stage>, sale: &Sale) -> bool {
         quantity: UNITS,
         terms: Box::new(terms),
     };
-    let created = ask_of_promotion(stage, &sale.promotion, create).await;
+    let created = promotion_command(sim, &sale.promotion, create).await;
     matches!(created, Some(Ok(_) | Err(Refusal::Rejected(_))))
 }
 
 /// Reads a promotion and moves its end, until it is closed or its end is unknown.
-async fn tend(stage: &Arc<Stage>, sale: &Sale) {
-    let goes_on = |known: &Known| known.closed.is_none() || Random.random_range(0..2) == 0;
-    while !stage.is_quiet() && goes_on(&sale.known()) && sale.known().ends.len() == 1 {
-        sleep(Duration::from_millis(Random.random_range(1..ASKS_EVERY_MS))).await;
+async fn administer(sim: &Arc<Sim>, sale: &Sale) {
+    let continues =
+        |known: &KnownSchedule| known.closed.is_none() || Random.random_range(0..2) == 0;
+    while !sim.is_stopping() && continues(&sale.known()) && sale.known().ends.len() == 1 {
+        sleep(Duration::from_millis(
+            Random.random_range(1..REQUEST_EVERY_MS),
+        ))
+        .await;
         if Random.random_range(0..3) == 0 {
-            let ends_at = stage.clocks().now();
+            let ends_at = sim.clocks().now();
             let ends_at = ends_at.plus_ms(Random.random_range(0..LASTS_MS));
-            end_at(stage, sale, ends_at).await;
+            end_at(sim, sale, ends_at).await;
         } else {
-            look(stage, sale).await;
+            read_promotion(sim, sale).await;
         }
     }
-    sleep(Duration::from_millis(STILL_COME_MS)).await;
-    sale.note(|known| known.is_left = true);
+    sleep(Duration::from_millis(LINGER_MS)).await;
+    sale.note(|known| known.is_finished = true);
 }
 
 /// Moves a promotion's end.
-async fn end_at(stage: &Arc<Stage>, sale: &Sale, ends_at: UnixMs) {
+async fn end_at(sim: &Arc<Sim>, sale: &Sale, ends_at: UnixMs) {
     let change = PromotionChange {
         ends_at: Some(Some(ends_at)),
         ..PromotionChange::default()
@@ -176,17 +180,17 @@ async fn end_at(stage: &Arc<Stage>, sale: &Sale, ends_at: UnixMs) {
         known.closed = None;
         known.changes += 1;
     });
-    let mut asked = Asked::default();
-    asked.begin();
-    let answer = ask_of_promotion(stage, &sale.promotion, change).await;
-    asked.end(answer.as_ref());
-    stage.trace.note(format_args!(
+    let mut status = RequestStatus::default();
+    status.begin();
+    let response = promotion_command(sim, &sale.promotion, change).await;
+    status.end(response.as_ref());
+    sim.trace.note(format_args!(
         "{} ends at {} -> {}",
         sale.promotion,
         ends_at.0,
-        short(answer.as_ref())
+        short(response.as_ref())
     ));
-    let ends = match (asked.is_done(), asked.may_be_done()) {
+    let ends = match (status.is_done(), status.may_be_done()) {
         (true, _) => vec![ends_at],
         (false, true) => sale.known().ends,
         (false, false) => before.ends,
@@ -198,20 +202,18 @@ async fn end_at(stage: &Arc<Stage>, sale: &Sale, ends_at: UnixMs) {
 }
 
 /// Reads a promotion from the leader.
-async fn look(stage: &Arc<Stage>, sale: &Sale) {
+async fn read_promotion(sim: &Arc<Sim>, sale: &Sale) {
     let read = Command::GetPromotion {
         promotion_id: sale.promotion.clone(),
     };
-    let answer = ask_of_promotion(stage, &sale.promotion, read).await;
-    if let Some(Err(Refusal::Rejected(_))) = answer {
+    let response = promotion_command(sim, &sale.promotion, read).await;
+    if let Some(Err(Refusal::Rejected(_))) = response {
         // The promotion was closed and has been purged.
-        sale.note(|known| known.closed = Some(stage.clocks().latest()));
-    } else if let Some(Ok(view)) = answer {
+        sale.note(|known| known.closed = Some(sim.clocks().latest()));
+    } else if let Some(Ok(view)) = response {
         let seen = &view.promotion;
-        if let Err(why) = judge_seen(stage, sale, seen) {
-            stage
-                .trace
-                .violate(format_args!("{} {why}", sale.promotion));
+        if let Err(why) = check_seen(sim, sale, seen) {
+            sim.trace.violate(format_args!("{} {why}", sale.promotion));
         }
         sale.note(|known| known.closed = seen.closed.map(|(_, at)| at));
     }
@@ -219,7 +221,7 @@ async fn look(stage: &Arc<Stage>, sale: &Sale) {
 
 /// Checks the admin's own read. Nothing can have changed except by its own requests, or by the
 /// promotion closing.
-fn judge_seen(stage: &Stage, sale: &Sale, seen: &Promotion) -> Result<(), String> {
+fn check_seen(sim: &Sim, sale: &Sale, seen: &Promotion) -> Result<(), String> {
     let (known, ends_at) = (sale.known(), seen.terms.ends_at);
     if ends_at.is_none_or(|ends_at| !known.ends.contains(&ends_at)) {
         return Err(format!("ends at {ends_at:?}, and not at {:?}", known.ends));
@@ -227,7 +229,7 @@ fn judge_seen(stage: &Stage, sale: &Sale, seen: &Promotion) -> Result<(), String
     match seen.closed {
         None => Ok(()),
         Some((CloseReason::Ended, at))
-            if ends_at.is_some_and(|ends_at| at >= ends_at) && at <= stage.clocks().latest() =>
+            if ends_at.is_some_and(|ends_at| at >= ends_at) && at <= sim.clocks().latest() =>
         {
             Ok(())
         }
@@ -236,27 +238,27 @@ fn judge_seen(stage: &Stage, sale: &Sale, seen: &Promotion) -> Result<(), String
 }
 
 /// Sends buyers to a promotion until its admin has finished.
-async fn people_come(stage: &Arc<Stage>, sale: &Arc<Sale>) {
+async fn run_buyers(sim: &Arc<Sim>, sale: &Arc<Sale>) {
     let visitor = |number| {
         let order = format!("h-{}-{number}", sale.promotion);
-        visit(stage.clone(), sale.clone(), order)
+        visit(sim.clone(), sale.clone(), order)
     };
-    come_one_by_one(COMES_EVERY_MS, || sale.known().is_left, visitor).await;
+    spawn_visits(VISIT_EVERY_MS, || sale.known().is_finished, visitor).await;
 }
 
-async fn visit(stage: Arc<Stage>, sale: Arc<Sale>, order: String) {
-    choose_with(&stage, &order, &sale.promotion, sale.expires());
+async fn visit(sim: Arc<Sim>, sale: Arc<Sale>, order: String) {
+    choose_with(&sim, &order, &sale.promotion, sale.expires());
     let before = sale.known();
-    let asked_at = stage.clocks().now();
-    let earliest_before = stage.clocks().earliest_believed();
-    let answer = answer_to_grab(&stage, &order).await;
+    let sent_at = sim.clocks().now();
+    let earliest_before = sim.clocks().earliest_in_use();
+    let response = send_grab(&sim, &order).await;
     // A clock may have been set back during the request.
-    let waited_ms = stage.clocks().now().ms_since(asked_at);
-    let earliest = UnixMs(stage.clocks().earliest_believed().0 - waited_ms).min(earliest_before);
+    let waited_ms = sim.clocks().now().ms_since(sent_at);
+    let earliest = UnixMs(sim.clocks().earliest_in_use().0 - waited_ms).min(earliest_before);
     let is_one_end = sale.known().changes == before.changes;
     let may_end_later = before.ends.iter().any(|ends_at| earliest < *ends_at);
     let may_be_open = before.closed.is_none() || !is_one_end || may_end_later;
-    let can_be = match &answer {
+    let is_valid = match &response {
         // A cart's deadline comes from its shortest timeout, so the grant time cannot be derived
         // from it.
         Some(Ok(granted)) if granted.items.len() > 1 => may_be_open,
@@ -270,9 +272,9 @@ async fn visit(stage: Arc<Stage>, sale: Arc<Sale>, order: String) {
         }
         Some(Err(Refusal::Rejected(rejection))) => match rejection.code {
             Code::NotStarted => earliest < sale.starts_at && may_be_open,
-            Code::PromotionNotFound if !stage.retention.is_short() => false,
+            Code::PromotionNotFound if !sim.retention.is_short() => false,
             Code::Ended | Code::PromotionNotFound => {
-                let latest = stage.clocks().latest();
+                let latest = sim.clocks().latest();
                 let may_be_over = before.ends.iter().any(|ends_at| latest >= *ends_at);
                 may_be_over || !is_one_end
             }
@@ -280,14 +282,14 @@ async fn visit(stage: Arc<Stage>, sale: Arc<Sale>, order: String) {
         },
         Some(Err(_)) | None => true,
     };
-    if !can_be {
-        stage.trace.violate(format_args!(
-            "{} begins at {} and was {before:?} when order {order} was grabbed: {answer:?}",
+    if !is_valid {
+        sim.trace.violate(format_args!(
+            "{} starts at {} and was {before:?}, but order {order} got {response:?}",
             sale.promotion, sale.starts_at.0
         ));
     }
-    if let Some(Ok(_)) = answer {
-        take_back_or_pay(&stage, &order).await;
+    if let Some(Ok(_)) = response {
+        cancel_or_pay(&sim, &order).await;
     }
 }
 
@@ -310,7 +312,7 @@ pub fn allows(shard: &Shard, record: &Record) -> bool {
             at,
             ..
         } => shard.promotion(promotion_id).is_some_and(|promotion| {
-            promotion.closed.is_none() && (is_over(promotion, *at) || is_of_event(promotion_id))
+            promotion.closed.is_none() && (is_over(promotion, *at) || is_ticket_sale(promotion_id))
         }),
         Record::PromotionForgotten { promotion, .. } => {
             shard.promotion(&promotion.id) == Some(promotion)
@@ -342,8 +344,8 @@ fn is_over(promotion: &Promotion, at: UnixMs) -> bool {
 }
 
 /// Checks that every ended promotion is closed. The cluster must have been healthy for a while.
-pub fn judge(stage: &Stage, shards: &[Shard]) -> Result<(), String> {
-    let by_now = UnixMs(stage.clocks().earliest().0 - CLOSED_WITHIN_MS);
+pub fn check(sim: &Sim, shards: &[Shard]) -> Result<(), String> {
+    let by_now = UnixMs(sim.clocks().earliest().0 - CLOSED_WITHIN_MS);
     let mut promotions = shards.iter().flat_map(Shard::promotions);
     match promotions.find(|promotion| promotion.closed.is_none() && is_over(promotion, by_now)) {
         None => Ok(()),

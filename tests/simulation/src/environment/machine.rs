@@ -15,9 +15,9 @@ use rand::RngExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::net::Net;
-use crate::programs::{OLDER, check_log};
-use crate::retention::Retention;
+use crate::environment::binaries::{OLDER, check_log};
+use crate::environment::net::Net;
+use crate::environment::retention::Retention;
 
 /// The wall-clock time at which every run starts.
 const BEGAN_AT: qiang_engine::UnixMs = qiang_engine::UnixMs(1_781_740_800_000);
@@ -70,7 +70,7 @@ pub struct Machine {
 }
 
 /// The result of starting a process.
-pub enum Start {
+pub enum StartResult {
     Runs,
     /// The older binary refused to start, because the data is too new for it.
     TooOld,
@@ -102,7 +102,7 @@ impl Machine {
         Machine {
             id,
             dc,
-            clock: right_clock(began),
+            clock: true_clock(began),
             incarnation: 1,
             timing: Timing { election_ms_min },
             retention,
@@ -170,7 +170,7 @@ impl Machine {
     }
 
     /// Checks that the store refuses to open if the disk has lost what the previous process synced.
-    fn try_on_less(&self) -> Result<(), String> {
+    fn check_refuses_lost_data(&self) -> Result<(), String> {
         let lost = self.earlier.as_ref();
         let Some(lost) = lost.filter(|lost| lost.changes() < self.synced_changes) else {
             return Ok(());
@@ -182,7 +182,10 @@ impl Machine {
         match opened {
             Err(why) if why.contains("had been synced up to") => Ok(()),
             Err(why) => Err(why),
-            Ok(_) => Err(format!("machine {} starts on less than it had", self.id)),
+            Ok(_) => Err(format!(
+                "machine {} started although its disk had lost synced data",
+                self.id
+            )),
         }
     }
 
@@ -192,12 +195,12 @@ impl Machine {
         net: &Net,
         bootstrap: bool,
         protocols: RangeInclusive<u16>,
-    ) -> Result<Start, String> {
-        self.try_on_less()?;
+    ) -> Result<StartResult, String> {
+        self.check_refuses_lost_data()?;
         let store = self.open(!bootstrap)?;
         let is_older = protocols == OLDER;
         if std::mem::replace(&mut self.was_older, is_older) != is_older {
-            let unread = |what| format!("the older program would find {what} on {}", self.id);
+            let unread = |what| format!("the older binary would find {what} on {}", self.id);
             check_log(&store).map_err(unread)?;
         }
         self.earlier = Some(self.disk.image());
@@ -237,7 +240,7 @@ impl Machine {
         if is_older && matches!(started, Err(StartError::OlderProgram { .. })) {
             life.kill();
             self.crash(net);
-            return Ok(Start::TooOld);
+            return Ok(StartResult::TooOld);
         }
         let (node, service) = started.map_err(|error| format!("machine {}: {error}", self.id))?;
         net.listen(self.id, life.clone(), node.clone());
@@ -247,7 +250,7 @@ impl Machine {
             service,
             timing: self.timing,
         });
-        Ok(Start::Runs)
+        Ok(StartResult::Runs)
     }
 
     /// Adds this delay to every later sync.
@@ -269,7 +272,7 @@ impl Machine {
 
     /// Simulates `kill -9` or a power failure. A random prefix of the unsynced writes survives.
     pub fn crash(&mut self, net: &Net) {
-        net.hang_up(self.id);
+        net.stop_listening(self.id);
         self.stall_disk(Duration::ZERO);
         self.is_full = false;
         self.disk.set_full(false);
@@ -285,7 +288,7 @@ impl Machine {
 }
 
 /// A correct wall clock for a run that started at `began`.
-pub fn right_clock(began: Instant) -> Clock {
+pub fn true_clock(began: Instant) -> Clock {
     Clock::simulated(began, BEGAN_AT)
 }
 
@@ -305,8 +308,8 @@ pub fn any_speed() -> u64 {
 /// Performs the store's pending writes and syncs, with simulated disk latency.
 async fn run_disk(store: Store, stall_us: Arc<AtomicU64>) {
     let work = Arc::new(Notify::new());
-    let told = work.clone();
-    store.on_simulated_work(Box::new(move || told.notify_one()));
+    let observed = work.clone();
+    store.on_simulated_work(Box::new(move || observed.notify_one()));
     loop {
         work.notified().await;
         while let Some(written) = store.simulated_write() {

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Leader, decider, grab};
-use crate::judge::Judge;
-use crate::machine::any_speed;
-use crate::story::{Stage, join, leave};
+use super::{Leader, active_leader, grab};
+use crate::checks::invariants::InvariantChecker;
+use crate::environment::machine::any_speed;
+use crate::scenario::{join, leave};
+use crate::sim::Sim;
 
 /// The machines that join.
 const NEWCOMERS: [(u64, &str); 4] = [(10, "a"), (11, "b"), (12, "a"), (13, "b")];
@@ -25,40 +26,41 @@ const WATCHED_FOR: Duration = Duration::from_secs(10);
 /// Runs the schedule. Returns whether the old leader still considered itself the leader when it
 /// resumed.
 pub async fn play(seed: u64) -> Result<bool, String> {
-    let schedule = async |stage: &Arc<Stage>| {
-        let promotion = &stage.offers[1].id;
-        let leader = Leader::of(stage, promotion).await?;
+    let schedule = async |sim: &Arc<Sim>| {
+        let promotion = &sim.offers[1].id;
+        let leader = Leader::of(sim, promotion).await?;
         leader.process.life.pause();
         let begun = Instant::now();
         let successor = loop {
-            match decider(stage, promotion, Some(leader.id)) {
+            match active_leader(sim, promotion, Some(leader.id)) {
                 Some((id, _)) => break id,
                 None if begun.elapsed() >= ELECTED_WITHIN => return Err("no successor".to_owned()),
                 None => sleep(Duration::from_millis(5)).await,
             }
         };
-        let mut left = leader.followers(stage);
+        let mut left = leader.followers(sim);
         left.retain(|(id, _)| *id != successor);
         for (id, dc) in NEWCOMERS {
-            stage.machine_comes(id, dc);
-            join(stage, successor, (id, dc)).await?;
+            sim.add_machine(id, dc);
+            join(sim, successor, (id, dc)).await?;
         }
         for (id, _) in &left {
-            leave(stage, *id).await?;
+            leave(sim, *id).await?;
         }
-        leave(stage, leader.id).await?;
+        leave(sim, leader.id).await?;
         leader.process.life.resume();
-        let (mut judge, mut led) = (Judge::default(), false);
+        let (mut checker, mut led) = (InvariantChecker::default(), false);
         let begun = Instant::now();
         while begun.elapsed() < WATCHED_FOR {
-            judge.look(stage);
-            if stage.trace.violation().is_some() {
+            checker.check(sim);
+            if sim.trace.violation().is_some() {
                 return Ok(led);
             }
             led |= leader.status().leads;
             sleep(Duration::from_millis(1)).await;
         }
-        let (_, last) = decider(stage, promotion, Some(leader.id)).ok_or("nobody decides")?;
+        let (_, last) =
+            active_leader(sim, promotion, Some(leader.id)).ok_or("no leader accepts writes")?;
         grab(&last, promotion, "last").await?;
         Ok(led)
     };

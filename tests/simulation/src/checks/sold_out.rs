@@ -14,15 +14,15 @@ use qiang_engine::PromotionId;
 
 /// An upper bound on the held units of each promotion.
 #[derive(Debug, Default)]
-pub struct Stock {
-    orders: BTreeMap<String, Order>,
+pub struct StockBounds {
+    orders: BTreeMap<String, TrackedOrder>,
     counted: BTreeMap<PromotionId, u64>,
-    open: BTreeMap<u64, Open>,
-    asked: u64,
+    open: BTreeMap<u64, OpenGrab>,
+    last_id: u64,
 }
 
 #[derive(Debug)]
-struct Order {
+struct TrackedOrder {
     promotion: PromotionId,
     units: u64,
     /// The number of its grabs in flight.
@@ -36,7 +36,7 @@ struct Order {
 
 /// A grab in flight.
 #[derive(Debug)]
-struct Open {
+struct OpenGrab {
     order: String,
     /// The most units that all other orders may have held at any one moment since it started.
     most: u64,
@@ -44,20 +44,20 @@ struct Open {
 
 /// How a grab ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum GrabResult {
     /// The order holds its units, or still may.
     Held,
     /// The order holds nothing.
     Refused,
 }
 
-impl Stock {
+impl StockBounds {
     /// Records the start of a grab and returns its id.
     pub fn begin(&mut self, order: &str, promotion: &PromotionId, units: u64) -> u64 {
         let known = self
             .orders
             .entry(order.to_owned())
-            .or_insert_with(|| Order {
+            .or_insert_with(|| TrackedOrder {
                 promotion: promotion.clone(),
                 units,
                 open: 0,
@@ -66,27 +66,27 @@ impl Stock {
                 is_counted: false,
             });
         known.open += 1;
-        self.asked += 1;
+        self.last_id += 1;
         let most = 0;
         let order = order.to_owned();
         self.open.insert(
-            self.asked,
-            Open {
+            self.last_id,
+            OpenGrab {
                 order: order.clone(),
                 most,
             },
         );
         self.count(&order);
-        self.asked
+        self.last_id
     }
 
     /// Records the end of a grab. Returns the most units that other orders may have held at any one
     /// moment during it.
-    pub fn end(&mut self, number: u64, end: End) -> u64 {
-        let Open { order, most } = self.open.remove(&number).expect("it began");
-        let known = self.orders.get_mut(&order).expect("it was asked for");
+    pub fn end(&mut self, number: u64, end: GrabResult) -> u64 {
+        let OpenGrab { order, most } = self.open.remove(&number).expect("it began");
+        let known = self.orders.get_mut(&order).expect("the order is tracked");
         known.open -= 1;
-        known.stays |= end == End::Held;
+        known.stays |= end == GrabResult::Held;
         self.count(&order);
         most
     }
@@ -101,7 +101,7 @@ impl Stock {
 
     /// Resets the tracking after a restore: exactly the orders selected by `holds` hold their
     /// units.
-    pub fn begin_anew(&mut self, holds: impl Fn(&str) -> bool) {
+    pub fn reset(&mut self, holds: impl Fn(&str) -> bool) {
         let orders: Vec<String> = self.orders.keys().cloned().collect();
         for order in orders {
             let known = self.orders.get_mut(&order).expect("it is one of them");
@@ -112,7 +112,7 @@ impl Stock {
 
     /// Updates whether an order is counted.
     fn count(&mut self, order: &str) {
-        let order = self.orders.get_mut(order).expect("it was asked for");
+        let order = self.orders.get_mut(order).expect("the order is tracked");
         let may_hold = !order.returned && (order.stays || order.open > 0);
         let was_counted = std::mem::replace(&mut order.is_counted, may_hold);
         let (promotion, units) = (order.promotion.clone(), order.units);
@@ -138,19 +138,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_may_have_held_is_the_most_at_one_moment() {
+    fn the_bound_is_the_peak_of_the_units_that_other_orders_held() {
         let promotion = PromotionId::new("A").expect("an id");
-        let mut stock = Stock::default();
+        let mut stock = StockBounds::default();
         let first = stock.begin("first", &promotion, 2);
         let second = stock.begin("second", &promotion, 1);
-        assert_eq!(stock.end(first, End::Held), 1);
+        assert_eq!(stock.end(first, GrabResult::Held), 1);
         stock.returned("first");
-        assert_eq!(stock.end(second, End::Refused), 2, "while it was asked for");
+        assert_eq!(
+            stock.end(second, GrabResult::Refused),
+            2,
+            "the first order was held during the second grab"
+        );
         let third = stock.begin("third", &promotion, 1);
         let again = stock.begin("first", &promotion, 2);
-        assert_eq!(stock.end(again, End::Refused), 1, "the third");
+        assert_eq!(stock.end(again, GrabResult::Refused), 1, "the third");
         assert_eq!(
-            stock.end(third, End::Refused),
+            stock.end(third, GrabResult::Refused),
             0,
             "what was returned stays so"
         );
@@ -159,30 +163,30 @@ mod tests {
     #[test]
     fn after_a_restore_the_orders_of_the_backup_hold_units() {
         let promotion = PromotionId::new("A").expect("an id");
-        let mut stock = Stock::default();
+        let mut stock = StockBounds::default();
         for order in ["held", "returned since", "granted since"] {
             let grab = stock.begin(order, &promotion, 1);
-            stock.end(grab, End::Held);
+            stock.end(grab, GrabResult::Held);
         }
         stock.returned("returned since");
-        stock.begin_anew(|order| order != "granted since");
+        stock.reset(|order| order != "granted since");
         let other = stock.begin("other", &promotion, 1);
-        assert_eq!(stock.end(other, End::Refused), 2);
+        assert_eq!(stock.end(other, GrabResult::Refused), 2);
     }
 
     #[test]
-    fn an_order_in_doubt_may_hold_units_though_a_repeat_was_refused() {
+    fn an_order_in_doubt_may_hold_units_although_a_retry_was_rejected() {
         let promotion = PromotionId::new("A").expect("an id");
-        let mut stock = Stock::default();
+        let mut stock = StockBounds::default();
         let doubted = stock.begin("first", &promotion, 1);
-        stock.end(doubted, End::Held);
+        stock.end(doubted, GrabResult::Held);
         let repeat = stock.begin("first", &promotion, 1);
         assert_eq!(
-            stock.end(repeat, End::Refused),
+            stock.end(repeat, GrabResult::Refused),
             0,
-            "an order is not in its own way"
+            "an order does not count against itself"
         );
         let other = stock.begin("second", &promotion, 1);
-        assert_eq!(stock.end(other, End::Refused), 1);
+        assert_eq!(stock.end(other, GrabResult::Refused), 1);
     }
 }

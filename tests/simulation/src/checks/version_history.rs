@@ -60,7 +60,7 @@ pub enum Change {
 
 /// A client's request.
 #[derive(Debug, Clone)]
-pub enum Question {
+pub enum Operation {
     Change(Change),
     /// A linearizable read.
     Read,
@@ -70,7 +70,7 @@ pub enum Question {
 
 /// What a response revealed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Told {
+pub enum Observation {
     /// The outcome is unknown. The request may take effect at any time, or never.
     Nothing,
     /// The request had no effect, and revealed nothing about the promotion.
@@ -95,12 +95,12 @@ pub enum Fact {
 
 #[derive(Debug)]
 struct Call {
-    question: Question,
-    told: Told,
+    operation: Operation,
+    observed: Observation,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Event {
+enum CallEvent {
     Begins(usize),
     Ends(usize),
 }
@@ -112,7 +112,7 @@ pub struct History {
     units: u64,
     numbers: u64,
     calls: Vec<Call>,
-    events: Vec<Event>,
+    events: Vec<CallEvent>,
     /// The versions that were seen in a response or are known to be committed.
     versions: BTreeMap<u64, State>,
 }
@@ -165,7 +165,7 @@ impl Change {
 
     /// Whether a node retries this change when it gets no response. The client may then see the
     /// result of the second attempt.
-    fn is_repeated(&self) -> bool {
+    fn is_retried(&self) -> bool {
         matches!(self, Change::Create | Change::Delete)
     }
 }
@@ -176,16 +176,16 @@ impl Fact {
             return self == Fact::NotThere;
         };
         let is_open = !state.deleted && !state.stopped;
-        let allows = |asked| {
+        let allows = |quantity| {
             let limit = state.terms.limits.per_order;
-            limit.is_none_or(|limit| asked <= limit)
+            limit.is_none_or(|limit| quantity <= limit)
         };
         match self {
             Fact::NotThere => false,
             Fact::Deleted => state.deleted,
             Fact::Stopped => state.stopped && !state.deleted,
-            Fact::Sells(asked) => is_open && allows(asked),
-            Fact::Limits(asked) => is_open && !allows(asked),
+            Fact::Sells(quantity) => is_open && allows(quantity),
+            Fact::Limits(quantity) => is_open && !allows(quantity),
             Fact::Remains(left) => units.checked_add_signed(state.added) == Some(left),
         }
     }
@@ -204,19 +204,22 @@ impl History {
     }
 
     /// Records the start of a call and returns its id.
-    pub fn begin(&mut self, question: Question) -> usize {
-        let told = Told::Nothing;
-        self.calls.push(Call { question, told });
+    pub fn begin(&mut self, operation: Operation) -> usize {
+        let observed = Observation::Nothing;
+        self.calls.push(Call {
+            operation,
+            observed,
+        });
         let call = self.calls.len() - 1;
-        self.events.push(Event::Begins(call));
+        self.events.push(CallEvent::Begins(call));
         call
     }
 
     /// Records the end of a call and returns its request.
-    pub fn end(&mut self, call: usize, told: Told) -> &Question {
-        self.events.push(Event::Ends(call));
-        self.calls[call].told = told;
-        &self.calls[call].question
+    pub fn end(&mut self, call: usize, observed: Observation) -> &Operation {
+        self.events.push(CallEvent::Ends(call));
+        self.calls[call].observed = observed;
+        &self.calls[call].operation
     }
 
     /// A number that no change has used yet.
@@ -232,7 +235,7 @@ impl History {
 
     /// Records the promotion's state at its version. Returns an error if that version was seen with
     /// another state.
-    pub fn is(&mut self, promotion: &Promotion) -> Result<(), String> {
+    pub fn record_version(&mut self, promotion: &Promotion) -> Result<(), String> {
         let state = State {
             terms: promotion.terms.clone(),
             added: promotion.counters.added,
@@ -253,49 +256,49 @@ impl History {
     }
 
     /// Checks that one order of all calls explains the responses. `last` is the final version.
-    pub fn judge(&self, last: u64) -> Result<(), String> {
-        let floors = self.judge_calls(last)?;
-        self.judge_versions(last, &floors)
+    pub fn check(&self, last: u64) -> Result<(), String> {
+        let floors = self.check_calls(last)?;
+        self.check_versions(last, &floors)
     }
 
     /// Assigns each call the oldest version that it can have seen. Returns each call's lower bound:
     /// the newest version seen by calls that ended before it started.
-    fn judge_calls(&self, last: u64) -> Result<Vec<u64>, String> {
+    fn check_calls(&self, last: u64) -> Result<Vec<u64>, String> {
         let mut floor = 0;
         let mut floors = vec![0; self.calls.len()];
         let mut seen = vec![0; self.calls.len()];
         for event in &self.events {
             match *event {
-                Event::Begins(call) => {
+                CallEvent::Begins(call) => {
                     let oldest = self.oldest_seen(&self.calls[call], floor, last);
                     seen[call] = oldest.ok_or_else(|| {
                         let call = &self.calls[call];
-                        format!("{call:?} where {floor} of {last} versions had been seen")
+                        format!("{call:?} is impossible after version {floor} of {last} was seen")
                     })?;
                     floors[call] = floor;
                 }
-                Event::Ends(call) => floor = floor.max(seen[call]),
+                CallEvent::Ends(call) => floor = floor.max(seen[call]),
             }
         }
         Ok(floors)
     }
 
     fn oldest_seen(&self, call: &Call, floor: u64, last: u64) -> Option<u64> {
-        let is_stale = matches!(call.question, Question::StaleRead);
-        match call.told {
-            Told::Nothing | Told::Refused => Some(0),
-            Told::Version(version) => {
+        let is_stale = matches!(call.operation, Operation::StaleRead);
+        match call.observed {
+            Observation::Nothing | Observation::Refused => Some(0),
+            Observation::Version(version) => {
                 (version <= last && (version >= floor || is_stale)).then_some(version)
             }
-            Told::Fact(fact) => (floor..=last).find(|version| {
+            Observation::Fact(fact) => (floor..=last).find(|version| {
                 // Any fact may be true of a version whose state is unknown.
                 if !self.is_known(*version) {
                     return true;
                 }
                 let state = self.versions.get(version);
-                let is_refused = match &call.question {
-                    Question::Change(change) => change.after(state, self.units).is_none(),
-                    Question::Read | Question::StaleRead => true,
+                let is_refused = match &call.operation {
+                    Operation::Change(change) => change.after(state, self.units).is_none(),
+                    Operation::Read | Operation::StaleRead => true,
                 };
                 is_refused && fact.is_true(state, self.units)
             }),
@@ -309,17 +312,24 @@ impl History {
 
     /// Checks that some change created each version, and that each acknowledged change created its
     /// version or was a no-op on it.
-    fn judge_versions(&self, last: u64, floors: &[u64]) -> Result<(), String> {
-        let mut told: BTreeMap<u64, Vec<(usize, &Change)>> = BTreeMap::new();
+    fn check_versions(&self, last: u64, floors: &[u64]) -> Result<(), String> {
+        let mut observed: BTreeMap<u64, Vec<(usize, &Change)>> = BTreeMap::new();
         let mut in_doubt = Vec::new();
-        for (call, Call { question, told: is }) in self.calls.iter().enumerate() {
-            let Question::Change(change) = question else {
+        for (
+            call,
+            Call {
+                operation,
+                observed: is,
+            },
+        ) in self.calls.iter().enumerate()
+        {
+            let Operation::Change(change) = operation else {
                 continue;
             };
-            if let Told::Version(version) = is {
-                told.entry(*version).or_default().push((call, change));
+            if let Observation::Version(version) = is {
+                observed.entry(*version).or_default().push((call, change));
             }
-            if *is == Told::Nothing || change.is_repeated() && *is != Told::Refused {
+            if *is == Observation::Nothing || change.is_retried() && *is != Observation::Refused {
                 in_doubt.push((call, change));
             }
         }
@@ -327,14 +337,14 @@ impl History {
             let Some(is) = self.versions.get(&version) else {
                 continue;
             };
-            let told = told.remove(&version).unwrap_or_default();
-            let is_content =
+            let observed = observed.remove(&version).unwrap_or_default();
+            let is_no_op =
                 |change: &Change| change.after(Some(is), self.units).as_ref() == Some(is);
-            let (content, made): (Vec<_>, Vec<_>) =
-                told.iter().partition(|(_, change)| is_content(change));
+            let (no_ops, made): (Vec<_>, Vec<_>) =
+                observed.iter().partition(|(_, change)| is_no_op(change));
             if made.len() > 1 {
                 return Err(format!(
-                    "version {version} was made by each of {made:?}, they were told"
+                    "version {version} was acknowledged to several effective changes: {made:?}"
                 ));
             }
             if !self.is_known(version - 1) {
@@ -347,7 +357,7 @@ impl History {
             let is_made = match made.first() {
                 Some(made) => can_make(made),
                 None => {
-                    content.iter().any(can_make) || {
+                    no_ops.iter().any(can_make) || {
                         let maker = in_doubt.iter().position(can_make);
                         maker.map(|place| in_doubt.swap_remove(place)).is_some()
                     }
@@ -355,7 +365,7 @@ impl History {
             };
             if !is_made {
                 return Err(format!(
-                    "version {version} is {is:?}, and nobody can have made that of {before:?}; told so were {told:?}"
+                    "version {version} is {is:?}, which no change can have made from {before:?}; acknowledged changes: {observed:?}"
                 ));
             }
         }
@@ -371,12 +381,12 @@ mod tests {
     use super::*;
 
     /// A history of these sequential calls.
-    fn history(calls: &[(Change, Told)]) -> History {
+    fn history(calls: &[(Change, Observation)]) -> History {
         let mut history = History::new(10);
-        for (change, told) in calls {
-            let call = history.begin(Question::Change(change.clone()));
-            if *told != Told::Nothing {
-                history.end(call, *told);
+        for (change, observed) in calls {
+            let call = history.begin(Operation::Change(change.clone()));
+            if *observed != Observation::Nothing {
+                history.end(call, *observed);
             }
         }
         history
@@ -397,72 +407,72 @@ mod tests {
             version,
             created_at: UnixMs(0),
         };
-        history.is(&promotion).expect("it is new");
+        history.record_version(&promotion).expect("it is new");
     }
 
     #[test]
-    fn a_change_without_an_answer_may_have_been_done_once_or_not_at_all() {
+    fn a_change_with_an_unknown_outcome_takes_effect_at_most_once() {
         let calls = [
-            (Change::Create, Told::Version(1)),
-            (Change::Add(3), Told::Nothing),
+            (Change::Create, Observation::Version(1)),
+            (Change::Add(3), Observation::Nothing),
         ];
         let mut history = history(&calls);
         known(&mut history, 1, 0, false);
-        assert_eq!(history.judge(1), Ok(()));
+        assert_eq!(history.check(1), Ok(()));
         known(&mut history, 2, 3, false);
-        assert_eq!(history.judge(2), Ok(()));
+        assert_eq!(history.check(2), Ok(()));
         known(&mut history, 3, 6, false);
-        assert!(history.judge(3).is_err(), "it was done twice");
+        assert!(history.check(3).is_err(), "it was done twice");
     }
 
     #[test]
-    fn two_changes_are_not_told_the_same_version_unless_one_was_content() {
-        let created = (Change::Create, Told::Version(1));
-        let stop = (Change::Stop(true), Told::Version(2));
+    fn two_changes_share_a_version_only_if_one_was_a_no_op() {
+        let created = (Change::Create, Observation::Version(1));
+        let stop = (Change::Stop(true), Observation::Version(2));
         let mut stopped = history(&[created.clone(), stop.clone(), stop]);
         known(&mut stopped, 1, 0, false);
         known(&mut stopped, 2, 0, true);
-        assert_eq!(stopped.judge(2), Ok(()));
-        let add = (Change::Add(3), Told::Version(2));
+        assert_eq!(stopped.check(2), Ok(()));
+        let add = (Change::Add(3), Observation::Version(2));
         let mut added = history(&[created, add.clone(), add]);
         known(&mut added, 1, 0, false);
         known(&mut added, 2, 3, false);
-        assert!(added.judge(2).is_err());
+        assert!(added.check(2).is_err());
     }
 
     #[test]
-    fn what_had_been_seen_is_seen_by_whoever_asks_afterwards() {
+    fn a_later_call_must_not_see_an_older_version() {
         let calls = [
-            (Change::Create, Told::Version(1)),
-            (Change::Stop(true), Told::Version(2)),
+            (Change::Create, Observation::Version(1)),
+            (Change::Stop(true), Observation::Version(2)),
         ];
         let mut history = history(&calls);
         known(&mut history, 1, 0, false);
         known(&mut history, 2, 0, true);
-        let stale = history.begin(Question::StaleRead);
-        history.end(stale, Told::Version(1));
-        assert_eq!(history.judge(2), Ok(()));
-        let visit = history.begin(Question::Read);
-        history.end(visit, Told::Fact(Fact::Sells(1)));
-        assert!(history.judge(2).is_err(), "it was stopped");
+        let stale = history.begin(Operation::StaleRead);
+        history.end(stale, Observation::Version(1));
+        assert_eq!(history.check(2), Ok(()));
+        let visit = history.begin(Operation::Read);
+        history.end(visit, Observation::Fact(Fact::Sells(1)));
+        assert!(history.check(2).is_err(), "it was stopped");
     }
 
     #[test]
-    fn who_sees_a_fact_between_two_versions_leaves_the_older_to_nobody_after() {
-        let calls = [(Change::Create, Told::Version(1))];
+    fn a_read_after_a_resume_must_not_see_the_stopped_version() {
+        let calls = [(Change::Create, Observation::Version(1))];
         let mut history = history(&calls);
         known(&mut history, 1, 0, false);
         known(&mut history, 2, 0, true);
         known(&mut history, 3, 0, false);
-        let stop = history.begin(Question::Change(Change::Stop(true)));
-        let resume = history.begin(Question::Change(Change::Stop(false)));
-        let visit = history.begin(Question::Read);
-        history.end(visit, Told::Fact(Fact::Stopped));
-        history.end(stop, Told::Version(2));
-        history.end(resume, Told::Version(3));
-        assert_eq!(history.judge(3), Ok(()));
-        let read = history.begin(Question::Read);
-        history.end(read, Told::Version(2));
-        assert!(history.judge(3).is_err(), "it was resumed before");
+        let stop = history.begin(Operation::Change(Change::Stop(true)));
+        let resume = history.begin(Operation::Change(Change::Stop(false)));
+        let visit = history.begin(Operation::Read);
+        history.end(visit, Observation::Fact(Fact::Stopped));
+        history.end(stop, Observation::Version(2));
+        history.end(resume, Observation::Version(3));
+        assert_eq!(history.check(3), Ok(()));
+        let read = history.begin(Operation::Read);
+        history.end(read, Observation::Version(2));
+        assert!(history.check(3).is_err(), "it was resumed before");
     }
 }

@@ -15,7 +15,10 @@ use qiang_storage::{GroupId, Store};
 /// The protocols of the older binary.
 pub const OLDER: RangeInclusive<u16> = protocol::OLDEST..=protocol::OLDEST;
 
-const _: () = assert!(protocol::OLDEST == 12, "the numbers below are its");
+const _: () = assert!(
+    protocol::OLDEST == 12,
+    "the constants below describe protocol 12"
+);
 
 /// The highest message kind, replica query kind and record tag that the older binary knows.
 const LAST_KIND: u8 = 13;
@@ -36,7 +39,7 @@ const ENTRY_HEAD_BYTES: usize = 18;
 
 /// Which binary each machine starts.
 #[derive(Default)]
-pub struct Programs {
+pub struct Binaries {
     /// The machines that start the older binary. All others start the newer one.
     pub older: BTreeSet<u64>,
     /// The subset that has never had the newer binary.
@@ -45,7 +48,7 @@ pub struct Programs {
     pub has_refused: bool,
 }
 
-impl Programs {
+impl Binaries {
     /// The protocols of the binary that this machine starts.
     pub fn of(&self, id: u64) -> RangeInclusive<u16> {
         if self.older.contains(&id) {
@@ -102,7 +105,7 @@ fn check_message(kind: u8, payload: &[u8]) -> Result<(), String> {
             Err(format!("a field of protocol {version}"))
         }
         (QUESTION, [_, question, ..]) if *question > LAST_QUESTION => {
-            Err(format!("a question of kind {question}"))
+            Err(format!("a query of kind {question}"))
         }
         (APPEND, _) => {
             let append: Append = codec::decode(payload).map_err(|error| error.to_string())?;

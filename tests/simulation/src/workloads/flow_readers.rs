@@ -15,8 +15,8 @@ use qiang_raft::{Flow, FlowError, FlowQuery};
 use rand::RngExt;
 use tokio::time::sleep;
 
-use crate::buyers::ask;
-use crate::story::Stage;
+use crate::sim::Sim;
+use crate::workloads::buyers::call_any_node;
 
 /// The maximum pause between two pages, and the maximum long-poll time.
 const PAGES_EVERY_MS: u64 = 400;
@@ -30,19 +30,19 @@ const PAGE_MAX: usize = 12;
 pub const BEGINNING: u64 = (1 << 16) - 1;
 
 /// The flows read so far, by shard.
-pub type Read = BTreeMap<u16, Run>;
+pub type FlowsRead = BTreeMap<u16, FlowRange>;
 
 /// A gapless range of a shard's flows that starts after a cursor.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Run {
+pub struct FlowRange {
     pub after: u64,
     pub flows: Vec<Flow>,
 }
 
-impl Run {
+impl FlowRange {
     /// An empty range that starts after `cursor`.
     pub fn after(cursor: u64) -> Self {
-        Run {
+        FlowRange {
             after: cursor,
             flows: Vec::new(),
         }
@@ -61,15 +61,18 @@ impl Run {
 }
 
 /// Reads one shard until the workloads stop and no flow is left.
-pub async fn follow(stage: Arc<Stage>, shard: u16) {
+pub async fn follow(sim: Arc<Sim>, shard: u16) {
     let mut history: Option<String> = None;
     loop {
-        let is_quiet = stage.is_quiet();
+        let is_stopping = sim.is_stopping();
         sleep(Duration::from_millis(
             Random.random_range(1..PAGES_EVERY_MS),
         ))
         .await;
-        let after = stage.read().get(&shard).map_or(BEGINNING, Run::end);
+        let after = sim
+            .flows_read()
+            .get(&shard)
+            .map_or(BEGINNING, FlowRange::end);
         let query = FlowQuery {
             shard: ShardId(shard),
             after,
@@ -79,26 +82,28 @@ pub async fn follow(stage: Arc<Stage>, shard: u16) {
             order_id: None,
         };
         let known = history.clone();
-        let page = ask(&stage, move |service| async move {
+        let page = call_any_node(&sim, move |service| async move {
             service.flows(known.as_deref(), query).await
         })
         .await;
         match page {
-            Some(Ok((_, page))) if page.is_empty() && is_quiet => return,
+            Some(Ok((_, page))) if page.is_empty() && is_stopping => return,
             Some(Ok((present, page))) => {
                 history = Some(present);
-                let mut read = stage.read();
-                let run = read.entry(shard).or_insert(Run::after(after));
+                let mut read = sim.flows_read();
+                let run = read.entry(shard).or_insert(FlowRange::after(after));
                 run.flows.extend(page);
             }
-            Some(Err(FlowError::Forgotten { oldest })) if stage.may_lack_flows() => {
-                let trace = &stage.trace;
-                trace.note(format_args!("the reader of shard {shard} came too late"));
-                stage.read().insert(shard, Run::after(oldest));
+            Some(Err(FlowError::Forgotten { oldest })) if sim.may_lack_flows() => {
+                let trace = &sim.trace;
+                trace.note(format_args!(
+                    "the reader of shard {shard} fell behind retention"
+                ));
+                sim.flows_read().insert(shard, FlowRange::after(oldest));
             }
             // No simulated recovery loses committed entries, so cursors must stay valid.
             Some(Err(error @ (FlowError::Forgotten { .. } | FlowError::OtherHistory { .. }))) => {
-                let trace = &stage.trace;
+                let trace = &sim.trace;
                 return trace.violate(format_args!("the reader of shard {shard}: {error}"));
             }
             // Retry, probably on another node.
@@ -109,8 +114,8 @@ pub async fn follow(stage: Arc<Stage>, shard: u16) {
 
 /// Checks a reader's flows against the shard's retained flows. Returns the shard's complete flows
 /// if the two together cover them.
-pub fn judge(read: &Read, shard: u16, kept: &Run) -> Result<Option<Vec<Flow>>, String> {
-    let nothing = Run::after(BEGINNING);
+pub fn check(read: &FlowsRead, shard: u16, kept: &FlowRange) -> Result<Option<Vec<Flow>>, String> {
+    let nothing = FlowRange::after(BEGINNING);
     let read = read.get(&shard).unwrap_or(&nothing);
     let (ours, theirs) = (read.beyond(kept.after), kept.beyond(read.after));
     if !theirs.starts_with(ours) {

@@ -15,13 +15,13 @@ use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::sleep;
 
-use crate::buyers::{answer_to_grab, ask_of_promotion, confirm, keep_one, refund, short};
-use crate::story::Stage;
+use crate::sim::Sim;
+use crate::workloads::buyers::{confirm, keep_one, promotion_command, refund, send_grab, short};
 
 /// The number of buyers. The first two have a promotion each. The others form pairs that compete
 /// for a small stock.
-pub const PATRONS: u8 = 6;
-const BY_THEMSELVES: u8 = 2;
+pub const BUYERS: u8 = 6;
+const UNCONTESTED: u8 = 2;
 
 /// The limit per pin or IP address.
 const LIMIT: u32 = 3;
@@ -31,7 +31,7 @@ const MANY: u64 = 1_000_000;
 const FEW: u64 = 5;
 
 /// The maximum pause between a buyer's requests.
-const ASKS_EVERY_MS: u64 = 250;
+const REQUEST_EVERY_MS: u64 = 250;
 
 /// The units that a buyer holds, by order.
 #[derive(Debug, Default)]
@@ -52,8 +52,8 @@ impl Holdings {
     }
 
     /// Whether this response to a grab of `units` is consistent with the holdings.
-    fn explain(&self, units: u32, answer: &Result<Granted, Refusal>, few: bool) -> bool {
-        match answer {
+    fn allows(&self, units: u32, response: &Result<Granted, Refusal>, few: bool) -> bool {
+        match response {
             Ok(_) => self.surely() + units <= LIMIT,
             Err(Refusal::Rejected(rejection)) => match rejection.code {
                 Code::PinLimit | Code::IpLimit => self.at_most() + units > LIMIT,
@@ -68,22 +68,25 @@ impl Holdings {
 
 /// Runs one buyer until the workloads stop. Buyers alternate between a limit per pin and a limit
 /// per IP.
-pub async fn run(stage: Arc<Stage>, patron: u8) {
-    let few = patron >= BY_THEMSELVES;
-    let by_pin = patron.is_multiple_of(2);
+pub async fn run(sim: Arc<Sim>, limited_buyer: u8) {
+    let few = limited_buyer >= UNCONTESTED;
+    let by_pin = limited_buyer.is_multiple_of(2);
     let name = format!("L{}{}", u8::from(few), u8::from(by_pin));
     let promotion = PromotionId::new(&name).expect("an id");
-    while !create(&stage, &promotion, few, by_pin).await {
-        if stage.is_quiet() {
+    while !create(&sim, &promotion, few, by_pin).await {
+        if sim.is_stopping() {
             return;
         }
     }
     let mut holdings = Holdings::default();
     for number in 0.. {
-        if stage.is_quiet() {
+        if sim.is_stopping() {
             return;
         }
-        sleep(Duration::from_millis(Random.random_range(1..ASKS_EVERY_MS))).await;
+        sleep(Duration::from_millis(
+            Random.random_range(1..REQUEST_EVERY_MS),
+        ))
+        .await;
         let any = |orders: &BTreeMap<String, u32>| {
             let at = Random.random_range(0..orders.len().max(1));
             orders.keys().nth(at).cloned()
@@ -91,24 +94,24 @@ pub async fn run(stage: Arc<Stage>, patron: u8) {
         let (sure, in_doubt) = (any(&holdings.sure), any(&holdings.in_doubt));
         match (Random.random_range(0..7), sure, in_doubt) {
             (0 | 1, _, Some(order)) | (0 | 1, Some(order), None) => {
-                take_back(&stage, &mut holdings, order).await;
+                release(&sim, &mut holdings, order).await;
             }
-            (2, Some(order), _) => confirm(&stage, &order).await,
-            (3, Some(order), _) => reduce(&stage, &mut holdings, order).await,
+            (2, Some(order), _) => confirm(&sim, &order).await,
+            (3, Some(order), _) => reduce(&sim, &mut holdings, order).await,
             _ => {
-                let order = format!("l-{patron}-{number}");
+                let order = format!("l-{limited_buyer}-{number}");
                 let units = Random.random_range(1..=2);
-                stage.write(&order, |told| {
-                    told.items.push((promotion.clone(), units));
-                    told.patron = Some(patron);
+                sim.update_observed(&order, |observed| {
+                    observed.items.push((promotion.clone(), units));
+                    observed.limited_buyer = Some(limited_buyer);
                 });
-                grab(&stage, &mut holdings, order, units, few).await;
+                grab(&sim, &mut holdings, order, units, few).await;
             }
         }
     }
 }
 
-async fn create(stage: &Arc<Stage>, promotion: &PromotionId, few: bool, by_pin: bool) -> bool {
+async fn create(sim: &Arc<Sim>, promotion: &PromotionId, few: bool, by_pin: bool) -> bool {
     let limits = Limits {
         per_pin: by_pin.then_some(LIMIT),
         per_ip: (!by_pin).then_some(LIMIT),
@@ -123,23 +126,20 @@ async fn create(stage: &Arc<Stage>, promotion: &PromotionId, few: bool, by_pin: 
         quantity: if few { FEW } else { MANY },
         terms: Box::new(terms),
     };
-    matches!(
-        ask_of_promotion(stage, promotion, create).await,
-        Some(Ok(_))
-    )
+    matches!(promotion_command(sim, promotion, create).await, Some(Ok(_)))
 }
 
-async fn grab(stage: &Arc<Stage>, holdings: &mut Holdings, order: String, units: u32, few: bool) {
-    let answer = answer_to_grab(stage, &order).await;
-    if let Some(answer) = &answer
-        && !holdings.explain(units, answer, few)
+async fn grab(sim: &Arc<Sim>, holdings: &mut Holdings, order: String, units: u32, few: bool) {
+    let response = send_grab(sim, &order).await;
+    if let Some(response) = &response
+        && !holdings.allows(units, response, few)
     {
-        stage.trace.violate(format_args!(
-            "order {order} of {units} was told {} by whom {LIMIT} may hold, and holds {holdings:?}",
-            short(Some(answer))
+        sim.trace.violate(format_args!(
+            "order {order} for {units} units got {}, but the limit is {LIMIT} and the buyer holds {holdings:?}",
+            short(Some(response))
         ));
     }
-    match answer {
+    match response {
         Some(Ok(_)) => holdings.sure.insert(order, units),
         Some(Err(Refusal::OutcomeUnknown)) | None => holdings.in_doubt.insert(order, units),
         Some(Err(_)) => None,
@@ -147,12 +147,12 @@ async fn grab(stage: &Arc<Stage>, holdings: &mut Holdings, order: String, units:
 }
 
 /// Reduces an order to one unit. If the outcome is unknown, so is its quantity.
-async fn reduce(stage: &Arc<Stage>, holdings: &mut Holdings, order: String) {
-    keep_one(stage, &order).await;
-    let told = stage.told(&order).keep_one;
-    if told.is_done() {
+async fn reduce(sim: &Arc<Sim>, holdings: &mut Holdings, order: String) {
+    keep_one(sim, &order).await;
+    let observed = sim.observed(&order).keep_one;
+    if observed.is_done() {
         holdings.sure.insert(order, 1);
-    } else if told.may_be_done()
+    } else if observed.may_be_done()
         && let Some(units) = holdings.sure.remove(&order)
     {
         holdings.in_doubt.insert(order, units);
@@ -160,16 +160,16 @@ async fn reduce(stage: &Arc<Stage>, holdings: &mut Holdings, order: String) {
 }
 
 /// Cancels an order, paid or not. If the outcome is unknown, the order is in doubt.
-async fn take_back(stage: &Arc<Stage>, holdings: &mut Holdings, order: String) {
-    refund(stage, &order).await;
-    let told = stage.told(&order);
+async fn release(sim: &Arc<Sim>, holdings: &mut Holdings, order: String) {
+    refund(sim, &order).await;
+    let observed = sim.observed(&order);
     let sure = holdings.sure.remove(&order);
     let units = sure.or(holdings.in_doubt.remove(&order));
     let units = units.expect("it was held, or may be");
-    if told.refund.is_done() {
+    if observed.refund.is_done() {
         return;
     }
-    let holds = if told.refund.may_be_done() || sure.is_none() {
+    let holds = if observed.refund.may_be_done() || sure.is_none() {
         &mut holdings.in_doubt
     } else {
         &mut holdings.sure

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// The clocks of a run.
 #[derive(Debug)]
 pub struct Clocks {
-    right: Clock,
+    true_clock: Clock,
     /// Each machine's offset from true time.
     ahead_ms: BTreeMap<u64, i64>,
     /// The latest time that any clock showed before it was last set.
@@ -23,9 +23,9 @@ pub struct Clocks {
 
 impl Clocks {
     /// Tracks these machines. Their clocks start at true time.
-    pub fn new(right: Clock, machines: impl IntoIterator<Item = u64>) -> Self {
+    pub fn new(true_clock: Clock, machines: impl IntoIterator<Item = u64>) -> Self {
         Clocks {
-            right,
+            true_clock,
             ahead_ms: machines.into_iter().map(|machine| (machine, 0)).collect(),
             latest_before: UnixMs(0),
             former: Vec::new(),
@@ -48,35 +48,36 @@ impl Clocks {
 
     /// The true time.
     pub fn now(&self) -> UnixMs {
-        self.right.now()
+        self.true_clock.now()
     }
 
     /// The latest time that any node may be using or has ever used.
     pub fn latest(&self) -> UnixMs {
-        self.said(self.believed().max()).max(self.latest_before)
+        self.time_at_offset(self.offsets_in_use().max())
+            .max(self.latest_before)
     }
 
     /// The earliest time that any clock shows.
     pub fn earliest(&self) -> UnixMs {
-        self.said(self.ahead_ms.values().min())
+        self.time_at_offset(self.ahead_ms.values().min())
     }
 
     /// The earliest time that any node may be using.
-    pub fn earliest_believed(&self) -> UnixMs {
-        self.said(self.believed().min())
+    pub fn earliest_in_use(&self) -> UnixMs {
+        self.time_at_offset(self.offsets_in_use().min())
     }
 
     /// The offsets that a node may be using. They include recent ones, because a node accepts a
     /// clock jump only after a delay, and may be paused before it notices the jump.
-    fn believed(&self) -> impl Iterator<Item = &i64> {
+    fn offsets_in_use(&self) -> impl Iterator<Item = &i64> {
         let former = self.former.iter();
-        let lately = former.filter(|(_, set)| set.elapsed() < 2 * CLOCK_JUMP_ACCEPTED_AFTER);
-        lately
+        let recent = former.filter(|(_, set)| set.elapsed() < 2 * CLOCK_JUMP_ACCEPTED_AFTER);
+        recent
             .map(|(ahead_ms, _)| ahead_ms)
             .chain(self.ahead_ms.values())
     }
 
-    fn said(&self, ahead_ms: Option<&i64>) -> UnixMs {
+    fn time_at_offset(&self, ahead_ms: Option<&i64>) -> UnixMs {
         let ahead_ms = ahead_ms.copied().unwrap_or_default();
         UnixMs(self.now().0.saturating_add_signed(ahead_ms))
     }

@@ -19,8 +19,9 @@ use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
 use super::{END_EVERY, Faults, change};
-use crate::judge::Judge;
-use crate::story::{Stage, join};
+use crate::checks::invariants::InvariantChecker;
+use crate::scenario::join;
+use crate::sim::Sim;
 
 /// The maximum delay before the operator reacts.
 const NOTICED_WITHIN_MS: u64 = 3_000;
@@ -30,7 +31,7 @@ const TRIES_EVERY_MS: u64 = 500;
 
 /// About the duration of a recovery. It bounds when a node is killed, how soon it restarts, and
 /// when the lost machines get power.
-const AMID_MS: u64 = 900;
+const RECOVERY_MS: u64 = 900;
 
 /// The maximum duration of a brief return of power.
 const POWER_MS: u64 = 1_500;
@@ -53,13 +54,13 @@ const LULL: Duration = Duration::from_secs(20);
 const RECOVERED_WITHIN: Duration = Duration::from_mins(2);
 
 /// A generous time for a paused or partitioned node to process delayed messages.
-const HEARD_WITHIN: Duration = Duration::from_secs(5);
+const DELIVERED_WITHIN: Duration = Duration::from_secs(5);
 
 /// How long faults are injected between checks of whether the operator has finished.
-const SPELL: Duration = Duration::from_millis(500);
+const FAULT_SLICE: Duration = Duration::from_millis(500);
 
 /// How the loss of a data centre ended.
-enum End {
+enum LossResult {
     /// The survivors continue without it.
     Alone,
     /// Its power returned before any recovery.
@@ -71,47 +72,46 @@ impl Faults {
     /// original size again.
     pub async fn lose_data_centre(
         &mut self,
-        stage: &Arc<Stage>,
-        judge: &mut Judge,
+        sim: &Arc<Sim>,
+        checker: &mut InvariantChecker,
     ) -> Result<(), String> {
         let (dc, left) = if coin() { ("a", "b") } else { ("b", "a") };
-        if coin() && self.guest.is_none() {
-            self.one_comes_while_another_is_away(stage, judge, left)
-                .await;
+        if coin() && self.extra_node.is_none() {
+            self.join_while_one_is_down(sim, checker, left).await;
         }
         // With a witness, the other side keeps selling during the partition. Only that side and the
         // witness have those sales.
         if coin() || self.has_witness() {
-            self.cut_off(stage, judge, left).await;
+            self.cut_off(sim, checker, left).await;
         }
-        let mut lost = self.lose(stage, dc);
+        let mut lost = self.lose(sim, dc);
         // No node can join a cluster without a quorum.
         self.others_join = false;
         let unnoticed = Duration::from_millis(Random.random_range(1..NOTICED_WITHIN_MS));
-        self.rage(stage, judge, unnoticed).await;
+        self.inject(sim, checker, unnoticed).await;
         let is_witness = |(_, dc): &(u64, &str)| *dc == WITNESS_DC;
         if let Some(at) = lost.iter().position(is_witness) {
             let witness = lost.remove(at);
             // The two lost nodes and the witness may have sales that no survivor has, so recovery
             // must be refused.
-            let refused = refuse(stage.clone(), left);
-            self.wait_amid(stage, judge, refused).await?;
-            stage.trace.note("the witness is switched on again");
-            stage.start(witness.0, false).await;
+            let refused = expect_refusal(sim.clone(), left);
+            self.inject_until(sim, checker, refused).await?;
+            sim.trace.note("the witness is switched on again");
+            sim.start(witness.0, false).await;
             self.machines.push(witness);
         }
         let ids: Vec<u64> = lost.iter().map(|(id, _)| *id).collect();
-        match self.go_on(stage, judge, left, &ids).await? {
-            End::CameBack => self.machines.extend(lost),
-            End::Alone => {
+        match self.continue_without(sim, checker, left, &ids).await? {
+            LossResult::CameBack => self.machines.extend(lost),
+            LossResult::Alone => {
                 self.lost.extend(&ids);
                 if coin() {
                     for id in &ids {
-                        stage.trace.note(format_args!("{id} is switched on again"));
-                        stage.start(*id, false).await;
+                        sim.trace.note(format_args!("{id} is switched on again"));
+                        sim.start(*id, false).await;
                     }
                 }
-                self.grow(stage, judge, vec![dc, dc]).await?;
+                self.grow(sim, checker, vec![dc, dc]).await?;
             }
         }
         self.others_join = true;
@@ -119,58 +119,57 @@ impl Faults {
     }
 
     /// Partitions the data centre that will survive, just before the loss.
-    async fn cut_off(&mut self, stage: &Arc<Stage>, judge: &mut Judge, dc: &'static str) {
-        stage
-            .trace
-            .note(format_args!("data centre {dc} is cut off"));
+    async fn cut_off(&mut self, sim: &Arc<Sim>, checker: &mut InvariantChecker, dc: &'static str) {
+        sim.trace.note(format_args!("data centre {dc} is cut off"));
         let is_there = |(_, there): &&(u64, &str)| *there == dc;
         for (one, _) in self.machines.iter().filter(is_there) {
             for (other, _) in self.machines.iter().filter(|other| !is_there(other)) {
-                stage.net.cut(*one, *other);
-                stage.net.cut(*other, *one);
+                sim.net.cut(*one, *other);
+                sim.net.cut(*other, *one);
             }
         }
         let until = Instant::now() + Duration::from_millis(Random.random_range(1..BEFORE_MS));
         while Instant::now() < until {
             sleep(END_EVERY).await;
-            judge.look(stage);
+            checker.check(sim);
         }
     }
 
     /// Adds a node to a data centre while another of its nodes is down. That node may miss the join
     /// entirely.
-    async fn one_comes_while_another_is_away(
+    async fn join_while_one_is_down(
         &mut self,
-        stage: &Arc<Stage>,
-        judge: &mut Judge,
+        sim: &Arc<Sim>,
+        checker: &mut InvariantChecker,
         dc: &'static str,
     ) {
         let there = self.machines.iter().filter(|(_, there)| *there == dc);
         let there: Vec<u64> = there.map(|(id, _)| *id).collect();
         let away = there[Random.random_range(0..there.len())];
-        self.crash_for(stage, away, Random.random_range(1..AWAY_MS));
-        self.guest_comes(stage, dc).await;
+        self.crash_for(sim, away, Random.random_range(1..AWAY_MS));
+        self.add_extra_node(sim, dc).await;
         let joining = Duration::from_millis(Random.random_range(1..JOINS_WITHIN_MS));
         let until = Instant::now() + joining;
         while Instant::now() < until {
             sleep(END_EVERY).await;
-            self.end_what_is_over(stage).await;
-            judge.look(stage);
+            self.end_expired_faults(sim).await;
+            checker.check(sim);
         }
     }
 
     /// Makes the data centre `left` continue without the lost nodes.
-    async fn go_on(
+    async fn continue_without(
         &mut self,
-        stage: &Arc<Stage>,
-        judge: &mut Judge,
+        sim: &Arc<Sim>,
+        checker: &mut InvariantChecker,
         left: &'static str,
         lost: &[u64],
-    ) -> Result<End, String> {
-        let (operator, gone) = (stage.clone(), lost.to_vec());
+    ) -> Result<LossResult, String> {
+        let (operator, gone) = (sim.clone(), lost.to_vec());
         if self.has_witness() {
-            let removing = async move { remove(&operator, &gone).await.map(|()| End::Alone) };
-            return self.wait_amid(stage, judge, removing).await;
+            let removing =
+                async move { remove(&operator, &gone).await.map(|()| LossResult::Alone) };
+            return self.inject_until(sim, checker, removing).await;
         }
         let has_second = coin();
         let power = if has_second {
@@ -179,21 +178,21 @@ impl Faults {
             Power::MayStay
         };
         if has_second {
-            let (second, gone) = (stage.clone(), lost.to_vec());
+            let (second, gone) = (sim.clone(), lost.to_vec());
             self.operators.push(tokio::spawn(async move {
                 // Ignore the result. The first operator retries until the recovery succeeds.
                 let _ = recover_once(&second, left, &gone, power).await;
             }));
         }
         let recovering = async move { recover(&operator, left, &gone, power).await };
-        self.wait_amid(stage, judge, recovering).await
+        self.inject_until(sim, checker, recovering).await
     }
 
     /// Adds permanent nodes in these data centres.
     pub async fn grow(
         &mut self,
-        stage: &Arc<Stage>,
-        judge: &mut Judge,
+        sim: &Arc<Sim>,
+        checker: &mut InvariantChecker,
         dcs: Vec<&'static str>,
     ) -> Result<(), String> {
         // Temporary nodes would interfere with these joins.
@@ -201,28 +200,28 @@ impl Faults {
         let newcomers: Vec<_> = (self.next_machine..).zip(dcs).collect();
         self.next_machine += newcomers.len() as u64;
         let (first, _) = self.any_machine();
-        let (growing, coming) = (stage.clone(), newcomers.clone());
+        let (growing, coming) = (sim.clone(), newcomers.clone());
         let joining = async move { join_all(&growing, first, &coming).await };
-        self.wait_amid(stage, judge, joining).await?;
+        self.inject_until(sim, checker, joining).await?;
         self.machines.extend(newcomers);
         self.others_join = others_join;
         Ok(())
     }
 
     /// Injects faults until the task `doing` finishes.
-    pub(super) async fn wait_amid<T: Send + 'static>(
+    pub(super) async fn inject_until<T: Send + 'static>(
         &mut self,
-        stage: &Arc<Stage>,
-        judge: &mut Judge,
+        sim: &Arc<Sim>,
+        checker: &mut InvariantChecker,
         doing: impl Future<Output = Result<T, String>> + Send + 'static,
     ) -> Result<T, String> {
         let doing = tokio::spawn(doing);
         let mut lull = Instant::now() + LULL_AFTER;
-        while !doing.is_finished() && stage.trace.violation().is_none() {
+        while !doing.is_finished() && sim.trace.violation().is_none() {
             if Instant::now() < lull {
-                self.rage(stage, judge, SPELL).await;
+                self.inject(sim, checker, FAULT_SLICE).await;
             } else if Instant::now() < lull + LULL {
-                self.calm(stage, judge).await;
+                self.calm(sim, checker).await;
             } else {
                 lull = Instant::now() + LULL_AFTER;
             }
@@ -236,12 +235,12 @@ impl Faults {
     }
 
     /// Cuts the power of all machines in a data centre.
-    fn lose(&mut self, stage: &Stage, dc: &str) -> Vec<(u64, &'static str)> {
+    fn lose(&mut self, sim: &Sim, dc: &str) -> Vec<(u64, &'static str)> {
         let is_with_witness = coin();
-        stage.trace.note(format_args!(
-            "data centre {dc} is lost for good; a witness, too: {is_with_witness}"
+        sim.trace.note(format_args!(
+            "data centre {dc} is lost permanently; witness lost too: {is_with_witness}"
         ));
-        stage.lose_centre();
+        sim.lose_centre();
         let is_lost = |(_, there): &(u64, &'static str)| {
             *there == dc || is_with_witness && *there == WITNESS_DC
         };
@@ -249,10 +248,10 @@ impl Faults {
             .machines
             .extract_if(.., |machine| is_lost(machine))
             .collect();
-        lost.extend(self.guest.take_if(|guest| is_lost(guest)));
+        lost.extend(self.extra_node.take_if(|extra_node| is_lost(extra_node)));
         for (id, _) in &lost {
-            self.is_well(*id);
-            stage.crash(*id);
+            self.clear_faults(*id);
+            sim.crash(*id);
         }
         lost
     }
@@ -263,11 +262,11 @@ fn coin() -> bool {
 }
 
 /// Whether every group has its planned voters and no membership change in progress.
-pub fn is_spread(stage: &Stage) -> bool {
-    let Some(cluster) = stage.newest_cluster() else {
+pub fn has_planned_voters(sim: &Sim) -> bool {
+    let Some(cluster) = sim.newest_cluster() else {
         return false;
     };
-    let statuses = stage.members().into_iter();
+    let statuses = sim.members().into_iter();
     let statuses = statuses.flat_map(|(_, process)| (0..).zip(process.node.group_statuses()));
     let is_there = |(_, group): &(u16, GroupStatus)| {
         let is_led = group.leads && group.has_quorum;
@@ -278,10 +277,10 @@ pub fn is_spread(stage: &Stage) -> bool {
 }
 
 /// Removes nodes from a cluster that has a quorum. Returns when all of them are marked as leaving.
-pub async fn remove(stage: &Arc<Stage>, leaving: &[u64]) -> Result<(), String> {
+pub async fn remove(sim: &Arc<Sim>, leaving: &[u64]) -> Result<(), String> {
     let until = Instant::now() + RECOVERED_WITHIN;
     loop {
-        let Some(cluster) = stage.newest_cluster() else {
+        let Some(cluster) = sim.newest_cluster() else {
             pause().await;
             continue;
         };
@@ -296,7 +295,7 @@ pub async fn remove(stage: &Arc<Stage>, leaving: &[u64]) -> Result<(), String> {
             return Err(format!("node {id} is not removed"));
         }
         change(
-            stage,
+            sim,
             ClusterChange::Remove {
                 node_id: *id,
                 force: false,
@@ -319,15 +318,21 @@ enum Power {
 
 /// Retries a recovery of `dc` until it is refused because the lost nodes are a majority and may
 /// have unique sales.
-async fn refuse(stage: Arc<Stage>, dc: &'static str) -> Result<(), String> {
+async fn expect_refusal(sim: Arc<Sim>, dc: &'static str) -> Result<(), String> {
     let until = Instant::now() + RECOVERED_WITHIN;
     loop {
-        let (_, attempt) = recover_once(&stage, dc, &[], Power::Flickers).await;
+        let (_, attempt) = recover_once(&sim, dc, &[], Power::Flickers).await;
         match attempt {
-            Ok(()) => return Err(format!("{dc} goes on alone without a lost majority")),
+            Ok(()) => {
+                return Err(format!(
+                    "{dc} was recovered although the lost nodes were a majority"
+                ));
+            }
             Err(why) if why.contains("a majority of the voters") => return Ok(()),
             Err(why) if Instant::now() >= until => {
-                return Err(format!("{dc} is not refused for a lost majority: {why}"));
+                return Err(format!(
+                    "the recovery of {dc} was not refused for a lost majority: {why}"
+                ));
             }
             Err(_) => {}
         }
@@ -336,35 +341,35 @@ async fn refuse(stage: Arc<Stage>, dc: &'static str) -> Result<(), String> {
 
 /// Retries `recover` on random nodes of `dc`, until it succeeds or is no longer needed.
 async fn recover(
-    stage: &Arc<Stage>,
+    sim: &Arc<Sim>,
     dc: &'static str,
     lost: &[u64],
     mut power: Power,
-) -> Result<End, String> {
+) -> Result<LossResult, String> {
     let until = Instant::now() + RECOVERED_WITHIN;
-    let before = stage.incarnation();
+    let before = sim.incarnation();
     loop {
-        let (now, attempt) = recover_once(stage, dc, lost, power).await;
+        let (now, attempt) = recover_once(sim, dc, lost, power).await;
         power = now;
         let Err(why) = attempt else {
-            return Ok(End::Alone);
+            return Ok(LossResult::Alone);
         };
         // The recovery may have succeeded although its response was lost.
-        let nodes = stage.newest_cluster().map(|cluster| cluster.nodes);
+        let nodes = sim.newest_cluster().map(|cluster| cluster.nodes);
         let nodes = nodes.unwrap_or_default();
         // A node that has just started knows no members yet.
         if !nodes.is_empty() && nodes.values().all(|node| node.info.dc == dc) {
-            return Ok(End::Alone);
+            return Ok(LossResult::Alone);
         }
-        if power == Power::Stays && stage.are_all_of(before) {
+        if power == Power::Stays && sim.all_have_incarnation(before) {
             // A paused node may not have processed the recovery request yet.
-            sleep(HEARD_WITHIN).await;
-            if stage.are_all_of(before) {
-                return Ok(End::CameBack);
+            sleep(DELIVERED_WITHIN).await;
+            if sim.all_have_incarnation(before) {
+                return Ok(LossResult::CameBack);
             }
         }
         if Instant::now() >= until {
-            return Err(format!("{dc} does not go on alone: {why}"));
+            return Err(format!("the recovery of {dc} timed out: {why}"));
         }
     }
 }
@@ -372,20 +377,20 @@ async fn recover(
 /// One recovery attempt. Also returns the new state of the lost machines' power. In half of the
 /// attempts, a survivor crashes and restarts meanwhile. In some, the lost machines get power.
 async fn recover_once(
-    stage: &Arc<Stage>,
+    sim: &Arc<Sim>,
     dc: &'static str,
     lost: &[u64],
     power: Power,
 ) -> (Power, Result<(), String>) {
     pause().await;
-    let there = stage.processes_in(dc);
+    let there = sim.processes_in(dc);
     if there.is_empty() {
-        return (power, Err("nothing runs there".to_owned()));
+        return (power, Err("no node runs in that data centre".to_owned()));
     }
     let any = || there[Random.random_range(0..there.len())].clone();
-    let ((_, asked), (killed, _)) = (any(), any());
-    let node = asked.node.clone();
-    let recovering = asked.life.spawn(async move {
+    let ((_, target), (killed, _)) = (any(), any());
+    let node = target.node.clone();
+    let recovering = target.life.spawn(async move {
         node.recover(dc, &[], false)
             .await
             .map_err(|error| error.to_string())
@@ -394,24 +399,24 @@ async fn recover_once(
     let mut power = power;
     match Random.random_range(0..4) {
         0 | 1 => {
-            within(AMID_MS).await;
-            stage.trace.note(format_args!("{killed} is killed"));
-            stage.crash(killed);
-            within(AMID_MS).await;
-            stage.start(killed, false).await;
+            within(RECOVERY_MS).await;
+            sim.trace.note(format_args!("{killed} is killed"));
+            sim.crash(killed);
+            within(RECOVERY_MS).await;
+            sim.start(killed, false).await;
         }
         2 if !lost.is_empty() && power != Power::Stays => {
-            within(AMID_MS).await;
-            stage.trace.note(format_args!("{lost:?} have power"));
+            within(RECOVERY_MS).await;
+            sim.trace.note(format_args!("{lost:?} have power"));
             for id in lost {
-                stage.start(*id, false).await;
+                sim.start(*id, false).await;
             }
             if power == Power::MayStay {
                 power = Power::Stays;
             } else {
                 within(POWER_MS).await;
                 for id in lost {
-                    stage.crash(*id);
+                    sim.crash(*id);
                 }
             }
         }
@@ -419,28 +424,27 @@ async fn recover_once(
     }
     // Discard the join error. It contains a process-wide task id, which would make traces differ.
     let recovered = recovering.await.map_err(|_| "the node is gone".to_owned());
-    stage
-        .trace
-        .note(format_args!("{dc} goes on alone -> {recovered:?}"));
+    sim.trace
+        .note(format_args!("recover {dc} -> {recovered:?}"));
     let recovered = recovered.and_then(|recovered| recovered.map(drop));
     (power, recovered)
 }
 
 /// Adds new machines to the cluster through node `first`.
 pub(super) async fn join_all(
-    stage: &Arc<Stage>,
+    sim: &Arc<Sim>,
     first: u64,
     newcomers: &[(u64, &'static str)],
 ) -> Result<(), String> {
     for (id, dc) in newcomers {
         pause().await;
         // A new node learns the cluster's incarnation from the node through which it joins.
-        while stage.process(first).is_none() {
+        while sim.process(first).is_none() {
             pause().await;
         }
-        stage.trace.note(format_args!("{id} joins, and stays"));
-        stage.machine_comes(*id, dc);
-        join(stage, first, (*id, dc)).await?;
+        sim.trace.note(format_args!("{id} joins permanently"));
+        sim.add_machine(*id, dc);
+        join(sim, first, (*id, dc)).await?;
     }
     Ok(())
 }

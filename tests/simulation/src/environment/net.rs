@@ -19,14 +19,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, duplex, split}
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::programs::{OLDER, receive_frame};
+use crate::environment::binaries::{OLDER, receive_frame};
 use crate::trace::Trace;
 
 /// The buffer size on each side of a connection.
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// How often a closed connection checks whether its cut link has healed.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The delay and error rates of the network.
 #[derive(Debug, Clone, Copy)]
@@ -36,7 +36,7 @@ pub struct Quality {
     /// Dropped frames per million.
     pub lost_ppm: u32,
     /// Duplicated frames per million.
-    pub doubled_ppm: u32,
+    pub duplicated_ppm: u32,
     /// Reordered frames per million.
     pub reordered_ppm: u32,
 }
@@ -46,7 +46,7 @@ impl Quality {
     pub const GOOD: Quality = Quality {
         delay_us: (100, 1_500),
         lost_ppm: 0,
-        doubled_ppm: 0,
+        duplicated_ppm: 0,
         reordered_ppm: 0,
     };
 
@@ -54,7 +54,7 @@ impl Quality {
     pub const BAD: Quality = Quality {
         delay_us: (100, 30_000),
         lost_ppm: 10_000,
-        doubled_ppm: 10_000,
+        duplicated_ppm: 10_000,
         reordered_ppm: 20_000,
     };
 
@@ -76,7 +76,7 @@ struct State {
     /// The (sender, receiver) pairs whose frames are dropped.
     cuts: BTreeSet<(u64, u64)>,
     /// The extra delay per (sender, receiver) pair.
-    held_up: BTreeMap<(u64, u64), Duration>,
+    extra_delay: BTreeMap<(u64, u64), Duration>,
     listening: BTreeMap<u64, (SimProcess, Node)>,
     trace: Trace,
 }
@@ -86,7 +86,7 @@ impl Net {
         Net(Arc::new(Mutex::new(State {
             quality: Quality::GOOD,
             cuts: BTreeSet::new(),
-            held_up: BTreeMap::new(),
+            extra_delay: BTreeMap::new(),
             listening: BTreeMap::new(),
             trace,
         })))
@@ -116,14 +116,18 @@ impl Net {
     }
 
     /// Adds a delay to all later frames from `from` to `to`.
-    pub fn hold_up(&self, from: u64, to: u64, by: Duration) {
+    pub fn add_delay(&self, from: u64, to: u64, by: Duration) {
         let link = (node_number(from), node_number(to));
-        self.lock().held_up.insert(link, by);
+        self.lock().extra_delay.insert(link, by);
     }
 
-    fn held_up(&self, from: u64, to: u64) -> Duration {
+    fn extra_delay(&self, from: u64, to: u64) -> Duration {
         let state = self.lock();
-        state.held_up.get(&(from, to)).copied().unwrap_or_default()
+        state
+            .extra_delay
+            .get(&(from, to))
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Restores all cut links. Returns whether there were any.
@@ -135,7 +139,7 @@ impl Net {
         self.lock().listening.insert(node_number(id), (life, node));
     }
 
-    pub fn hang_up(&self, id: u64) {
+    pub fn stop_listening(&self, id: u64) {
         self.lock().listening.remove(&node_number(id));
     }
 
@@ -182,23 +186,23 @@ impl Dial for Dialer {
             let (near_read, near_write) = split(near);
             let (far_read, far_write) = split(far);
             // The forwarding tasks belong to no process, because the network outlives processes.
-            let doubles = lane != Lane::Forward;
-            let questions = Way {
+            let may_duplicate = lane != Lane::Forward;
+            let requests = Direction {
                 from,
                 to,
-                doubles,
+                may_duplicate,
                 is_to_older: node.options().protocols == OLDER,
             };
-            let answers = Way {
+            let responses = Direction {
                 from: to,
                 to: from,
-                doubles: true,
+                may_duplicate: true,
                 is_to_older: is_older,
             };
-            tokio::spawn(carry(net.clone(), questions, near_read, far_write));
-            tokio::spawn(carry(net, answers, far_read, near_write));
-            let answers = node.peer_handler();
-            life.spawn(node.serve_peer(Box::new(server), answers));
+            tokio::spawn(carry(net.clone(), requests, near_read, far_write));
+            tokio::spawn(carry(net, responses, far_read, near_write));
+            let responses = node.peer_handler();
+            life.spawn(node.serve_peer(Box::new(server), responses));
             Ok(Box::new(client) as Box<dyn Stream>)
         })
     }
@@ -206,11 +210,11 @@ impl Dial for Dialer {
 
 /// One direction of a connection.
 #[derive(Clone, Copy)]
-struct Way {
+struct Direction {
     from: u64,
     to: u64,
     /// Whether frames may be duplicated.
-    doubles: bool,
+    may_duplicate: bool,
     /// Whether the receiver runs the older binary.
     is_to_older: bool,
 }
@@ -218,31 +222,32 @@ struct Way {
 /// Forwards frames in one direction until the sender closes the connection.
 async fn carry<T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 'static>(
     net: Net,
-    way: Way,
+    direction: Direction,
     mut read: ReadHalf<T>,
     write: WriteHalf<T>,
 ) {
     let (sender, frames) = mpsc::unbounded_channel();
-    tokio::spawn(deliver(net.clone(), way, frames, write));
+    tokio::spawn(deliver(net.clone(), direction, frames, write));
     let mut last = Instant::now();
     while let Ok(mut frame) = read_frame(&mut read).await {
-        if way.is_to_older
+        if direction.is_to_older
             && let Err(what) = receive_frame(&mut frame)
         {
-            let Way { from, to, .. } = way;
+            let Direction { from, to, .. } = direction;
             let trace = net.lock().trace.clone();
             trace.violate(format_args!(
-                "{from} sends {what} to the older program of {to}"
+                "{from} sends {what} to the older binary on {to}"
             ));
         }
         let quality = net.quality();
         if chance(quality.lost_ppm) {
             continue;
         }
-        let is_doubled = chance(quality.doubled_ppm) && way.doubles;
-        let copies = if is_doubled { 2 } else { 1 };
+        let is_duplicated = chance(quality.duplicated_ppm) && direction.may_duplicate;
+        let copies = if is_duplicated { 2 } else { 1 };
         for _ in 0..copies {
-            let mut at = Instant::now() + quality.delay() + net.held_up(way.from, way.to);
+            let mut at =
+                Instant::now() + quality.delay() + net.extra_delay(direction.from, direction.to);
             if !chance(quality.reordered_ppm) {
                 at = at.max(last);
                 last = at;
@@ -265,7 +270,7 @@ async fn read_frame(read: &mut (impl tokio::io::AsyncRead + Unpin)) -> io::Resul
 
 async fn deliver<T: tokio::io::AsyncWrite>(
     net: Net,
-    Way { from, to, .. }: Way,
+    Direction { from, to, .. }: Direction,
     mut frames: mpsc::UnboundedReceiver<(Instant, Vec<u8>)>,
     mut write: WriteHalf<T>,
 ) {
@@ -293,7 +298,7 @@ async fn deliver<T: tokio::io::AsyncWrite>(
     }
     // A close does not cross a cut link either.
     while net.is_cut(from, to) {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     // The receiver may have closed too.
     let _ = write.shutdown().await;

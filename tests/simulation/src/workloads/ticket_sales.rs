@@ -22,12 +22,12 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use tokio::time::sleep;
 
-use crate::buyers::{ask, order_id, short};
-use crate::story::Stage;
-use crate::versions::price;
+use crate::checks::version_history::price;
+use crate::sim::Sim;
+use crate::workloads::buyers::{call_any_node, order_id, short};
 
 /// The prefix of this workload's promotion ids.
-const EVENT: &str = "演出/";
+const ID_PREFIX: &str = "演出/";
 
 /// The stock of each promotion.
 const UNITS: u64 = 10;
@@ -42,32 +42,33 @@ const HOUR_MS: u64 = 3_600_000;
 const HOARDED_MS: u64 = 1_000;
 
 /// The maximum pause before a request.
-const ASKS_EVERY_MS: u64 = 100;
+const REQUEST_EVERY_MS: u64 = 100;
 
 /// Whether a promotion belongs to this workload. Those end by being called off, not by the clock.
-pub fn is_of_event(promotion: &PromotionId) -> bool {
-    promotion.as_bytes().starts_with(EVENT.as_bytes())
+pub fn is_ticket_sale(promotion: &PromotionId) -> bool {
+    promotion.as_bytes().starts_with(ID_PREFIX.as_bytes())
 }
 
 /// Runs ticket sales until the workloads stop.
-pub async fn run(stage: Arc<Stage>) {
+pub async fn run(sim: Arc<Sim>) {
     for number in 0.. {
-        let promotion = |what| PromotionId::new(&format!("{EVENT}{number} {what}")).expect("an id");
-        let event = Event {
-            stage: stage.clone(),
+        let promotion =
+            |what| PromotionId::new(&format!("{ID_PREFIX}{number} {what}")).expect("an id");
+        let sale = TicketSale {
+            sim: sim.clone(),
             tickets: promotion("tickets"),
             drinks: promotion("drinks"),
             order: order_id(&format!("#{number}")),
         };
-        if event.put_on().await.is_none() {
+        if sale.play().await.is_none() {
             return;
         }
     }
 }
 
 /// One ticket sale. Its methods return `None` once the workloads stop or a check has failed.
-struct Event {
-    stage: Arc<Stage>,
+struct TicketSale {
+    sim: Arc<Sim>,
     tickets: PromotionId,
     drinks: PromotionId,
     order: OrderId,
@@ -75,10 +76,10 @@ struct Event {
 
 /// The changes to the order. Each is made once.
 #[derive(Debug, Clone, Copy)]
-enum Wish {
+enum OrderAction {
     Pay,
-    MoreTime,
-    HandOn,
+    ExtendDeadline,
+    Transfer,
     OneDrinkBack { restock: bool },
 }
 
@@ -117,21 +118,21 @@ fn item(promotion: &PromotionId, quantity: u32) -> Item {
     }
 }
 
-impl Event {
-    async fn put_on(&self) -> Option<()> {
+impl TicketSale {
+    async fn play(&self) -> Option<()> {
         self.open().await?;
         let mut cart = [item(&self.tickets, ORDERED), item(&self.drinks, ORDERED)];
-        let granted = self.done(self.grab(&self.order, buyer(), 1, &cart).await?)?;
+        let granted = self.expect_ok(self.grab(&self.order, buyer(), 1, &cart).await?)?;
         let dearer = PromotionChange {
             price: Some(Some(price(2))),
             ..PromotionChange::default()
         };
-        self.done(self.change(dearer).await?)?;
+        self.expect_ok(self.change(dearer).await?)?;
         let broken = self.change_order(&granted).await?;
         cart.reverse();
-        let again = self.done(self.grab(&self.order, buyer(), 2, &cart).await?)?;
+        let again = self.expect_ok(self.grab(&self.order, buyer(), 2, &cart).await?)?;
         self.check(
-            "a repeat",
+            "a retry",
             (again.replayed, again.items),
             (true, granted.items),
         )?;
@@ -143,7 +144,7 @@ impl Event {
     /// Creates the tickets with a future start, and then starts the sale immediately.
     async fn open(&self) -> Option<()> {
         let tickets = Terms {
-            starts_at: Some(self.stage.clocks().latest().plus_ms(HOUR_MS)),
+            starts_at: Some(self.sim.clocks().latest().plus_ms(HOUR_MS)),
             payment_timeout_ms: HOUR_MS,
             price: Some(price(1)),
             limits: Limits {
@@ -158,7 +159,7 @@ impl Event {
             starts_at: Some(None),
             ..PromotionChange::default()
         };
-        self.done(self.change(at_once).await?).map(drop)
+        self.expect_ok(self.change(at_once).await?).map(drop)
     }
 
     /// Applies every order action in random order. Returns the number of drinks that were not
@@ -172,11 +173,16 @@ impl Event {
         };
         self.check("prices", &granted.prices, &expected.prices)?;
         let restock = Random.random_range(0..2) == 0;
-        let back = Wish::OneDrinkBack { restock };
-        let mut wishes = [Wish::Pay, Wish::MoreTime, Wish::HandOn, back];
-        wishes.shuffle(&mut Random);
+        let back = OrderAction::OneDrinkBack { restock };
+        let mut actions = [
+            OrderAction::Pay,
+            OrderAction::ExtendDeadline,
+            OrderAction::Transfer,
+            back,
+        ];
+        actions.shuffle(&mut Random);
         let mut is_paid = false;
-        for wish in wishes {
+        for action in actions {
             let mut change = OrderChange {
                 order_id: self.order.clone(),
                 lead: None,
@@ -187,29 +193,31 @@ impl Event {
                 pay_by: None,
                 pin: None,
             };
-            match wish {
-                Wish::Pay => is_paid = true,
-                Wish::MoreTime => {
+            match action {
+                OrderAction::Pay => is_paid = true,
+                OrderAction::ExtendDeadline => {
                     let later = granted.pay_by.plus_ms(HOUR_MS);
                     change.pay_by = Some(later);
                     if !is_paid {
                         expected.pay_by = later;
                     }
                 }
-                Wish::HandOn => (change.pin, expected.pin) = (Some(friend()), Some(friend())),
-                Wish::OneDrinkBack { restock } => {
+                OrderAction::Transfer => {
+                    (change.pin, expected.pin) = (Some(friend()), Some(friend()))
+                }
+                OrderAction::OneDrinkBack { restock } => {
                     expected.quantities[1] -= 1;
                     change.items.push(item(&self.drinks, ORDERED - 1));
                     change.restock = restock;
                 }
             }
-            let asked = self.insist((wish, change), |service, (wish, change)| async move {
-                match wish {
-                    Wish::Pay => service.confirm_order(&change.order_id, None).await,
+            let pending = self.retry((action, change), |service, (action, change)| async move {
+                match action {
+                    OrderAction::Pay => service.confirm_order(&change.order_id, None).await,
                     _ => service.change_order(change).await,
                 }
             });
-            let order = self.done(asked.await?)?;
+            let order = self.expect_ok(pending.await?)?;
             self.check("the order", &Expected::of(&order), &expected)?;
         }
         let more = order_id(&format!("{} more", self.order));
@@ -247,13 +255,13 @@ impl Event {
             state: None,
             pay_before: None,
         };
-        let found = self.insist(filter, |service, filter| async move {
+        let found = self.retry(filter, |service, filter| async move {
             match service.list_orders(filter, None, 2).await {
                 Ok((orders, None)) => Ok(orders),
                 _ => Err(Refusal::Unavailable),
             }
         });
-        let found = self.done(found.await?)?;
+        let found = self.expect_ok(found.await?)?;
         let found: Vec<_> = found.iter().map(|order| &order.order_id).collect();
         self.check("the friend's orders", found, vec![&self.order])
     }
@@ -261,18 +269,18 @@ impl Event {
     /// Calls off the tickets. They are released, and the remaining drink stays paid.
     async fn call_off(&self, broken: u64) -> Option<()> {
         loop {
-            let called_off = self.insist(self.tickets.clone(), |service, id| async move {
+            let called_off = self.retry(self.tickets.clone(), |service, id| async move {
                 service.call_off(&id, true).await
             });
             match called_off.await? {
                 Ok(view) if view.promotion.counters.remaining < UNITS => {}
-                Err(Code::PromotionNotFound) if self.stage.retention.is_short() => break,
-                answer => break self.done(answer).map(drop)?,
+                Err(Code::PromotionNotFound) if self.sim.retention.is_short() => break,
+                response => break self.expect_ok(response).map(drop)?,
             }
         }
         let promotion_id = self.drinks.clone();
-        let drinks = self.about(&self.drinks, Command::GetPromotion { promotion_id });
-        let counters = self.done(drinks.await?)?.promotion.counters;
+        let drinks = self.command_on(&self.drinks, Command::GetPromotion { promotion_id });
+        let counters = self.expect_ok(drinks.await?)?.promotion.counters;
         let drinks = (counters.remaining, counters.held, counters.confirmed);
         self.check("drinks", drinks, (UNITS - 1 - broken, 0, 1))
     }
@@ -283,7 +291,8 @@ impl Event {
             quantity: UNITS,
             terms: Box::new(terms),
         };
-        self.done(self.about(promotion, create).await?).map(drop)
+        self.expect_ok(self.command_on(promotion, create).await?)
+            .map(drop)
     }
 
     /// Changes the tickets' promotion.
@@ -292,19 +301,19 @@ impl Event {
             promotion_id: self.tickets.clone(),
             change: Box::new(change),
         };
-        self.about(&self.tickets, change).await
+        self.command_on(&self.tickets, change).await
     }
 
-    async fn about(
+    async fn command_on(
         &self,
         promotion: &PromotionId,
         command: Command,
     ) -> Option<Result<PromotionView, Code>> {
-        let asked = self.insist(
+        let pending = self.retry(
             (promotion.clone(), command),
             |service, (id, command)| async move { Ok(service.promotion(&id, command).await?.0) },
         );
-        asked.await
+        pending.await
     }
 
     /// Grabs from the IP address whose last byte is `host`.
@@ -323,32 +332,35 @@ impl Event {
             items: items.iter().cloned().collect(),
             within: CallerLimits::default(),
         };
-        let asked = self.insist(
+        let pending = self.retry(
             grab,
             |service, grab| async move { service.grab(grab).await },
         );
-        asked.await
+        pending.await
     }
 
     /// Retries on random nodes until the result is definite.
-    async fn insist<Q: Clone + Debug, T, F>(
+    async fn retry<Q: Clone + Debug, T, F>(
         &self,
-        question: Q,
-        asking: impl Fn(Service, Q) -> F,
+        request: Q,
+        send: impl Fn(Service, Q) -> F,
     ) -> Option<Result<T, Code>>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Refusal>> + Send + 'static,
     {
-        while !self.stage.is_quiet() {
-            sleep(Duration::from_millis(Random.random_range(1..ASKS_EVERY_MS))).await;
-            let answer = ask(&self.stage, |service| asking(service, question.clone())).await;
-            let told = short(answer.as_ref());
-            self.stage
+        while !self.sim.is_stopping() {
+            sleep(Duration::from_millis(
+                Random.random_range(1..REQUEST_EVERY_MS),
+            ))
+            .await;
+            let response = call_any_node(&self.sim, |service| send(service, request.clone())).await;
+            let summary = short(response.as_ref());
+            self.sim
                 .trace
-                .note(format_args!("{question:?} -> {told}"));
-            match answer {
-                Some(Ok(answer)) => return Some(Ok(answer)),
+                .note(format_args!("{request:?} -> {summary}"));
+            match response {
+                Some(Ok(response)) => return Some(Ok(response)),
                 Some(Err(Refusal::Rejected(rejection))) => return Some(Err(rejection.code)),
                 Some(Err(_)) | None => {}
             }
@@ -357,20 +369,20 @@ impl Event {
     }
 
     /// Checks that a request succeeded.
-    fn done<T>(&self, answer: Result<T, Code>) -> Option<T> {
-        self.check("the refusal", answer.as_ref().err(), None)?;
-        answer.ok()
+    fn expect_ok<T>(&self, response: Result<T, Code>) -> Option<T> {
+        self.check("the refusal", response.as_ref().err(), None)?;
+        response.ok()
     }
 
-    #[expect(clippy::needless_pass_by_value, reason = "values are made for it")]
+    #[expect(clippy::needless_pass_by_value, reason = "callers pass temporaries")]
     fn check<T: PartialEq + Debug>(&self, what: &str, is: T, expected: T) -> Option<()> {
         if is == expected {
             return Some(());
         }
         let order = &self.order;
-        let trace = &self.stage.trace;
+        let trace = &self.sim.trace;
         trace.violate(format_args!(
-            "event {order}: {what}: {is:?}, not {expected:?}"
+            "ticket sale {order}: {what} is {is:?}, expected {expected:?}"
         ));
         None
     }

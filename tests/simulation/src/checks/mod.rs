@@ -1,0 +1,6 @@
+//! Invariants that are checked during a run and at its end.
+
+pub mod invariants;
+pub mod restore;
+pub mod sold_out;
+pub mod version_history;

@@ -1,0 +1,7 @@
+//! Everything around the product that is simulated or varied between runs.
+
+pub mod binaries;
+pub mod clocks;
+pub mod machine;
+pub mod net;
+pub mod retention;

@@ -1,0 +1,12 @@
+//! Simulated clients. Each workload sends requests to random nodes and checks the responses.
+
+pub mod arrivals;
+pub mod backups;
+pub mod buyers;
+pub mod concurrent_edits;
+pub mod flow_readers;
+pub mod purchase_limits;
+pub mod restock;
+pub mod stop_resume;
+pub mod ticket_sales;
+pub mod timed_sales;
