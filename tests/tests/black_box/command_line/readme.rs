@@ -6,13 +6,13 @@
 //!   trailing `\` continues it on the next line. The lines up to the next command are its expected
 //!   output, stdout and stderr together.
 //! - A block marked `console serving` has one command that keeps running. Its expected output must
-//!   appear within a minute, and more output may follow. The test interrupts it (Ctrl-C) at the end.
+//!   appear within a minute, and more output may follow. The test ends it with Ctrl-C.
 //! - `…` within a line matches any text, and `…` on its own line matches any number of lines. An
 //!   RFC 3339 time matches any other time, and a run of spaces matches any other run of spaces.
 //!   Everything else must match exactly.
 //! - Commands run in order in the repository's root, with the binary under test first in `PATH`.
 //!   `./dev demo` is replaced by `qiang demo` to avoid another build. Port 7400 and the ports after
-//!   it are replaced by free ports. Data goes to a temporary directory unless the command names one.
+//!   it are replaced by free ports. Data goes to a temporary folder unless the command names one.
 //! - A command must exit with 0, unless its output ends with a line such as `# exits with 1`.
 
 use qiang_tests::{
