@@ -8,12 +8,21 @@
 // These macros panic when nobody reads on; `cli::Output` and `cli::tell` do not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod api;
+mod auth;
 pub mod cli;
-mod front;
+mod client;
+mod demo;
+mod fast_path;
 pub mod http;
 pub mod metrics;
+mod program;
 mod redis;
 pub mod serve;
 pub mod service;
 pub mod settings;
 mod sheets;
+mod sink;
+mod striped;
+mod timeline;
+mod verify;

@@ -11,8 +11,10 @@ use qiang_raft::{Environment, Node, NodeInfo, NodeOptions, StartError, StartMode
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::front::Front;
-use crate::http::{self, Door, DoorError};
+use crate::api::Workers;
+use crate::auth::{Door, DoorError};
+use crate::fast_path::Front;
+use crate::http;
 use crate::redis;
 use crate::service::{Service, policy_before_any};
 use crate::settings::node_config::NodeConfig;
@@ -92,7 +94,7 @@ pub async fn run(
     mut config: NodeConfig,
     start_mode: StartMode,
     is_numbered: bool,
-    workers: http::Workers,
+    workers: Workers,
 ) -> Result<(), ServeError> {
     let door = Arc::new(Door::load(&config.http)?);
     let reachable = config

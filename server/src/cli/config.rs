@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use super::Failure;
-use super::client::{Answer, Client};
 use super::output::{Output, cell, pairs};
 use super::values::{Ask, read_json};
+use crate::client::{Answer, Client};
+use crate::program::Failure;
 use crate::serve;
 use crate::settings::node_config::{self, Effective};
 

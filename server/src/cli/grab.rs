@@ -6,11 +6,11 @@ use clap::Args;
 use qiang_engine::{OrderId, Pin};
 use serde_json::{Value, json};
 
-use super::Failure;
-use super::client::Client;
 use super::output::{Output, cell};
 use super::promo::shown::money;
 use super::values::ItemArg;
+use crate::client::Client;
+use crate::program::Failure;
 
 /// Where the grab comes from.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]

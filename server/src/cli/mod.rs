@@ -5,28 +5,17 @@
 //! Invariant: the exit code follows from the kind of [`Failure`] alone, so that no command can end
 //! differently from another for the same reason.
 
-mod address;
-mod client;
-mod cluster_view;
-mod completions;
 mod config;
-mod demo;
-mod failure;
-mod flows;
+pub(crate) mod flows;
+mod generate;
 mod grab;
-mod health;
-mod man_pages;
+mod node;
 mod order;
-mod output;
+pub(crate) mod output;
 mod promo;
 mod raft;
-mod serve;
-mod signals;
-mod sink;
 mod timeline;
-mod trust;
-mod unfinished;
-mod values;
+pub(crate) mod values;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -34,21 +23,20 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
-pub use failure::Failure;
-
-pub(crate) use client::Client;
-pub(crate) use cluster_view::{ClusterView, GroupView, NodeView};
-pub(crate) use flows::ends;
 pub(crate) use output::{Output, tell};
-pub(crate) use signals::StopSignals;
-pub(crate) use unfinished::Unfinished;
 pub(crate) use values::{in_url, with_query};
 
-use address::ServerAddress;
 use output::Format;
 use values::Ask;
 
+use self::generate::{completions, man_pages};
+use self::node::{health, serve};
+use crate::client::Client;
+use crate::client::address::ServerAddress;
+use crate::demo;
+use crate::program::{Failure, failure};
 use crate::settings::tokens::Given;
+use crate::sink;
 
 /// The top of the command line.
 #[derive(Debug, Parser)]

@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde_json::Value;
 
-use super::Failure;
+use crate::program::Failure;
 use crate::sheets::write;
 
 /// How data is printed: columns for people; the server's JSON, indented on a terminal; or, of the

@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use self::list::ListArgs;
 use self::terms::{CreateArgs, UpdateArgs, merged};
-use super::Failure;
-use super::client::{Answer, Client};
 use super::output::Output;
 use super::values::{Ask, TimeArg, in_url};
+use crate::client::{Answer, Client};
+use crate::program::Failure;
 
 /// What to do with promotions.
 #[derive(Debug, Subcommand)]

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::output::{Output, cell, tell};
 use super::values::{TimeArg, with_query};
-use super::{Client, Failure};
+use crate::client::Client;
+use crate::program::Failure;
 
 /// What is counted beside refusals, in the order in which it is shown.
 const COUNTS: [&str; 6] = [

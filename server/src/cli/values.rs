@@ -12,7 +12,7 @@ use jiff::{SignedDuration, Timestamp, Zoned};
 use qiang_engine::PromotionId;
 use serde_json::{Value, json};
 
-use super::Failure;
+use crate::program::Failure;
 use crate::sheets::cell::time::{moment, written};
 use crate::sheets::file::decode;
 

@@ -5,14 +5,15 @@
 
 use hyper::Method;
 
-use super::reply::problem::Problem;
-use super::reply::response::Outcome;
-use super::request::Asked;
-use super::request::route::{IMPORT, Route};
+use super::routes::promotions::{self, import, sheets};
 use super::routes::{
-    Http, cluster, config, console, downloads, events, flows, grabs, health, import, openapi,
-    orders, promotions, sheets, timeline,
+    Http, cluster, config, console, downloads, events, flows, grabs, health, openapi, orders,
+    timeline,
 };
+use crate::api::reply::response::Outcome;
+use crate::api::request::Asked;
+use crate::api::request::route::IMPORT;
+use crate::api::{Problem, Route};
 
 /// Answers a request whose route has its method.
 pub(super) async fn answer(http: &Http, route: Route<'_>, asked: Asked<'_>) -> Outcome {

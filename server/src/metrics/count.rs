@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::{MetricType, TypedMetric};
 
-use crate::service::Striped;
+use crate::striped::Striped;
 
 /// A number that only grows. Clones share it.
 #[derive(Debug, Clone, Default)]

@@ -12,7 +12,8 @@ use qiang_engine::{Command, PromotionId, Refusal};
 
 use super::reply::Replies;
 use super::session::Session;
-use crate::http::{Http, Problem, Route};
+use crate::api::{Problem, Route};
+use crate::http::Http;
 use crate::service::as_read;
 
 /// The fields of the hash.

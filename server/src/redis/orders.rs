@@ -10,8 +10,11 @@ use qiang_engine::{OrderId, PromotionId};
 
 use super::reply::Replies;
 use super::session::Session;
+use crate::api::reply::response::Outcome;
+use crate::api::request::grab_body::id_of_word;
+use crate::api::{Problem, Route};
+use crate::http::Http;
 use crate::http::orders::{Reason, show};
-use crate::http::{Http, Outcome, Problem, Route, id_of_word};
 use crate::service::CancelOrder;
 
 /// `GRAB.ORDER order [promotion]`

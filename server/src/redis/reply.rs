@@ -3,7 +3,7 @@
 //! Invariant: what was announced follows: a map of so many members has them, and no text within a
 //! line ends it.
 
-use crate::http::Problem;
+use crate::api::Problem;
 
 /// Which version of the protocol answers are in.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -17,7 +17,9 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use super::counters::in_braces;
 use super::reply::Replies;
 use super::session::Session;
-use crate::http::{GrabWords, Http, Problem, Route, id_of_word, parse_words};
+use crate::api::request::grab_body::{Words as GrabWords, id_of_word, parse_words};
+use crate::api::{Problem, Route};
+use crate::http::Http;
 use crate::service::CancelOrder;
 
 /// Keys of either script: the sale, and what pins, ips and orders have of it.

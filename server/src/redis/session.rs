@@ -3,7 +3,8 @@
 use hyper::Method;
 
 use super::reply::{Protocol, Replies};
-use crate::http::{Http, Problem, Route};
+use crate::api::{Problem, Route};
+use crate::http::Http;
 
 /// The version of Redis whose clients find here what they ask for: from it on they introduce
 /// themselves with `CLIENT SETINFO`.

@@ -7,8 +7,6 @@ mod grabs;
 pub(crate) mod import;
 pub(crate) mod order_list;
 mod orders;
-mod striped;
-pub(crate) mod timeline;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -28,7 +26,6 @@ pub(crate) use grab_gate::{BATCH_GRABS_MAX, GrabGate, Permit};
 pub(crate) use grabs::Outcomes;
 pub use orders::CancelOrder;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
-pub(crate) use striped::Striped;
 
 /// Promotions that a shard is asked for at a time: as large as they can be, so many fit a message
 /// between nodes.
@@ -46,7 +43,7 @@ pub struct Service {
     pub(crate) node: Node,
     shared: Arc<Shared>,
     /// Absent in a simulation.
-    timeline: Option<&'static timeline::Timeline>,
+    pub(crate) timeline: Option<&'static crate::timeline::Timeline>,
 }
 
 struct Shared {

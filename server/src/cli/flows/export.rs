@@ -10,13 +10,13 @@ use qiang_raft::Flow;
 use qiang_raft::offline::Missing;
 use serde::Deserialize;
 
-use super::super::Failure;
-use super::super::client::Client;
-use super::super::output::{Output, tell};
-use super::super::unfinished::Unfinished;
-use super::reader::{Reader, ends};
-use super::verify::has_all_flows;
-use super::{ExportArgs, offline, shards};
+use super::{ExportArgs, shards};
+use crate::cli::output::{Output, tell};
+use crate::client::Client;
+use crate::client::flow_reader::{Reader, ends};
+use crate::program::{Failure, Unfinished};
+use crate::verify::offline;
+use crate::verify::online::has_all_flows;
 
 /// Bytes gathered before they are written.
 const BUFFER_BYTES: usize = 1 << 20;
@@ -187,7 +187,7 @@ impl Sink<'_> {
     fn flow(&mut self, flow: &Flow) -> Result<(), Failure> {
         let begins = self.buffer.len();
         // The same line, with its end, that a node sends.
-        crate::http::write_flow(flow, &mut self.buffer);
+        crate::api::reply::flow_lines::write_flow(flow, &mut self.buffer);
         self.counted(begins)
     }
 

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::super::output::cell;
+use crate::cli::output::cell;
 
 /// The column heads.
 pub(crate) fn head() -> String {

@@ -1,27 +1,21 @@
 //! `qiang flows`: every accepted change in commit order, from a node or from a data directory,
 //! and what can be proved with them.
 
-mod change;
 mod export;
 mod line;
-mod offline;
-mod reader;
-mod report;
-mod states;
+pub(crate) mod report;
 mod tail;
-mod tally;
-mod verify;
-
-pub(crate) use reader::ends;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use qiang_engine::{OrderId, PromotionId};
 
-use super::Failure;
-use super::client::Client;
 use super::output::Output;
+use crate::client::Client;
+use crate::program::Failure;
+use crate::sink;
+use crate::verify::{offline, online};
 
 /// What to do with flows.
 #[derive(Debug, Subcommand)]
@@ -117,19 +111,19 @@ pub(crate) struct VerifyArgs {
 pub(crate) struct RebuildArgs {
     /// The data of a stopped node; with --from-sql, that of a new one, absent or empty
     #[arg(long, value_name = "DIRECTORY")]
-    data_dir: PathBuf,
+    pub(crate) data_dir: PathBuf,
     /// Make that directory from the tables that `qiang sink` keeps in this database
     #[arg(long, value_name = "DATABASE", conflicts_with_all = ["ignore_snapshots", "out"])]
-    from_sql: Option<super::sink::Address>,
+    from_sql: Option<sink::Address>,
     /// The file that the database's password is in, unless it is in `QIANG_DATABASE_PASSWORD`
     #[arg(long, value_name = "FILE", requires = "from_sql")]
     password_file: Option<PathBuf>,
     /// Do not even look at snapshots: nothing is compared then
     #[arg(long)]
-    ignore_snapshots: bool,
+    pub(crate) ignore_snapshots: bool,
     /// Also write every promotion and order to this file, which must not exist yet
     #[arg(long, value_name = "FILE")]
-    out: Option<PathBuf>,
+    pub(crate) out: Option<PathBuf>,
 }
 
 /// Runs the command.
@@ -143,14 +137,14 @@ pub(crate) async fn run(
         FlowsCommand::Export(args) => export::run(&args, client, out).await,
         FlowsCommand::Verify(args) => match &args.data_dir {
             Some(dir) => offline::verify(dir, out),
-            None => verify::run(client, out).await,
+            None => online::run(client, out).await,
         },
         FlowsCommand::Rebuild(args) => match &args.from_sql {
             Some(address) => {
                 // The drivers of databases have runtimes of their own.
                 let password_file = args.password_file.clone();
                 let address = address.clone();
-                let read = move || super::sink::backup_of(&address, password_file.as_ref());
+                let read = move || sink::backup_of(&address, password_file.as_ref());
                 let file = std::thread::spawn(read).join();
                 let file =
                     file.map_err(|_| Failure::Server("reading the tables broke off".to_owned()))??;
@@ -162,6 +156,6 @@ pub(crate) async fn run(
 }
 
 /// The shards that a command is about.
-fn shards(only: Option<u16>) -> std::ops::Range<u16> {
+pub(crate) fn shards(only: Option<u16>) -> std::ops::Range<u16> {
     only.map_or(0..qiang_engine::routing::SHARDS, |shard| shard..shard + 1)
 }

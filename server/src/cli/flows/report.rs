@@ -3,9 +3,9 @@
 
 use serde_json::{Value, json};
 
-use super::super::Failure;
-use super::super::output::{Output, tell};
-use super::tally::{Counters, NAMES};
+use crate::cli::output::{Output, tell};
+use crate::program::Failure;
+use crate::verify::tally::{Counters, NAMES};
 
 /// One counter that differs.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,11 +8,11 @@ use futures::stream::FuturesUnordered;
 use qiang_engine::routing::shard_of;
 use serde_json::Value;
 
-use super::super::Failure;
-use super::super::client::Client;
-use super::super::output::{Output, tell};
-use super::reader::{Page, Reader, ends};
 use super::{TailArgs, line, shards};
+use crate::cli::output::{Output, tell};
+use crate::client::Client;
+use crate::client::flow_reader::{Page, Reader, ends};
+use crate::program::Failure;
 
 /// How long a node may hold back a page for flows to come. Longer saves requests; the node answers
 /// at once when there is something.

@@ -8,11 +8,11 @@ use std::io::{BufRead, Read};
 
 use serde::Deserialize;
 
-use super::super::Failure;
-use super::super::client::Client;
-use super::super::output::{Output, printable, tell};
-use super::super::values::with_query;
+use crate::cli::output::{Output, printable, tell};
+use crate::cli::values::with_query;
+use crate::client::Client;
 use crate::http::{IMPORT_BYTES_MAX, IMPORT_LINES_MAX};
+use crate::program::Failure;
 
 /// Imports the lines, and prints the result of each.
 pub(super) async fn import(

@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 
 use super::shown::{money, when};
 use crate::cli::output::{Output, cell};
-use crate::cli::{Client, Failure, with_query};
+use crate::cli::with_query;
+use crate::client::Client;
+use crate::program::Failure;
 use crate::sheets::cell::time::time_of;
 use crate::sheets::write::Table;
 

@@ -10,8 +10,9 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use crate::cli::grab::ChannelArg;
+use crate::cli::tell;
 use crate::cli::values::{LimitArg, TimeArg, read_json};
-use crate::cli::{Failure, tell};
+use crate::program::Failure;
 use crate::sheets::cell::time::time_of;
 use crate::sheets::cell::{COMMAS, money, sku_ids};
 

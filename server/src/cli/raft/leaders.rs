@@ -5,12 +5,12 @@ use clap::Args;
 use qiang_engine::routing::SHARDS;
 use serde_json::{Value, json};
 
-use super::super::GroupView;
-use super::super::output::{Output, cell, printable, table, tell};
-use super::super::{Client, ClusterView, Failure};
 use super::progress::{Progress, Stage};
 use super::wait::wait;
 use super::{Waiting, done, revision};
+use crate::cli::output::{Output, cell, printable, table, tell};
+use crate::client::{Client, ClusterView, GroupView};
+use crate::program::Failure;
 
 /// Who is to lead the shards.
 #[derive(Debug, Args)]

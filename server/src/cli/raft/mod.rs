@@ -18,10 +18,10 @@ mod wait;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::Failure;
-use super::client::{Answer, Client};
 use super::output::Output;
 use super::values::Ask;
+use crate::client::{Answer, Client};
+use crate::program::Failure;
 
 /// What to do with the cluster.
 #[derive(Debug, Subcommand)]

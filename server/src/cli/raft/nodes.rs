@@ -4,13 +4,13 @@
 use clap::Args;
 use serde_json::json;
 
-use super::super::GroupView;
-use super::super::output::Output;
-use super::super::values::{Ask, in_url, with_query};
-use super::super::{Client, ClusterView, Failure};
 use super::progress::{Progress, Stage};
 use super::wait::wait;
 use super::{Waiting, done, revision};
+use crate::cli::output::Output;
+use crate::cli::values::{Ask, in_url, with_query};
+use crate::client::{Client, ClusterView, GroupView};
+use crate::program::Failure;
 
 /// The node to add.
 #[derive(Debug, Args)]

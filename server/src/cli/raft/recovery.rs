@@ -5,12 +5,13 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::super::output::Output;
-use super::super::values::Ask;
-use super::super::{Client, ClusterView, Failure, NodeView};
 use super::listed;
 use super::progress::{Progress, Stage};
 use super::wait::wait;
+use crate::cli::output::Output;
+use crate::cli::values::Ask;
+use crate::client::{Client, ClusterView, NodeView};
+use crate::program::Failure;
 
 /// How long recovery may take beyond any other answer: every step of it on every survivor.
 const RECOVERY_TIMEOUT: Duration = Duration::from_mins(2);

@@ -24,11 +24,11 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::super::output::{Output, printable};
-use super::super::unfinished::Unfinished;
-use super::super::values::Ask;
-use super::super::{Client, Failure};
 use super::progress::{Progress, Stage};
+use crate::cli::output::{Output, printable};
+use crate::cli::values::Ask;
+use crate::client::Client;
+use crate::program::{Failure, Unfinished};
 use crate::settings::node_config::NodeConfig;
 
 /// How long the node may take, beyond any other answer, to choose where to cut and to

@@ -4,8 +4,9 @@ use clap::Args;
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use serde_json::Value;
 
-use super::super::output::{Output, printable, table, tell};
-use super::super::{Client, ClusterView, Failure};
+use crate::cli::output::{Output, printable, table, tell};
+use crate::client::{Client, ClusterView};
+use crate::program::Failure;
 
 /// Whom to ask.
 #[derive(Debug, Clone, Copy, Args)]
@@ -79,7 +80,7 @@ pub(super) fn check_one_life(view: &ClusterView) -> Result<(), Failure> {
 pub(super) fn rows(view: &ClusterView) -> String {
     let number =
         |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
-    let row = |node: &super::super::cluster_view::NodeView| {
+    let row = |node: &crate::client::NodeView| {
         let voter = match (node.voter, node.duty.as_deref()) {
             (true, _) => "yes",
             (false, Some("learner")) => "learner",

@@ -3,9 +3,10 @@
 use clap::Parser;
 use serde_json::{Value, json};
 
-use super::super::{Cli, ClusterView};
 use super::progress::{Progress, Stage};
 use super::{leaders, listed, nodes, recovery, status};
+use crate::cli::Cli;
+use crate::client::ClusterView;
 
 fn node(id: u64, dc: &str, state: &str, leads: u64) -> Value {
     json!({

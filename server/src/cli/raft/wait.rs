@@ -5,8 +5,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::super::{Client, ClusterView, Failure};
 use super::progress::{Progress, Stage};
+use crate::client::{Client, ClusterView};
+use crate::program::Failure;
 
 /// Pause between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(200);

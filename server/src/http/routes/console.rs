@@ -4,8 +4,8 @@
 //! Invariant: the page runs nothing but these files, and speaks with
 //! nobody but the node that served it.
 
-use crate::http::reply::response::{Media, Reply};
-use crate::http::request::route::{ConsoleRoute, FILES};
+use crate::api::reply::response::{Media, Reply};
+use crate::api::request::route::{ConsoleRoute, FILES};
 
 /// What browsers are told with every file: to load, run and frame nothing foreign, to make no HTML
 /// of texts, and to ask again each time, since the next binary has other files.

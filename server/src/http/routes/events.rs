@@ -6,8 +6,6 @@
 //! Invariant: a listener is never waited for. One that is slow, or was away, hears the
 //! last change of each promotion.
 
-mod news;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,14 +14,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::{Http, Phase, past};
-use crate::http::connection::probes::Probes;
-use crate::http::reply::response::{Media, Outcome, Reply};
-use crate::http::reply::streamed::{Block, STALLED_AFTER};
-use crate::http::request::Asked;
-use crate::http::request::query::Query;
+use crate::api::connection::probes::Probes;
+use crate::api::news::{LastStates, MESSAGES_MAX};
+use crate::api::reply::response::{Media, Outcome, Reply};
+use crate::api::reply::streamed::{Block, STALLED_AFTER};
+use crate::api::request::Asked;
+use crate::api::request::query::Query;
 
-pub(crate) use self::news::News;
-use self::news::{LastStates, MESSAGES_MAX};
+pub(crate) use crate::api::news::News;
 
 /// How often states are looked at, which is how late a message may be.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

@@ -12,10 +12,10 @@ use qiang_engine::{OrderId, PromotionId, ShardId};
 use qiang_raft::FlowError;
 
 use super::{Http, Phase, past};
-use crate::http::reply::flow_lines::{Cursor, write_flow};
-use crate::http::reply::problem::Problem;
-use crate::http::reply::response::{Media, Outcome, Reply};
-use crate::http::request::query::{Query, parse_number};
+use crate::api::Problem;
+use crate::api::reply::flow_lines::{Cursor, write_flow};
+use crate::api::reply::response::{Media, Outcome, Reply};
+use crate::api::request::query::{Query, parse_number};
 use crate::service::FlowQuery;
 
 /// Flows in one answer, at most: it is built in memory.

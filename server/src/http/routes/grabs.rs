@@ -8,13 +8,13 @@ use qiang_engine::Refusal;
 use qiang_engine::command::{Grab, Granted};
 
 use super::Http;
-use crate::http::access::caller::Caller;
-use crate::http::reply::order_view::write_granted;
-use crate::http::reply::problem::Problem;
-use crate::http::reply::response::{Media, Outcome, Reply};
-use crate::http::request::Asked;
-use crate::http::request::grab_body::{parse_batch, parse_grab};
-use crate::http::request::query::Query;
+use crate::api::Problem;
+use crate::api::reply::order_view::write_granted;
+use crate::api::reply::response::{Media, Outcome, Reply};
+use crate::api::request::Asked;
+use crate::api::request::grab_body::{parse_batch, parse_grab};
+use crate::api::request::query::Query;
+use crate::auth::Caller;
 use crate::service::Permit;
 
 /// Bytes of the answer to one grab, roughly: what the buffer starts with.

@@ -9,8 +9,9 @@ use qiang_raft::{GroupStatus, NodeReport};
 use qiang_storage::node_number;
 
 use super::Http;
-use crate::http::reply::problem::{Problem, ShardProblem};
-use crate::http::reply::response::{Media, Outcome, Reply};
+use crate::api::Problem;
+use crate::api::reply::problem::ShardProblem;
+use crate::api::reply::response::{Media, Outcome, Reply};
 
 /// What the group of the cluster's own state is called.
 pub(crate) const META: &str = "meta";

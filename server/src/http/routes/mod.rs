@@ -8,12 +8,9 @@ pub(crate) mod events;
 pub(crate) mod flows;
 pub(crate) mod grabs;
 pub(crate) mod health;
-pub(crate) mod import;
-mod merge_patch;
 pub(crate) mod openapi;
 pub(crate) mod orders;
 pub(crate) mod promotions;
-pub(crate) mod sheets;
 pub(crate) mod timeline;
 
 use std::sync::Arc;
@@ -23,9 +20,9 @@ use hyper::header::HeaderValue;
 use tokio::sync::{Semaphore, watch};
 
 use self::events::News;
-use crate::http::access::door::Door;
-use crate::http::connection::idle::Connections;
-use crate::http::connection::workers::Workers;
+use crate::api::connection::idle::Connections;
+use crate::api::connection::workers::Workers;
+use crate::auth::Door;
 use crate::metrics::Metrics;
 use crate::service::{GrabGate, Service};
 use crate::settings::node_config::HttpSection;

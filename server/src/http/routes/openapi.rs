@@ -3,7 +3,7 @@
 //! Invariant: the document has the routes, methods, parameters, members of bodies and codes that
 //! the code has, and no others. Its tests read both.
 
-use crate::http::reply::response::{Media, Reply};
+use crate::api::reply::response::{Media, Reply};
 
 /// The document, which is a file of the sources.
 const DOCUMENT: &str = include_str!("../../../openapi.json");

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::*;
-use crate::http::request::route::Route;
+use crate::api::Route;
 
 /// Codes of requests that name no operation.
 const OF_NO_OPERATION: [(u16, &str); 4] = [

@@ -9,12 +9,12 @@ use qiang_engine::{OrderId, Pin, PromotionId};
 use serde::de::{Deserialize, Deserializer, Error, Unexpected};
 
 use super::Http;
-use crate::http::reply::order_view::OrderShape;
-use crate::http::reply::problem::Problem;
-use crate::http::reply::response::{Outcome, Reply};
-use crate::http::reply::time::parse_time;
-use crate::http::request::json::{List, Object, TimeText, Whole, parse, present};
-use crate::http::request::query::{Query, path_id};
+use crate::api::Problem;
+use crate::api::reply::order_view::OrderShape;
+use crate::api::reply::response::{Outcome, Reply};
+use crate::api::reply::time::parse_time;
+use crate::api::request::json::{List, Object, TimeText, Whole, parse, present};
+use crate::api::request::query::{Query, path_id};
 use crate::service::CancelOrder;
 use crate::service::order_list::{Cursor, ListRefusal};
 

@@ -8,11 +8,11 @@ use qiang_engine::{PromotionId, UnixMs};
 use serde::Serialize;
 
 use super::Http;
-use crate::http::reply::problem::Problem;
-use crate::http::reply::response::{Outcome, Reply};
-use crate::http::reply::time::{Time, parse_time};
-use crate::http::request::query::Query;
-use crate::service::timeline::{Kind, Picture, Question};
+use crate::api::Problem;
+use crate::api::reply::response::{Outcome, Reply};
+use crate::api::reply::time::{Time, parse_time};
+use crate::api::request::query::Query;
+use crate::timeline::{Kind, Picture, Question};
 
 /// Steps in one answer, at most: an hour in seconds.
 const STEPS_MAX: u64 = 3600;

@@ -2,8 +2,8 @@
 
 use serde::Deserialize;
 
-use crate::http::reply::problem::Problem;
-use crate::http::request::json::Whole;
+use crate::api::Problem;
+use crate::api::request::json::Whole;
 
 /// A node's number.
 pub(super) type NodeNumber = Whole<1, { u64::MAX }>;
@@ -82,7 +82,7 @@ pub(super) fn check_dc(dc: &str) -> Result<(), Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::request::json::{Object, parse};
+    use crate::api::request::json::{Object, parse};
     use serde_json::{Value, json};
 
     fn field(body: &Value) -> String {

@@ -5,10 +5,10 @@
 
 use qiang_raft::backup::TakeError;
 
-use crate::http::reply::problem::Problem;
-use crate::http::reply::response::{Media, Outcome, Reply};
-use crate::http::reply::streamed::stream;
-use crate::http::request::query::Query;
+use crate::api::Problem;
+use crate::api::reply::response::{Media, Outcome, Reply};
+use crate::api::reply::streamed::stream;
+use crate::api::request::query::Query;
 use crate::http::routes::Http;
 use crate::http::routes::orders::check_no_body;
 

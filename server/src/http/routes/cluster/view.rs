@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use super::group_view::{GroupShape, Scope};
 use super::numbers::{Nodes, in_numbers};
-use crate::http::reply::time::Time;
+use crate::api::reply::time::Time;
 use crate::http::routes::health::{META, readiness};
 
 /// What became of asking a node.

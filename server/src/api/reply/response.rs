@@ -1,0 +1,184 @@
+//! Answers on their way out: status, body and the few headers that the contract knows.
+//!
+//! Invariant: every answer but a streamed one has its whole body in memory
+//! and therefore a content-length.
+
+use http_body_util::Full;
+use hyper::body::Bytes;
+use hyper::header::{
+    ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE,
+};
+use hyper::{Response, StatusCode};
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use super::streamed::{Block, ReplyBody};
+use crate::api::Problem;
+
+/// The header that names the history of flows.
+pub(crate) const HISTORY: &str = "qiang-history";
+
+/// The header that names the node which leads, where another one answers.
+const LEADER: &str = "qiang-leader";
+
+/// What a route answers.
+pub(crate) type Outcome = Result<Reply, Problem>;
+
+/// What a body is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Media {
+    Json,
+    Problem,
+    Ndjson,
+    OpenMetrics,
+    Text,
+    Csv,
+    Bytes,
+    EventStream,
+    Html,
+    Css,
+    JavaScript,
+    Svg,
+}
+
+impl Media {
+    fn content_type(self) -> &'static str {
+        match self {
+            Media::Json => "application/json",
+            Media::Problem => "application/problem+json",
+            Media::Ndjson => "application/x-ndjson",
+            Media::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
+            Media::Text => "text/plain; charset=utf-8",
+            Media::Csv => "text/csv; charset=utf-8",
+            Media::Bytes => "application/octet-stream",
+            Media::EventStream => "text/event-stream",
+            Media::Html => "text/html; charset=utf-8",
+            Media::Css => "text/css; charset=utf-8",
+            Media::JavaScript => "text/javascript; charset=utf-8",
+            Media::Svg => "image/svg+xml",
+        }
+    }
+}
+
+/// An answer.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    pub(crate) status: u16,
+    /// What metrics count it as: a problem's code, or a word for success.
+    pub(crate) code: &'static str,
+    pub(crate) media: Media,
+    pub(crate) body: Bytes,
+    /// A body that is still being made, in the place of `body`.
+    pub(crate) streamed: Option<mpsc::Receiver<Block>>,
+    pub(crate) retry_after_s: Option<u64>,
+    pub(crate) allow: Option<&'static str>,
+    /// Further headers, their names in lower case.
+    pub(crate) headers: &'static [(&'static str, &'static str)],
+    /// The history that flows belong to, where it is about flows.
+    pub(crate) history: Option<HeaderValue>,
+    /// The HTTP address of the node that leads, where it is another one.
+    pub(crate) leader: Option<HeaderValue>,
+    /// The connection is closed after it.
+    pub(crate) close: bool,
+}
+
+impl Reply {
+    /// An answer with `body` as it is.
+    pub(crate) fn new(status: u16, media: Media, body: impl Into<Bytes>) -> Self {
+        Reply {
+            status,
+            code: "ok",
+            media,
+            body: body.into(),
+            streamed: None,
+            retry_after_s: None,
+            allow: None,
+            headers: &[],
+            history: None,
+            leader: None,
+            close: false,
+        }
+    }
+
+    /// An answer whose body is still being made.
+    pub(crate) fn streamed(status: u16, media: Media, body: mpsc::Receiver<Block>) -> Self {
+        Reply {
+            streamed: Some(body),
+            ..Self::new(status, media, Bytes::new())
+        }
+    }
+
+    /// `value` as JSON.
+    pub(crate) fn json(status: u16, value: &impl Serialize) -> Self {
+        let body =
+            serde_json::to_vec(value).expect("memory takes every byte, and all keys are texts");
+        Self::new(status, Media::Json, body)
+    }
+
+    /// The answer as hyper takes it.
+    pub(crate) fn into_response(self) -> Response<ReplyBody> {
+        let mut response = Response::new(());
+        *response.status_mut() = self.http_status();
+        let headers = response.headers_mut();
+        self.each_header(|name, value| {
+            headers.insert(name, value);
+        });
+        response.map(|()| match self.streamed {
+            Some(streamed) => ReplyBody::Streamed(streamed),
+            None => ReplyBody::Whole(Full::new(self.body)),
+        })
+    }
+
+    /// Appends the answer as it goes over a connection, just as hyper would, with `body` in the
+    /// place of its own; `date` is the value of that header.
+    pub(crate) fn write(&self, date: &str, body: &[u8], out: &mut Vec<u8>) {
+        let status = self.http_status();
+        let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| out.extend_from_slice(part));
+        let reason = status.canonical_reason().unwrap_or_default();
+        put(&[
+            b"HTTP/1.1 ",
+            status.as_str().as_bytes(),
+            b" ",
+            reason.as_bytes(),
+        ]);
+        self.each_header(|name, value| {
+            put(&[b"\r\n", name.as_str().as_bytes(), b": ", value.as_bytes()]);
+        });
+        let mut digits = itoa::Buffer::new();
+        let length = digits.format(body.len());
+        put(&[b"\r\ncontent-length: ", length.as_bytes()]);
+        put(&[b"\r\ndate: ", date.as_bytes(), b"\r\n\r\n", body]);
+    }
+
+    fn http_status(&self) -> StatusCode {
+        StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
+
+    /// Names every header but those that every answer has by itself.
+    fn each_header(&self, mut put: impl FnMut(HeaderName, HeaderValue)) {
+        let content_type = HeaderValue::from_static(self.media.content_type());
+        put(CONTENT_TYPE, content_type);
+        if let Some(seconds) = self.retry_after_s {
+            put(RETRY_AFTER, HeaderValue::from(seconds));
+        }
+        if let Some(allow) = self.allow {
+            put(ALLOW, HeaderValue::from_static(allow));
+        }
+        if self.status == 401 {
+            put(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        for (name, value) in self.headers {
+            let name = HeaderName::from_static(name);
+            put(name, HeaderValue::from_static(value));
+        }
+        if let Some(history) = &self.history {
+            put(HeaderName::from_static(HISTORY), history.clone());
+        }
+        if let Some(leader) = &self.leader {
+            put(HeaderName::from_static(LEADER), leader.clone());
+        }
+        if self.close {
+            put(CONNECTION, HeaderValue::from_static("close"));
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Grabs in plain words, as protocols without JSON have them. Each word means what the member of
+//! its name means, and a wrong one is named like it.
+
+use std::str::FromStr;
+
+use qiang_engine::command::Grab;
+use qiang_engine::ids::IdError;
+use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
+use qiang_engine::order::Item;
+
+use super::{ChannelName, GrabBody, ItemsBody, grab_of};
+use crate::api::Problem;
+
+/// What a grab says besides its items.
+pub(crate) struct Words<'a> {
+    pub(crate) order_id: &'a [u8],
+    pub(crate) pin: &'a [u8],
+    pub(crate) ip: &'a [u8],
+    pub(crate) channel: &'a [u8],
+}
+
+/// Reads one grab; `items` are promotions with their quantities.
+///
+/// # Errors
+/// 400 `invalid_request` naming the member that is wrong.
+pub(crate) fn parse_words<'a>(
+    words: &Words<'a>,
+    items: impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])>,
+) -> Result<Grab, Problem> {
+    let ip = text_of("ip", words.ip)?;
+    let channel = ChannelName::of(text_of("channel", words.channel)?);
+    let wrong = |field, what: &str| Problem::invalid(field, what);
+    if items.len() == 0 || items.len() > ITEMS_MAX {
+        let what = format!("a grab has 1 to {ITEMS_MAX}, each a promotion and a quantity");
+        return Err(wrong("items", &what));
+    }
+    grab_of(GrabBody {
+        order_id: id_of_word("order_id", words.order_id)?,
+        pin: id_of_word("pin", words.pin)?,
+        ip: ip.parse().map_err(|_| wrong("ip", "is no IP address"))?,
+        channel: channel.ok_or_else(|| wrong("channel", "must be one of app, wechat, qq, web"))?,
+        items: ItemsBody(items.enumerate().map(item_of).collect::<Result<_, _>>()?),
+    })
+}
+
+fn item_of((at, (promotion_id, quantity)): (usize, (&[u8], &[u8]))) -> Result<Item, Problem> {
+    let quantity = str::from_utf8(quantity).ok();
+    let quantity = quantity.and_then(|quantity| quantity.parse().ok());
+    let quantity = quantity.filter(|quantity| (1..=QUANTITY_MAX).contains(&u64::from(*quantity)));
+    Ok(Item {
+        // Which item it is of is only worked out for a wrong one.
+        promotion_id: id_of_word("promotion_id", promotion_id)
+            .or_else(|_| id_of_word(&format!("items[{at}].promotion_id"), promotion_id))?,
+        quantity: quantity.ok_or_else(|| {
+            let what = format!("must be a whole number from 1 to {QUANTITY_MAX}");
+            Problem::invalid(&format!("items[{at}].quantity"), &what)
+        })?,
+    })
+}
+
+/// The id that a word is.
+///
+/// # Errors
+/// 400 `invalid_request` naming it.
+pub(crate) fn id_of_word<T: FromStr<Err = IdError>>(name: &str, word: &[u8]) -> Result<T, Problem> {
+    let id = text_of(name, word)?.parse();
+    id.map_err(|error: IdError| Problem::invalid(name, &error.to_string()))
+}
+
+fn text_of<'a>(name: &str, word: &'a [u8]) -> Result<&'a str, Problem> {
+    str::from_utf8(word).map_err(|_| Problem::invalid(name, "is not UTF-8"))
+}

@@ -1,0 +1,152 @@
+//! The `Host` that a request is sent to, and whether the page that sends it is of the same.
+//!
+//! Invariant: a request that gets any further has one `Host` in the form of RFC 9112, section 3.2;
+//! or none, in HTTP/1.0, as health checkers ask.
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+use hyper::header::HOST;
+use hyper::{HeaderMap, Version};
+
+use crate::api::Problem;
+
+/// Whether a request says where it is sent to, and says it once. Which name it says does not
+/// matter here: gateways have names of their own for a node.
+///
+/// # Errors
+/// 400.
+pub(crate) fn check(version: Version, headers: &HeaderMap) -> Result<(), Problem> {
+    let mut hosts = headers.get_all(HOST).iter();
+    let wrong = match (hosts.next(), hosts.next()) {
+        (None, _) if version == Version::HTTP_10 => return Ok(()),
+        (Some(host), None) if is_valid(host.as_bytes()) => return Ok(()),
+        (None, _) => "this header is missing: HTTP/1.1 needs it",
+        (Some(_), None) => "this header is not a name or an address, with or without a port",
+        (Some(_), Some(_)) => "this header is given twice",
+    };
+    Err(Problem::invalid("Host", wrong))
+}
+
+/// Whether this is a host as URIs have it (RFC 3986, section 3.2.2), with or without a port.
+pub(crate) fn is_valid(host: &[u8]) -> bool {
+    let (name, port) = split(host);
+    let is_name = match name {
+        [b'[', address @ .., b']'] => is_ipv6(address),
+        _ => is_plain_name(name),
+    };
+    is_name && port.iter().all(u8::is_ascii_digit)
+}
+
+/// Whether a `Host` is a name within a domain, which whoever owns that may have lead anywhere.
+pub(super) fn is_public_name(host: &[u8]) -> bool {
+    let name = String::from_utf8_lossy(split(host).0).to_ascii_lowercase();
+    let name = name.trim_end_matches('.');
+    let is_address = name.parse::<Ipv4Addr>().is_ok() || name.starts_with('[');
+    !is_address && name.contains('.') && !name.ends_with(".localhost")
+}
+
+/// Whether a page of this `Origin` came from this `Host`. Either scheme will do, for a gateway may
+/// speak TLS in front of a node that does not.
+pub(super) fn is_origin_of(host: &[u8], origin: &[u8]) -> bool {
+    let schemes: [(&[u8], &[u8]); 2] = [(b"http://", b"80"), (b"https://", b"443")];
+    schemes.into_iter().any(|(scheme, usual_port)| {
+        origin.strip_prefix(scheme).is_some_and(|origin| {
+            let [ours, theirs] = [host, origin].map(|host| match split(host) {
+                (name, []) => (name, usual_port),
+                both => both,
+            });
+            ours.0.eq_ignore_ascii_case(theirs.0) && ours.1 == theirs.1
+        })
+    })
+}
+
+/// The name and the port, which is empty where there is none.
+fn split(host: &[u8]) -> (&[u8], &[u8]) {
+    match host.iter().rposition(|byte| matches!(byte, b':' | b']')) {
+        Some(at) if host[at] == b':' => (&host[..at], &host[at + 1..]),
+        _ => (host, &[]),
+    }
+}
+
+fn is_plain_name(mut name: &[u8]) -> bool {
+    loop {
+        name = match name {
+            [] => return true,
+            [b'%', high, low, rest @ ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
+                rest
+            }
+            [byte, rest @ ..]
+                if byte.is_ascii_alphanumeric() || b".-_~!$&'()*+,;=".contains(byte) =>
+            {
+                rest
+            }
+            _ => return false,
+        };
+    }
+}
+
+/// Some clients leave the zone of a link-local address in.
+fn is_ipv6(address: &[u8]) -> bool {
+    let address = String::from_utf8_lossy(address);
+    let (address, zone) = address.split_once('%').unwrap_or((&address, ""));
+    address.parse::<Ipv6Addr>().is_ok() && is_plain_name(zone.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_a_name_or_an_address_with_or_without_a_port() {
+        for host in [
+            "",
+            "qiang_backend",
+            "Node-1.example.:7400",
+            "10.0.0.1:",
+            "[::1]",
+            "[::1]:7400",
+            "[fe80::1%25eth0]:7400",
+            "%2Frun%2Fqiang",
+        ] {
+            assert!(is_valid(host.as_bytes()), "{host}");
+        }
+        for host in [
+            "a b",
+            "a, b",
+            "a/b",
+            "user@a",
+            "a:b",
+            "a:1:2",
+            "a:-1",
+            "a%2",
+            "::1",
+            "[::1",
+            "[::1]7400",
+            "[a]",
+            "[",
+            "http://a",
+            "节点",
+        ] {
+            assert!(!is_valid(host.as_bytes()), "{host}");
+        }
+    }
+
+    #[test]
+    fn an_origin_is_the_host_if_name_and_port_are() {
+        for (host, origin, is_same) in [
+            ("127.0.0.1:7400", "http://127.0.0.1:7400", true),
+            ("[::1]:7400", "http://[::1]:7400", true),
+            ("Node:80", "http://node", true),
+            ("node", "https://node", true),
+            ("node:443", "http://node", false),
+            ("127.0.0.1:7400", "http://127.0.0.1:8080", false),
+            ("127.0.0.1:7400", "http://127.0.0.1", false),
+            ("node:7400", "http://node.example:7400", false),
+            ("null", "null", false),
+            ("", "", false),
+        ] {
+            let found = is_origin_of(host.as_bytes(), origin.as_bytes());
+            assert_eq!(found, is_same, "{origin} at {host}");
+        }
+    }
+}

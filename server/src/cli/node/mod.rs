@@ -1,0 +1,4 @@
+//! Commands that start nodes or check their health.
+
+pub(super) mod health;
+pub(super) mod serve;

@@ -1,0 +1,205 @@
+//! The cluster as `GET /v1/cluster` tells it, for commands that show it or wait for it.
+//!
+//! Invariant: what this version does not know is let pass, so that it understands a newer node.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::Client;
+use crate::program::Failure;
+
+/// The whole cluster.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct ClusterView {
+    pub(crate) revision: u64,
+    pub(crate) preferred_dc: String,
+    /// The node that told it.
+    pub(crate) told_by: u64,
+    pub(crate) nodes: Vec<NodeView>,
+    /// Numbers that were removed.
+    pub(crate) removed: Vec<u64>,
+    pub(crate) shards: Vec<GroupView>,
+    pub(crate) meta: GroupView,
+    /// Where the cluster lives once more.
+    #[serde(default)]
+    pub(crate) second_life: Option<SecondLifeView>,
+}
+
+/// A node of another life of the cluster.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct SecondLifeView {
+    pub(crate) node_id: u64,
+    pub(crate) peer_address: String,
+}
+
+/// A node.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct NodeView {
+    pub(crate) id: u64,
+    pub(crate) name: String,
+    pub(crate) dc: String,
+    pub(crate) state: String,
+    pub(crate) duty: Option<String>,
+    pub(crate) voter: bool,
+    pub(crate) leads: u64,
+    pub(crate) http_address: String,
+    pub(crate) commit_index: Option<u64>,
+    pub(crate) lag: Option<u64>,
+    pub(crate) fault: Option<String>,
+    pub(crate) fenced: Option<String>,
+    pub(crate) clock_offset_ms: Option<i64>,
+}
+
+/// A shard, or the meta group.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct GroupView {
+    shard: Option<u16>,
+    pub(crate) leader: Option<u64>,
+    pub(crate) planned_leader: Option<u64>,
+    pub(crate) has_quorum: Option<bool>,
+    pub(crate) voters: Vec<u64>,
+    pub(crate) learners: Vec<u64>,
+    changing: bool,
+    pub(crate) planned_voters: Vec<u64>,
+    pub(crate) replicas: Vec<ReplicaView>,
+}
+
+/// A replica that was heard.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct ReplicaView {
+    pub(crate) node: u64,
+    pub(crate) applied_index: u64,
+    #[serde(default)]
+    pub(crate) lacking_entries: u64,
+}
+
+impl ClusterView {
+    /// Asks a node; with `local`, only for what it knows itself.
+    pub(crate) async fn ask(client: &Client, local: bool) -> Result<Self, Failure> {
+        let path = if local {
+            "/v1/cluster?local=true"
+        } else {
+            "/v1/cluster"
+        };
+        Self::parse(client.get(path).await?.json()?)
+    }
+
+    /// Reads an answer.
+    pub(crate) fn parse(told: Value) -> Result<Self, Failure> {
+        serde_json::from_value(told).map_err(|error| {
+            Failure::Server(format!(
+                "the node's answer to /v1/cluster is not understood: {error}"
+            ))
+        })
+    }
+
+    /// The group of the sales, then `meta`. An older node may have shards on several logs: then
+    /// each is a group.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &GroupView> {
+        let logs = if self.has_one_log() { 1 } else { usize::MAX };
+        self.shards.iter().take(logs).chain([&self.meta])
+    }
+
+    fn has_one_log(&self) -> bool {
+        self.shards.windows(2).all(|pair| pair[0].is_like(&pair[1]))
+    }
+
+    /// What people call one of its [groups](Self::groups).
+    pub(crate) fn name_of(&self, group: &GroupView) -> String {
+        match group.shard {
+            None => "meta".to_owned(),
+            Some(_) if self.has_one_log() => "sales".to_owned(),
+            Some(shard) => shard.to_string(),
+        }
+    }
+
+    /// The node of this number, if it belongs to the cluster.
+    pub(crate) fn node(&self, id: u64) -> Option<&NodeView> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Why the node that told it knows nothing of how the cluster is, if so: others do not answer
+    /// it, however well they are.
+    pub(crate) fn told_from_outside(&self) -> Option<String> {
+        let own = self.node(self.told_by)?;
+        let why = match (own.state.as_str(), &own.duty) {
+            ("fenced" | "removed", _) => "is out of the cluster",
+            ("joining", None) => "waits to be added to the cluster",
+            _ => return None,
+        };
+        let or_recover = if own.state == "fenced" {
+            ". Recover here only if a recovery was interrupted, or they are lost too"
+        } else {
+            ""
+        };
+        Some(format!(
+            "node {} {why}, and cannot tell how the others are: ask one of them with --server{or_recover}",
+            own.id
+        ))
+    }
+
+    /// What holds up a move of the shards to node `id`, if that is in no state to take them.
+    pub(crate) fn absence_of_leader(&self, id: u64) -> Option<String> {
+        let node = self.node(id).filter(|node| node.is_away())?;
+        Some(format!(
+            "node {id} is {}, and leads only once it is back",
+            node.state
+        ))
+    }
+
+    /// How many groups there are.
+    pub(crate) fn groups_count(&self) -> usize {
+        self.groups().count()
+    }
+
+    /// How many groups have the voters and the leader that they should have.
+    pub(crate) fn groups_as_planned(&self) -> usize {
+        let planned = |group: &&GroupView| group.votes_as_planned() && group.is_led_as_planned();
+        self.groups().filter(planned).count()
+    }
+}
+
+impl NodeView {
+    /// Whether it takes no part in any group.
+    pub(crate) fn is_away(&self) -> bool {
+        matches!(
+            self.state.as_str(),
+            "unreachable" | "faulted" | "fenced" | "removed"
+        )
+    }
+}
+
+impl GroupView {
+    /// Whether both have the same members and leader, and are to have.
+    fn is_like(&self, other: &Self) -> bool {
+        (self.leader, self.planned_leader) == (other.leader, other.planned_leader)
+            && (self.has_quorum, self.changing) == (other.has_quorum, other.changing)
+            && (&self.voters, &self.learners) == (&other.voters, &other.learners)
+            && self.planned_voters == other.planned_voters
+    }
+
+    /// Whether it is the group of the cluster's own state.
+    pub(crate) fn is_meta(&self) -> bool {
+        self.shard.is_none()
+    }
+
+    /// Whether it decides, with exactly the voters that the cluster's document says.
+    pub(crate) fn votes_as_planned(&self) -> bool {
+        let sorted = |ids: &[u64]| {
+            let mut ids = ids.to_vec();
+            ids.sort_unstable();
+            ids
+        };
+        self.has_quorum == Some(true)
+            && !self.changing
+            && sorted(&self.voters) == sorted(&self.planned_voters)
+    }
+
+    /// Whether it is led, by the node that should lead it where the document says which.
+    pub(crate) fn is_led_as_planned(&self) -> bool {
+        self.leader.is_some()
+            && self
+                .planned_leader
+                .is_none_or(|planned| self.leader == Some(planned))
+    }
+}

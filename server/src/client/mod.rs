@@ -1,0 +1,391 @@
+//! The HTTP client of the command line: one request, one answer, and the
+//! failure that an unhappy answer is.
+//!
+//! Invariant: whatever goes wrong is a [`Failure`] of the right kind that names the node asked.
+
+pub(crate) mod address;
+mod cluster_view;
+pub(crate) mod flow_reader;
+pub(crate) mod trust;
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, HeaderValue};
+use hyper::http::request::Builder;
+use hyper::{Method, Request};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use serde_json::Value;
+use tokio_rustls::rustls::ClientConfig;
+
+use self::address::ServerAddress;
+use crate::api::reply::response::HISTORY;
+use crate::program::Failure;
+use crate::settings::tokens::Given;
+
+pub(crate) use self::cluster_view::{ClusterView, GroupView, NodeView};
+
+/// How long connecting may take. A node of the same network answers in milliseconds or not at all.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long an answer may take, above what the request itself asks the node to wait.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A client of one node.
+#[derive(Debug, Clone)]
+pub(crate) struct Client {
+    http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    /// The node asked, as it is called in messages.
+    server: String,
+    /// What every path follows.
+    base: String,
+    /// The header that shows the token.
+    authorization: Option<HeaderValue>,
+}
+
+/// A successful answer.
+#[derive(Debug, Clone)]
+pub(crate) struct Answer {
+    /// The body as it came.
+    pub body: Bytes,
+    /// The history of the flows in it.
+    pub history: Option<String>,
+    server: String,
+}
+
+impl Answer {
+    /// The body as JSON.
+    pub(crate) fn json(&self) -> Result<Value, Failure> {
+        serde_json::from_slice(&self.body).map_err(|error| {
+            Failure::Server(format!(
+                "{} answered with what is not JSON: {error}",
+                self.server
+            ))
+        })
+    }
+
+    /// The body as text.
+    pub(crate) fn text(&self) -> Result<&str, Failure> {
+        std::str::from_utf8(&self.body).map_err(|error| {
+            Failure::Server(format!(
+                "{} answered with what is not text: {error}",
+                self.server
+            ))
+        })
+    }
+}
+
+impl Client {
+    /// A client of the node at `server` that shows `token` and trusts the authorities in the file
+    /// `ca`, or those that this machine trusts; nothing is connected yet.
+    ///
+    /// # Errors
+    /// A file cannot be read, or what is in it cannot be used.
+    pub(crate) fn new(
+        server: &ServerAddress,
+        token: Option<&Given>,
+        ca: Option<&Path>,
+    ) -> Result<Self, Failure> {
+        let tls = if server.is_secured() {
+            trust::authorities(ca)?
+        } else {
+            trust::nobody()
+        };
+        let authorization = token.map(authorization).transpose()?;
+        Ok(Self::speaking(server, tls, authorization))
+    }
+
+    /// A client of the node that listens at `address` and asks nobody for a token.
+    pub(crate) fn to(address: SocketAddr) -> Self {
+        Self::speaking(&address.into(), trust::nobody(), None)
+    }
+
+    fn speaking(
+        server: &ServerAddress,
+        tls: ClientConfig,
+        authorization: Option<HeaderValue>,
+    ) -> Self {
+        let mut connector = HttpConnector::new();
+        connector.enforce_http(false);
+        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        connector.set_nodelay(true);
+        let connector = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(connector);
+        let http = legacy::Client::builder(TokioExecutor::new()).build(connector);
+        Self {
+            http,
+            server: server.to_string(),
+            base: server.url(),
+            authorization,
+        }
+    }
+
+    /// The node asked.
+    pub(crate) fn server(&self) -> &str {
+        &self.server
+    }
+
+    /// `GET`.
+    pub(crate) async fn get(&self, path: &str) -> Result<Answer, Failure> {
+        self.send(Method::GET, path, None, Duration::ZERO).await
+    }
+
+    /// The history that flows belong to now.
+    pub(crate) async fn history(&self) -> Result<String, Failure> {
+        let answer = self.get("/v1/flows?shard=0&limit=1").await?;
+        answer.history.ok_or_else(|| {
+            Failure::Server(format!(
+                "{} does not say which history its flows belong to: it runs an older version",
+                self.server
+            ))
+        })
+    }
+
+    /// The refusal that a `GET` is answered with, as the node wrote it; `None` where it succeeds.
+    pub(crate) async fn refusal(&self, path: &str) -> Result<Option<Value>, Failure> {
+        let request = self.request(Method::GET, path).body(Full::default());
+        let request = request.map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
+        let exchanged = tokio::time::timeout(ANSWER_TIMEOUT, self.exchange(request)).await;
+        let (status, _, body) = exchanged
+            .map_err(|_| Failure::Server(format!("{} did not answer in time", self.server)))??;
+        Ok((!status.is_success()).then(|| serde_json::from_slice(&body).unwrap_or_default()))
+    }
+
+    /// `GET` of what the node may hold back for `wait`.
+    pub(crate) async fn get_waiting(&self, path: &str, wait: Duration) -> Result<Answer, Failure> {
+        self.send(Method::GET, path, None, wait).await
+    }
+
+    /// `POST`, with or without a body.
+    pub(crate) async fn post(&self, path: &str, body: Option<&Value>) -> Result<Answer, Failure> {
+        self.send(Method::POST, path, body, Duration::ZERO).await
+    }
+
+    /// `POST` of lines of JSON.
+    pub(crate) async fn post_lines(&self, path: &str, lines: Vec<u8>) -> Result<Answer, Failure> {
+        let body = Some(("application/x-ndjson", lines));
+        self.send_bytes(Method::POST, path, body, Duration::ZERO)
+            .await
+    }
+
+    /// `POST` of what may take the node as long as `wait`.
+    pub(crate) async fn post_waiting(
+        &self,
+        path: &str,
+        body: &Value,
+        wait: Duration,
+    ) -> Result<Answer, Failure> {
+        self.send(Method::POST, path, Some(body), wait).await
+    }
+
+    /// `PATCH`.
+    pub(crate) async fn patch(&self, path: &str, body: &Value) -> Result<Answer, Failure> {
+        self.send(Method::PATCH, path, Some(body), Duration::ZERO)
+            .await
+    }
+
+    /// `PATCH` of what is merged member by member.
+    pub(crate) async fn merge(&self, path: &str, patch: &Value) -> Result<Answer, Failure> {
+        let body = Some((
+            "application/merge-patch+json",
+            patch.to_string().into_bytes(),
+        ));
+        self.send_bytes(Method::PATCH, path, body, Duration::ZERO)
+            .await
+    }
+
+    /// `PUT`.
+    pub(crate) async fn put(&self, path: &str, body: &Value) -> Result<Answer, Failure> {
+        self.send(Method::PUT, path, Some(body), Duration::ZERO)
+            .await
+    }
+
+    /// `DELETE`.
+    pub(crate) async fn delete(&self, path: &str) -> Result<Answer, Failure> {
+        self.send(Method::DELETE, path, None, Duration::ZERO).await
+    }
+
+    /// `POST` without a body, of what is answered with more than fits into
+    /// memory: the body while it comes.
+    pub(crate) async fn post_streamed(
+        &self,
+        path: &str,
+        wait: Duration,
+    ) -> Result<Incoming, Failure> {
+        let request = self
+            .request(Method::POST, path)
+            .body(Full::new(Bytes::new()))
+            .map_err(|error| Failure::Usage(format!("cannot ask for {path}: {error}")))?;
+        let within = ANSWER_TIMEOUT + wait;
+        let answered = tokio::time::timeout(within, self.http.request(request)).await;
+        let response = answered.map_err(|_| {
+            let (server, seconds) = (&self.server, within.as_secs());
+            Failure::Server(format!("{server} did not answer within {seconds} s"))
+        })?;
+        let response = response.map_err(|error| self.unsent(&error))?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response.into_body());
+        }
+        let body = response.into_body().collect().await;
+        let body = body.map_err(|error| self.broken_off(&error))?;
+        Err(Failure::from_problem(status.as_u16(), &body.to_bytes()))
+    }
+
+    /// An answer ended before its end.
+    pub(crate) fn broken_off(&self, error: &hyper::Error) -> Failure {
+        Failure::Server(format!("{} broke off its answer: {error}", self.server))
+    }
+
+    fn request(&self, method: Method, path: &str) -> Builder {
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{}{path}", self.base));
+        match &self.authorization {
+            Some(value) => request.header(AUTHORIZATION, value),
+            None => request,
+        }
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+        wait: Duration,
+    ) -> Result<Answer, Failure> {
+        let body = body.map(|body| ("application/json", body.to_string().into_bytes()));
+        self.send_bytes(method, path, body, wait).await
+    }
+
+    /// The body with what it is.
+    async fn send_bytes(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(&str, Vec<u8>)>,
+        wait: Duration,
+    ) -> Result<Answer, Failure> {
+        let changes = method != Method::GET && !path.contains("dry_run=true");
+        let mut request = self.request(method, path);
+        if let Some((media, _)) = &body {
+            request = request.header("content-type", *media);
+        }
+        let body = body.map(|(_, bytes)| bytes).unwrap_or_default();
+        let request = request
+            .body(Full::new(Bytes::from(body)))
+            .map_err(|error| Failure::Usage(format!("cannot ask for {path}: {error}")))?;
+        let within = ANSWER_TIMEOUT + wait;
+        let exchanged = tokio::time::timeout(within, self.exchange(request)).await;
+        let exchanged = exchanged.unwrap_or_else(|_| {
+            let (server, seconds) = (&self.server, within.as_secs());
+            Err(Failure::Server(format!(
+                "{server} did not answer within {seconds} s"
+            )))
+        });
+        let (status, history, body) = match exchanged {
+            Err(failure) if changes => return Err(failure.of_change()),
+            exchanged => exchanged?,
+        };
+        if status.is_success() {
+            Ok(Answer {
+                body,
+                history,
+                server: self.server.clone(),
+            })
+        } else {
+            let failure = Failure::from_problem(status.as_u16(), &body);
+            // A gateway between says only that it learnt nothing.
+            let is_of_a_node = || {
+                let problem = serde_json::from_slice::<Value>(&body);
+                problem.is_ok_and(|problem| problem["code"].is_string())
+            };
+            Err(if changes && status.is_server_error() && !is_of_a_node() {
+                failure.of_change()
+            } else {
+                failure
+            })
+        }
+    }
+
+    async fn exchange(
+        &self,
+        request: Request<Full<Bytes>>,
+    ) -> Result<(hyper::StatusCode, Option<String>, Bytes), Failure> {
+        let response = self
+            .http
+            .request(request)
+            .await
+            .map_err(|error| self.unsent(&error))?;
+        let status = response.status();
+        let history = response.headers().get(HISTORY);
+        let history = history.and_then(|history| Some(history.to_str().ok()?.to_owned()));
+        let body = response.into_body().collect().await;
+        let body = body.map_err(|error| self.broken_off(&error))?;
+        Ok((status, history, body.to_bytes()))
+    }
+
+    fn unsent(&self, error: &legacy::Error) -> Failure {
+        let server = &self.server;
+        let cause = innermost(error);
+        if !error.is_connect() {
+            Failure::Server(format!("{server} gave no answer: {cause}"))
+        } else if let Some(why) = trust::refused(error) {
+            Failure::Connect(format!("no TLS with {server}: {why}"))
+        } else {
+            Failure::Connect(format!(
+                "cannot connect to {server}: {cause}; is a node running there? \
+                 Name another with --server or QIANG_SERVER"
+            ))
+        }
+    }
+}
+
+/// The header that shows a token, or the first in a file.
+fn authorization(token: &Given) -> Result<HeaderValue, Failure> {
+    let tokens = token.read();
+    let tokens = tokens.map_err(|error| Failure::Usage(error.to_string()))?;
+    let token = tokens.first().map_or("", |token| token.trim());
+    let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| {
+        let why = "the token of --token or QIANG_TOKEN has characters that none has";
+        Failure::Usage(why.to_owned())
+    })?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+/// The first cause of an error: hyper's own messages only say where it arose.
+fn innermost(error: &dyn std::error::Error) -> String {
+    let mut cause = error;
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
+    }
+    cause.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_shown_to_the_node_and_to_nobody_else() {
+        let given = |text: &str| authorization(&text.into());
+        let value = given("abc").unwrap();
+        assert_eq!(value.as_bytes(), b"Bearer abc");
+        assert!(!format!("{value:?}").contains("abc"));
+        let failure = given("a\nb").unwrap_err();
+        assert_eq!(failure.exit_code(), 2);
+        assert!(!failure.to_string().contains("a\nb"));
+        assert_eq!(given("@/no/such/file").unwrap_err().exit_code(), 2);
+    }
+}

@@ -1,0 +1,169 @@
+//! A grab's request in its usual form, found in the bytes of a connection.
+//!
+//! Invariant: what is taken for a grab here, hyper's path takes for the same. Whatever looks
+//! unusual is left to it.
+
+use crate::auth::{Caller, SEC_FETCH_SITE, host};
+
+/// How a single grab begins.
+const START: &[u8] = b"POST /v1/grabs HTTP/1.1\r\n";
+
+/// Headers that a request may have here: more than clients and gateways send.
+const HEADERS_MAX: usize = 32;
+
+/// Bytes of a request: more than a grab of 32 items with the longest ids has. What is larger is
+/// read by hyper's path.
+const REQUEST_BYTES_MAX: usize = 16 << 10;
+
+/// What the bytes of a connection begin with.
+#[derive(Debug)]
+pub(super) enum Found<'a> {
+    /// A whole grab.
+    Grab(Request<'a>),
+    /// What may become one.
+    Part,
+    /// Something else.
+    Other,
+}
+
+/// The request of a grab.
+#[derive(Debug)]
+pub(super) struct Request<'a> {
+    pub(super) caller: Caller<'a>,
+    pub(super) body: &'a [u8],
+    /// All its bytes, head and body.
+    pub(super) length: usize,
+}
+
+/// Looks at `input`, which is not empty.
+pub(super) fn find(input: &[u8]) -> Found<'_> {
+    match read(input) {
+        Some(Found::Part) if input.len() < REQUEST_BYTES_MAX => Found::Part,
+        Some(Found::Grab(request)) => Found::Grab(request),
+        _ => Found::Other,
+    }
+}
+
+fn read(input: &[u8]) -> Option<Found<'_>> {
+    let common = START.len().min(input.len());
+    if input[..common] != START[..common] {
+        return None;
+    }
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut request = httparse::Request::new(&mut headers);
+    let httparse::Status::Complete(head) = request.parse(input).ok()? else {
+        return Some(Found::Part);
+    };
+    let mut caller = Caller::default();
+    let mut length = None;
+    for header in request.headers.iter() {
+        let is = |name: &str| header.name.eq_ignore_ascii_case(name);
+        let value = header.value;
+        if is("content-length") {
+            let before = length.replace(whole_number(value)?);
+            if before.is_some() {
+                return None;
+            }
+        } else if is("host") {
+            if caller.host.replace(value).is_some() {
+                return None;
+            }
+        } else if is("origin") {
+            caller.origin.get_or_insert(value);
+        } else if is("authorization") {
+            caller.authorization.get_or_insert(value);
+        } else if is(SEC_FETCH_SITE.as_str()) {
+            caller.fetch_site.get_or_insert(value);
+        } else if is("transfer-encoding")
+            || is("expect")
+            || is("upgrade")
+            || is("connection") && !value.eq_ignore_ascii_case(b"keep-alive")
+        {
+            return None;
+        }
+    }
+    let end = head.checked_add(length?)?;
+    if end > REQUEST_BYTES_MAX || !host::is_valid(caller.host?) {
+        return None;
+    }
+    Some(match input.get(head..end) {
+        Some(body) => Found::Grab(Request {
+            caller,
+            body,
+            length: end,
+        }),
+        None => Found::Part,
+    })
+}
+
+fn whole_number(text: &[u8]) -> Option<usize> {
+    let is_plain = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
+    std::str::from_utf8(text)
+        .ok()
+        .filter(|_| is_plain)?
+        .parse()
+        .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEAD: &str = "POST /v1/grabs HTTP/1.1\r\nhost: test\r\n";
+
+    fn found(rest: &str) -> String {
+        match find(format!("{HEAD}{rest}").as_bytes()) {
+            Found::Grab(request) => String::from_utf8_lossy(request.body).into_owned(),
+            other => format!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_grab_in_its_usual_form_is_read_here() {
+        let rest = "Content-Length: 2\r\nconnection: Keep-Alive\r\nauthorization: a\r\naccept: */*\r\n\r\n{}POST";
+        assert_eq!(found(rest), "{}");
+        let whole = format!("{HEAD}{rest}");
+        let Found::Grab(request) = find(whole.as_bytes()) else {
+            panic!("it is a grab");
+        };
+        assert_eq!(request.length, whole.len() - "POST".len());
+        assert_eq!(request.caller.host, Some(&b"test"[..]));
+        assert_eq!(request.caller.authorization, Some(&b"a"[..]));
+        for cut in 1..request.length {
+            let part = find(&whole.as_bytes()[..cut]);
+            assert!(matches!(part, Found::Part), "{cut} bytes: {part:?}");
+        }
+    }
+
+    #[test]
+    fn whatever_is_unusual_is_left_to_hyper() {
+        for rest in [
+            "\r\n",
+            "content-length: +2\r\n\r\n{}",
+            "content-length: 2, 2\r\n\r\n{}",
+            "content-length: 2\r\ncontent-length: 2\r\n\r\n{}",
+            "content-length: 99999999999999999999999\r\n\r\n{}",
+            "content-length: 18446744073709551615\r\n\r\n{}",
+            "content-length: 16384\r\n\r\n{}",
+            "transfer-encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n",
+            "content-length: 2\r\ntransfer-encoding: chunked\r\n\r\n{}",
+            "content-length: 2\r\nexpect: 100-continue\r\n\r\n{}",
+            "content-length: 2\r\nconnection: close\r\n\r\n{}",
+            "content-length: 2\r\nconnection: upgrade\r\nupgrade: h2c\r\n\r\n{}",
+            "host: test\r\ncontent-length: 2\r\n\r\n{}",
+            "bad header\r\n\r\n",
+        ] {
+            assert_eq!(found(rest), "Other", "{rest:?}");
+        }
+        for other in [
+            "GET /livez HTTP/1.1\r\n",
+            "POST /v1/grabs/batch",
+            "POST /v1/grabs?a=b HTTP/1.1\r\n",
+            "\r\n",
+        ] {
+            assert!(matches!(find(other.as_bytes()), Found::Other), "{other:?}");
+        }
+        let endless = format!("{HEAD}x: {}", "y".repeat(REQUEST_BYTES_MAX));
+        assert!(matches!(find(endless.as_bytes()), Found::Other));
+    }
+}

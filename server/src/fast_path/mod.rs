@@ -1,0 +1,131 @@
+//! The front: connections whose grabs are read on plain threads, without a task for each. It speaks
+//! two protocols, HTTP and Redis's, and a grab takes the same path whichever it came by.
+//!
+//! All grabs that have come are asked for together, also those of one connection, and answers go
+//! out in their order. What is no grab waits until the grabs before it are answered. Then an HTTP
+//! connection goes on to hyper, with the bytes that were read, and a Redis command is carried out.
+//!
+//! - `thread` goes through what is ready, in rounds.
+//! - `connection` is one connection, of either protocol.
+//! - `http` with `http_request`, and `redis`, find grabs in its bytes and write their answers;
+//!   `protocol` is what both tell it.
+//! - `round` gathers the grabs of all connections and asks for them.
+//! - `inbox` is what other threads have for one of these; `stream` is a socket, with TLS or not.
+//!
+//! Invariant: what a request means, who may ask and what an answer says is not decided here, but by
+//! [`crate::http`] and [`crate::redis`].
+
+mod connection;
+mod http;
+mod http_request;
+mod inbox;
+mod protocol;
+mod redis;
+mod round;
+mod stream;
+mod thread;
+
+use std::io;
+use std::net::TcpStream;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+
+use mio::Poll;
+use tokio::runtime::Handle;
+
+use self::inbox::{Inbox, Letter, Newcomer};
+use self::stream::Stream;
+use self::thread::{INBOX, Thread};
+use crate::api::connection::client::Client;
+use crate::http::Http;
+use crate::redis::Accepted;
+
+/// The threads of the front. They end when it is dropped, and what is under way is given up.
+pub(crate) struct Front(Vec<(Arc<Inbox>, Option<JoinHandle<()>>)>);
+
+/// Where new connections are handed to the front.
+#[derive(Clone)]
+pub(crate) struct Entrance(Arc<[Arc<Inbox>]>);
+
+impl Front {
+    /// Starts as many threads as there are workers. What waits on them has its timers in the
+    /// runtime that this is called in.
+    ///
+    /// # Errors
+    /// The system has no more of what they need.
+    pub(crate) fn start(http: &Arc<Http>) -> io::Result<Self> {
+        let mut front = Front(Vec::new());
+        for _ in 0..http.workers.count() {
+            let poll = Poll::new()?;
+            let inbox = Inbox::new(poll.registry(), INBOX)?;
+            let (own, http, runtime) = (inbox.clone(), http.clone(), Handle::current());
+            let thread = std::thread::Builder::new()
+                .name("front".into())
+                .spawn(move || {
+                    let _entered = runtime.enter();
+                    run(&http, poll, &own);
+                })?;
+            front.0.push((inbox, Some(thread)));
+        }
+        Ok(front)
+    }
+
+    pub(crate) fn entrance(&self) -> Entrance {
+        Entrance(self.0.iter().map(|(inbox, _)| inbox.clone()).collect())
+    }
+}
+
+impl Entrance {
+    /// Serves a new connection that speaks HTTP.
+    pub(crate) fn serve_http(&self, socket: TcpStream, client: Client) {
+        self.serve(Newcomer {
+            stream: Stream::new(socket, None),
+            client,
+            session: None,
+        });
+    }
+
+    /// Serves a new connection that speaks Redis's protocol.
+    pub(crate) fn serve_redis(&self, accepted: Accepted) {
+        self.serve(Newcomer {
+            stream: Stream::new(accepted.socket, accepted.tls),
+            client: accepted.client,
+            session: Some(accepted.session),
+        });
+    }
+
+    /// Gives it to the thread that has the fewest.
+    fn serve(&self, newcomer: Newcomer) {
+        let open = |inbox: &&Arc<Inbox>| inbox.connections.load(Ordering::Relaxed);
+        let inbox = self.0.iter().min_by_key(open);
+        let inbox = inbox.expect("there is at least one thread");
+        inbox.connections.fetch_add(1, Ordering::Relaxed);
+        inbox.put(Letter::Connection(Box::new(newcomer)));
+    }
+}
+
+/// Runs a thread until it is over. A fault costs the connections that it has then and no others.
+fn run(http: &Arc<Http>, mut poll: Poll, inbox: &Arc<Inbox>) {
+    while !inbox.is_over.load(Ordering::Acquire) {
+        let serve = || Thread::new(http, &mut poll, inbox).run();
+        if catch_unwind(AssertUnwindSafe(serve)).is_err() {
+            tracing::error!(
+                "a thread that serves connections has lost them by a fault; it goes on"
+            );
+        }
+    }
+}
+
+impl Drop for Front {
+    fn drop(&mut self) {
+        for (inbox, _) in &self.0 {
+            inbox.is_over.store(true, Ordering::Release);
+            inbox.call();
+        }
+        for (_, thread) in &mut self.0 {
+            let _ = thread.take().map(JoinHandle::join);
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! `POST /v1/promotions/import`: many promotions, a line of JSON each, and a line
+//! of JSON for what became of each.
+//!
+//! Invariant: every line that is not blank has one result, in the order of the lines and with its
+//! number; a wrong line fails alone.
+
+use qiang_engine::PromotionId;
+use serde::de::IgnoredAny;
+
+use crate::api::Problem;
+use crate::api::reply::response::{Media, Outcome, Reply};
+use crate::api::request::promotion_body::parse_create;
+use crate::api::request::query::Query;
+use crate::http::routes::Http;
+use crate::service::import::{Imported, Offer};
+use crate::sheets::file::BYTE_ORDER_MARK;
+
+/// Most lines of one import (the public contract): as many as a batch has grabs. A result is
+/// longer than the shortest line.
+pub(crate) const LINES_MAX: usize = 8192;
+
+/// Most bytes of one import (the public contract).
+pub(crate) use crate::api::request::body::BODY_BYTES_MAX as BYTES_MAX;
+
+/// Bytes of a result, roughly: what the buffer starts with.
+const RESULT_BYTES: usize = 96;
+
+/// Creates the promotions, or, with `dry_run=true`, only says what would become of them.
+pub(crate) async fn import(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+    let ImportQuery {
+        dry_run,
+        first_line,
+    } = parse_query(query)?;
+    let lines = parse_lines(body)?;
+    let service = &http.service;
+    let outcomes = if dry_run {
+        service.foresee_import(&lines.offers).await
+    } else {
+        service.import(&lines.offers).await
+    };
+    let mut out = Vec::with_capacity(RESULT_BYTES * lines.parsed.len());
+    let mut outcomes = lines.offers.iter().zip(outcomes);
+    for (at, parsed) in lines.parsed {
+        let result = parsed.and_then(|()| {
+            let (offer, outcome) = outcomes.next().expect("every offer has its outcome");
+            let id = &offer.promotion_id;
+            let about = |refusal| Problem::from(refusal).about(Some(id.clone()));
+            outcome.map(|imported| (id, imported)).map_err(about)
+        });
+        write_result(first_line + at, &result, &mut out);
+    }
+    Ok(Reply::new(200, Media::Ndjson, out))
+}
+
+/// How an import is asked for.
+#[derive(Debug, PartialEq, Eq)]
+struct ImportQuery {
+    dry_run: bool,
+    /// The number of the first line, for a file that is sent in parts.
+    first_line: u64,
+}
+
+fn parse_query(query: Option<&str>) -> Result<ImportQuery, Problem> {
+    let mut query = Query::parse(query)?;
+    let dry_run = query.take_flag("dry_run")?;
+    let first_line = query.take_number("first_line", 1, u64::from(u32::MAX), 1)?;
+    query.finish()?;
+    Ok(ImportQuery {
+        dry_run,
+        first_line,
+    })
+}
+
+/// The lines of an import: promotions, and what is none.
+#[derive(Debug)]
+struct Lines {
+    /// In their order.
+    offers: Vec<Offer>,
+    /// Of every line that is not blank its place, from 0, and whether it is one of them.
+    parsed: Vec<(u64, Result<(), Problem>)>,
+}
+
+/// The lines that are not blank, each with its place from 0.
+pub(super) fn numbered_lines(body: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
+    let lines = body.split(|byte| *byte == b'\n');
+    // Files that were joined have a mark where each began.
+    let lines = lines.map(|line| line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line));
+    (0..)
+        .zip(lines)
+        .filter(|(_, line)| !line.trim_ascii().is_empty())
+}
+
+fn parse_lines(body: &[u8]) -> Result<Lines, Problem> {
+    let mut lines = numbered_lines(body);
+    let (mut offers, mut parsed) = (Vec::new(), Vec::new());
+    for (at, line) in lines.by_ref().take(LINES_MAX) {
+        parsed.push((at, parse_offer(line).map(|offer| offers.push(offer))));
+    }
+    if lines.next().is_some() {
+        let what = format!("an import may have {LINES_MAX} lines: send several; nothing was done");
+        return Err(Problem::invalid("", &what));
+    }
+    Ok(Lines { offers, parsed })
+}
+
+pub(super) fn parse_offer(line: &[u8]) -> Result<Offer, Problem> {
+    parse_create(line).map_err(|problem| match serde_json::from_slice::<IgnoredAny>(line) {
+        Ok(_) => problem,
+        // It would tell a line of its own, which is always the first.
+        Err(error) => {
+            let told = error.to_string();
+            let told = told.split(" at line ").next().unwrap_or_default();
+            let column = error.column();
+            Problem::invalid(
+                "",
+                &format!("the line is not JSON: {told} at column {column}"),
+            )
+        }
+    })
+}
+
+/// Appends the result of one line.
+fn write_result(line: u64, result: &Result<(&PromotionId, Imported), Problem>, out: &mut Vec<u8>) {
+    out.extend_from_slice(format!("{{\"line\":{line},").as_bytes());
+    match result {
+        Ok((id, imported)) => {
+            let (status, outcome) = match imported {
+                Imported::Created => (201, "created"),
+                Imported::Exists => (200, "exists"),
+                Imported::Valid => (200, "valid"),
+            };
+            let id = serde_json::json!(id);
+            let members =
+                format!("\"status\":{status},\"promotion_id\":{id},\"outcome\":\"{outcome}\"}}");
+            out.extend_from_slice(members.as_bytes());
+        }
+        Err(problem) => problem.write_members(out),
+    }
+    out.push(b'\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::Value;
+
+    #[test]
+    fn lines_keep_their_numbers_past_blank_and_wrong_ones() {
+        let body = b"{\"promotion_id\":\"A\",\"quantity\":1}\r\n\n{\"promotion_id\":\"B\"}\n  \n{\"promotion_id\":\"C\",\"quantity\":1}";
+        let lines = parse_lines(body).unwrap();
+        let ids: Vec<&str> = lines
+            .offers
+            .iter()
+            .map(|offer| offer.promotion_id.as_str())
+            .collect();
+        assert_eq!(ids, ["A", "C"]);
+        let parsed = lines.parsed.iter();
+        let parsed: Vec<(u64, Result<&(), &str>)> = parsed
+            .map(|(at, parsed)| (*at, parsed.as_ref().map_err(Problem::field)))
+            .collect();
+        assert_eq!(parsed, [(0, Ok(&())), (2, Err("quantity")), (4, Ok(&()))]);
+    }
+
+    #[test]
+    fn what_is_not_json_is_told_by_its_column() {
+        let wrong = parse_offer(b"{\"promotion_id\": oops}").unwrap_err();
+        assert_eq!((wrong.status(), wrong.field()), (400, ""));
+        let told = wrong.detail();
+        assert!(
+            told.ends_with(" at column 18") && !told.contains("line 1"),
+            "{told}"
+        );
+    }
+
+    #[test]
+    fn one_line_more_than_there_may_be_refuses_all() {
+        let most = "{}\n".repeat(LINES_MAX);
+        assert_eq!(
+            parse_lines(most.as_bytes()).unwrap().parsed.len(),
+            LINES_MAX
+        );
+        let more = most + "\n\n{}";
+        assert!(
+            parse_lines(more.as_bytes())
+                .unwrap_err()
+                .detail()
+                .contains("8192")
+        );
+        assert!(parse_lines(b"").unwrap().parsed.is_empty());
+    }
+
+    #[test]
+    fn a_result_is_a_line_of_json_with_its_number_and_status() {
+        let id = PromotionId::new("A").unwrap();
+        let written = |result: &Result<(&PromotionId, Imported), Problem>| -> Value {
+            let mut out = Vec::new();
+            write_result(7, result, &mut out);
+            assert_eq!(out.pop(), Some(b'\n'));
+            serde_json::from_slice(&out).unwrap()
+        };
+        let created = serde_json::json!({"line": 7, "status": 201, "promotion_id": "A", "outcome": "created"});
+        assert_eq!(written(&Ok((&id, Imported::Created))), created);
+        let refused = written(&Err(Problem::invalid("quantity", "is missing")));
+        let members = ["line", "status", "code", "field"].map(|member| refused[member].to_string());
+        assert_eq!(members, ["7", "400", "\"invalid_request\"", "\"quantity\""]);
+    }
+
+    #[test]
+    fn an_import_is_real_and_counts_from_1_unless_it_is_asked_otherwise() {
+        let query = |dry_run, first_line| ImportQuery {
+            dry_run,
+            first_line,
+        };
+        assert_eq!(parse_query(None), Ok(query(false, 1)));
+        let asked = parse_query(Some("dry_run=true&first_line=8193"));
+        assert_eq!(asked, Ok(query(true, 8193)));
+        for (field, wrong) in [
+            ("dry_run", "dry_run=maybe"),
+            ("first_line", "first_line=0"),
+            ("x", "x=1"),
+        ] {
+            assert_eq!(parse_query(Some(wrong)).unwrap_err().field(), field);
+        }
+    }
+}

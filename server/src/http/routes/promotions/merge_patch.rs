@@ -1,0 +1,222 @@
+//! Changes that name only what is to be changed of a member, as RFC 7396 has it.
+//!
+//! Invariant: what is merged is still there when it is changed. Otherwise it is read again. A
+//! member that is not known, or is given twice, is refused here as anywhere.
+
+use std::fmt;
+
+use qiang_engine::command::{Code, PromotionChange};
+use qiang_engine::promotion::PromotionView;
+use qiang_engine::{Command, PromotionId, Refusal};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
+
+use crate::api::Problem;
+use crate::api::reply::promotion_view::PromotionShape;
+use crate::api::request::json::{Object, parse};
+use crate::api::request::promotion_body::parse_change;
+use crate::http::routes::Http;
+
+/// What a body is called that is one.
+pub(super) const MEDIA_TYPE: &str = "application/merge-patch+json";
+
+/// How often a promotion is read that others change each time before it can be changed.
+const TRIES: usize = 16;
+
+/// Changes a promotion by what `body` has of it.
+pub(super) async fn change(
+    http: &Http,
+    promotion_id: &PromotionId,
+    body: &[u8],
+) -> Result<PromotionView, Problem> {
+    let patch = parse_patch(body)?;
+    // It may rest on a version of the caller's own.
+    let is_expected = patch.contains_key("expected_version");
+    for tries in 1.. {
+        let get = Command::GetPromotion {
+            promotion_id: promotion_id.clone(),
+        };
+        let (view, _) = http.service.promotion(promotion_id, get).await?;
+        let present = PromotionShape::new(&view, http.service.now());
+        let present = serde_json::to_value(&present).unwrap_or_default();
+        let mut change = merged_change(&present, &patch)?;
+        if !is_expected {
+            change.expected_version = Some(view.promotion.version);
+        }
+        let command = Command::ChangePromotion {
+            promotion_id: promotion_id.clone(),
+            change: Box::new(change),
+        };
+        match http.service.promotion(promotion_id, command).await {
+            Ok((view, _)) => return Ok(view),
+            Err(Refusal::Rejected(rejection))
+                if matches!(rejection.code, Code::VersionConflict { .. })
+                    && !is_expected
+                    && tries < TRIES => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+    }
+    unreachable!("the last try returns")
+}
+
+fn parse_patch(body: &[u8]) -> Result<Map<String, Value>, Problem> {
+    match parse::<Object<Distinct>>(body)? {
+        Object(Distinct(Value::Object(patch))) => Ok(patch),
+        _ => unreachable!("an object was read"),
+    }
+}
+
+/// Any value whose objects have no member twice. A plain [`Value`] keeps the last of two.
+struct Distinct(Value);
+
+impl<'de> Deserialize<'de> for Distinct {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(DistinctMembers).map(Distinct)
+    }
+}
+
+struct DistinctMembers;
+
+impl<'de> Visitor<'de> for DistinctMembers {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
+        let mut members = Map::new();
+        while let Some(name) = map.next_key::<String>()? {
+            if members.contains_key(&name) {
+                return Err(A::Error::custom(format_args!("duplicate field `{name}`")));
+            }
+            let Distinct(value) = map.next_value()?;
+            members.insert(name, value);
+        }
+        Ok(Value::Object(members))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
+        let mut elements = Vec::new();
+        while let Some(Distinct(element)) = list.next_element()? {
+            elements.push(element);
+        }
+        Ok(Value::Array(elements))
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E: Error>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E: Error>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_u64<E: Error>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_f64<E: Error>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_str<E: Error>(self, value: &str) -> Result<Value, E> {
+        Ok(value.into())
+    }
+}
+
+/// The change that a patch of a promotion comes to.
+fn merged_change(present: &Value, patch: &Map<String, Value>) -> Result<PromotionChange, Problem> {
+    let merge = |(name, new): (&String, &Value)| {
+        let new = match (name.as_str(), new) {
+            // Without any: a promotion always has this member.
+            ("limits", Value::Null) => Value::Object(Map::new()),
+            _ => merged(&present[name], new),
+        };
+        (name.clone(), new)
+    };
+    let change: Map<String, Value> = patch.iter().map(merge).collect();
+    parse_change(Value::Object(change).to_string().as_bytes())
+}
+
+/// A value with a patch merged into it. What the patch removes is null then, so that whoever reads
+/// it sees a name that is not known.
+fn merged(present: &Value, patch: &Value) -> Value {
+    let Value::Object(patch) = patch else {
+        return patch.clone();
+    };
+    let mut members = present.as_object().cloned().unwrap_or_default();
+    for (name, new) in patch {
+        let new = merged(&members.remove(name).unwrap_or_default(), new);
+        members.insert(name.clone(), new);
+    }
+    Value::Object(members)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use qiang_engine::promotion::Limits;
+    use serde_json::json;
+
+    fn change(patch: &Value) -> Result<PromotionChange, Problem> {
+        let present = json!({
+            "title": "Phone", "version": 3, "ends_at": null, "rate": null,
+            "limits": {"per_order": null, "per_pin": 1, "per_ip": 2},
+            "price": {"original_cents": 5, "promotion_cents": 4, "currency": "CNY"},
+        });
+        merged_change(&present, patch.as_object().unwrap())
+    }
+
+    #[test]
+    fn what_is_not_named_stays() {
+        let limits = change(&json!({"limits": {"per_ip": 500}})).unwrap().limits;
+        let expected = Limits {
+            per_pin: Some(1),
+            per_ip: Some(500),
+            ..Limits::default()
+        };
+        assert_eq!(limits, Some(expected));
+        let price = change(&json!({"price": {"promotion_cents": 3}})).unwrap();
+        let price = price.price.unwrap().unwrap();
+        assert_eq!((price.original_cents, price.promotion_cents), (5, 3));
+        assert_eq!(change(&json!({})).unwrap(), PromotionChange::default());
+    }
+
+    #[test]
+    fn null_removes() {
+        let limits = |patch| change(&json!({"limits": patch})).unwrap().limits.unwrap();
+        assert_eq!(limits(json!({"per_pin": null})).per_pin, None);
+        assert_eq!(limits(json!({"per_pin": null})).per_ip, Some(2));
+        assert_eq!(limits(json!(null)), Limits::default());
+        assert_eq!(change(&json!({"price": null})).unwrap().price, Some(None));
+    }
+
+    #[test]
+    fn what_is_wrong_is_named() {
+        for (field, patch) in [
+            ("limits.per_ip", json!({"limits": {"per_ip": 0}})),
+            ("limits.per_day", json!({"limits": {"per_day": 1}})),
+            ("limits.per_day", json!({"limits": {"per_day": null}})),
+            ("rate.window_ms", json!({"rate": {"attempts": 5}})),
+            ("quantity", json!({"quantity": 5})),
+        ] {
+            assert_eq!(change(&patch).unwrap_err().field(), field, "{patch}");
+        }
+        for (field, body) in [
+            ("title", r#"{"title":"a","title":"b"}"#),
+            ("limits.per_ip", r#"{"limits":{"per_ip":1,"per_ip":2}}"#),
+            ("", "[]"),
+        ] {
+            let problem = parse_patch(body.as_bytes()).unwrap_err();
+            assert_eq!(problem.field(), field, "{body}: {}", problem.detail());
+        }
+        let whole = r#"{"a":[1,-1,1.5,"x",null,true,{}]}"#;
+        let patch = parse_patch(whole.as_bytes()).unwrap();
+        assert_eq!(Value::Object(patch).to_string(), whole);
+    }
+}

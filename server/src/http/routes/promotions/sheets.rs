@@ -1,0 +1,130 @@
+//! `POST /v1/sheets/preview`: what would become of each row of a spreadsheet.
+//!
+//! Invariant: nothing is changed; and one file is read at a time, within its bounds, on a thread
+//! that serves no connection.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde_json::Value;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::import::{LINES_MAX, numbered_lines, parse_offer};
+use crate::api::Problem;
+use crate::api::reply::response::{Outcome, Reply};
+use crate::api::request::query::Query;
+use crate::http::routes::Http;
+use crate::service::import::{Imported, Offer};
+use crate::sheets::cell::{money, time};
+use crate::sheets::file::Bounds;
+use crate::sheets::{self, Content, Error, Options, Row, RowProblem, Sheet};
+
+/// As many rows as one import takes, with 2 KiB for each.
+const BOUNDS: Bounds = Bounds {
+    rows: LINES_MAX,
+    bytes: 16 << 20,
+};
+
+/// How long a file waits for those before it.
+const TURN_WITHIN: Duration = Duration::from_secs(2);
+
+static READING: Semaphore = Semaphore::const_new(1);
+
+/// Reads a file, and says of each row what an import would.
+pub(crate) async fn preview(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+    let options = parse_query(query)?;
+    let turn = timeout(TURN_WITHIN, READING.acquire()).await;
+    let turn = turn.map_err(|_| Problem::overloaded("other files are being read; try again"))?;
+    let file = body.to_vec();
+    // The thread has the turn, for it goes on when the caller leaves.
+    let read = tokio::task::spawn_blocking(move || (read(&file, &options), turn)).await;
+    let (read, _turn) =
+        read.map_err(|error| Problem::internal(format!("cannot read the file: {error}")))?;
+    let (mut sheet, offers) = read?;
+    let foreseen = http.service.foresee_import(&offers).await;
+    let now =
+        Timestamp::from_millisecond(http.service.now().0.cast_signed()).unwrap_or(Timestamp::MAX);
+    let offered = sheet.rows.iter_mut().filter(|row| row.problems.is_empty());
+    for (row, foreseen) in offered.zip(foreseen) {
+        match foreseen.map_err(Problem::from) {
+            Ok(Imported::Exists) => row.outcome = sheets::Outcome::Exists,
+            Ok(_) => row.warn(now),
+            // That says nothing against the row, and nobody is to skip it as a bad one.
+            Err(problem) if problem.status() >= 429 => return Err(problem),
+            Err(problem) => row.refuse(problem.code(), problem.detail()),
+        }
+    }
+    Ok(Reply::json(200, &sheet))
+}
+
+fn parse_query(query: Option<&str>) -> Result<Options, Problem> {
+    let mut query = Query::parse(query)?;
+    let currency = query.take("currency");
+    let currency = currency.map(|text| money::currency(&text)).transpose();
+    let options = Options {
+        time_zone: take_zone(&mut query)?,
+        currency: currency.map_err(|fault| Problem::invalid("currency", &fault.to_string()))?,
+        sheet: query.take("sheet"),
+        bounds: BOUNDS,
+    };
+    query.finish()?;
+    Ok(options)
+}
+
+/// Takes `time_zone`. No zone has a blank: one in a query was written as a `+`.
+pub(crate) fn take_zone(query: &mut Query) -> Result<Option<jiff::tz::TimeZone>, Problem> {
+    let zone = query.take("time_zone");
+    let zone = zone.map(|text| time::zone(&text.replace(' ', "+")));
+    zone.transpose()
+        .map_err(|what| Problem::invalid("time_zone", &what))
+}
+
+/// The rows, and an offer for each that has no problem.
+fn read(file: &[u8], options: &Options) -> Result<(Sheet, Vec<Offer>), Error> {
+    let mut sheet = match sheets::read(file, options)? {
+        Content::Sheet(sheet) => sheet,
+        Content::Lines(lines) => {
+            BOUNDS.check_rows(numbered_lines(&lines).count())?;
+            Sheet {
+                rows: numbered_lines(&lines).map(row_of_line).collect(),
+                ..Sheet::default()
+            }
+        }
+    };
+    let offer = |row: &mut Row| {
+        let offer = parse_offer(row.promotion.as_ref()?.to_string().as_bytes());
+        offer
+            .map_err(|problem| row.refuse(problem.code(), problem.detail()))
+            .ok()
+    };
+    let offers = sheet.rows.iter_mut().filter_map(offer).collect();
+    Ok((sheet, offers))
+}
+
+fn row_of_line((at, line): (u64, &[u8])) -> Row {
+    let promotion: Value = serde_json::from_slice(line).unwrap_or_default();
+    let id = promotion["promotion_id"].as_str().map(str::to_owned);
+    let problem = parse_offer(line).err();
+    let problem = problem.map(|problem| RowProblem::of_row(problem.code(), problem.detail()));
+    Row::new(at as u32 + 1, id, promotion, problem.into_iter().collect())
+}
+
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        let title = "The file cannot be read";
+        let detail = format!("the file cannot be imported: {error}");
+        match error {
+            Error::Empty => Problem::new(400, "file_empty", title, detail),
+            Error::OtherKind(_) => Problem::new(400, "file_of_other_kind", title, detail),
+            Error::Damaged(_) => Problem::new(400, "file_damaged", title, detail),
+            Error::TooLarge(_) => Problem::new(400, "file_too_large", title, detail),
+            Error::HeadingsMissing { .. } => Problem::new(400, "headings_missing", title, detail),
+            Error::HeadingTwice { .. } => Problem::new(400, "heading_twice", title, detail),
+            Error::ZoneNeeded { .. } => Problem::new(400, "time_zone_needed", title, detail),
+            Error::SeveralSheets(names) | Error::NoSuchSheet(_, names) => {
+                Problem::new(400, "sheet_needed", title, detail).with_sheets(names)
+            }
+        }
+    }
+}

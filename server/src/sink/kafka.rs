@@ -1,0 +1,162 @@
+//! Flows to a topic of Kafka. What speaks Kafka's protocol is C, so it is a program of its own,
+//! `server/kafka`, which is built only where it is wanted. It takes flows on its standard input and
+//! says when the brokers have them.
+//!
+//! Invariant: it is written down that flows were delivered only after all replicas in sync have
+//! them. What was delivered and not written down yet, the program finds in the topic.
+
+use std::env::current_exe;
+use std::io::{BufRead, BufReader, ErrorKind, Write};
+use std::path::PathBuf;
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::Arc;
+
+use clap::Args;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+
+use super::FlowArgs;
+use super::progress::Progress;
+use super::source::{Page, Source};
+use super::state::{SinkState, StateFile};
+use crate::client::Client;
+use crate::program::Failure;
+
+/// The program that speaks Kafka's protocol.
+const PROGRAM: &str = "qiang-sink-kafka";
+
+/// Flows that the brokers are asked about at once, about.
+const BATCH_FLOWS: usize = 20_000;
+
+/// Where flows are sent.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  \
+    qiang sink kafka flows --brokers kafka-1:9092,kafka-2:9092 --state kafka.json\n\n\
+    Needs the program qiang-sink-kafka beside this one, or in PATH: docs/sinks.md says how to build it.")]
+pub(super) struct KafkaArgs {
+    /// The topic
+    topic: String,
+    /// The brokers to ask first
+    #[arg(long, value_name = "HOST:PORT,…")]
+    brokers: String,
+    /// The file that says how far it is
+    #[arg(long, value_name = "FILE")]
+    state: PathBuf,
+    /// Settings of librdkafka, such as those of TLS and of users: a file with NAME=VALUE on each
+    /// line
+    #[arg(long, value_name = "FILE")]
+    settings: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) flows: FlowArgs,
+}
+
+/// The program. It is killed when this is dropped: the next one finds out how far it was.
+struct Program(Child);
+
+/// What the program is talked to by.
+struct Pipes {
+    to: ChildStdin,
+    from: BufReader<ChildStdout>,
+}
+
+/// Sends flows until this is dropped, or until it cannot go on.
+pub(super) async fn run(
+    args: KafkaArgs,
+    client: Client,
+    progress: Arc<Progress>,
+) -> Result<(), Failure> {
+    let (_program, pipes) = Program::start(&args)?;
+    let (mut file, known) = StateFile::open(&args.state, &client, &args.flows).await?;
+    let written = serde_json::to_string(&known).map_err(std::io::Error::from)?;
+    let (mut pipes, mut state) = pipes.ask(written).await?;
+    state.promotion = known.promotion;
+    file.write(&state)?;
+
+    let wanted = state.wanted(&args.flows);
+    let cursors = state.cursors.clone();
+    let mut source = Source::begin(&client, cursors, &wanted, &progress, &Handle::current());
+    loop {
+        let mut pages = vec![source.next().await?];
+        let mut flows = pages[0].flows.len();
+        while flows < BATCH_FLOWS {
+            let Some(page) = source.next_at_hand() else {
+                break;
+            };
+            let page = page?;
+            flows += page.flows.len();
+            pages.push(page);
+        }
+        let taken;
+        (pipes, taken) = pipes.ask(lines(&pages, &args.flows.types)).await?;
+        state.offsets = taken.offsets;
+        for page in &pages {
+            on_delivered(&mut state, page, &progress);
+        }
+        file.write(&state)?;
+        progress.show();
+    }
+}
+
+/// The lines of all flows that are wanted.
+fn lines(pages: &[Page], types: &[String]) -> String {
+    let flows = pages.iter().flat_map(|page| &page.flows);
+    let wanted = flows.filter(|flow| types.is_empty() || types.contains(&flow.kind));
+    wanted.flat_map(|flow| [flow.line.as_str(), "\n"]).collect()
+}
+
+fn on_delivered(state: &mut SinkState, page: &Page, progress: &Progress) {
+    if let (Some(first), Some(last)) = (page.flows.first(), page.flows.last()) {
+        state.cursors.insert(page.shard, last.cursor);
+        progress.on_delivered(first.index, last, page.flows.len() as u64);
+    }
+}
+
+impl Program {
+    fn start(args: &KafkaArgs) -> Result<(Self, Pipes), Failure> {
+        let beside = current_exe().map(|path| path.with_file_name(PROGRAM));
+        let beside = beside.ok().filter(|path| path.is_file());
+        let mut command = Command::new(beside.unwrap_or_else(|| PROGRAM.into()));
+        command.args([&args.topic, &args.brokers]);
+        command.args(&args.settings);
+        let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut child = started.map_err(|error| {
+            let why = match error.kind() {
+                ErrorKind::NotFound => "it is neither beside this one nor in PATH".to_owned(),
+                _ => error.to_string(),
+            };
+            Failure::Usage(format!(
+                "the program {PROGRAM}, which speaks Kafka's protocol, cannot be started: {why}; docs/sinks.md says how to build it"
+            ))
+        })?;
+        let to = child.stdin.take().expect("it was asked for");
+        let from = child.stdout.take().expect("it was asked for");
+        let from = BufReader::new(from);
+        Ok((Program(child), Pipes { to, from }))
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+impl Pipes {
+    /// Sends lines, and waits until the program says how far it is.
+    async fn ask(mut self, lines: String) -> Result<(Self, SinkState), Failure> {
+        let asked = move || {
+            let mut answer = String::new();
+            // The empty line that ends them asks for the answer.
+            self.to.write_all(lines.as_bytes())?;
+            self.to.write_all(b"\n")?;
+            self.to.flush()?;
+            self.from.read_line(&mut answer)?;
+            Ok::<_, std::io::Error>((self, serde_json::from_str(&answer)?))
+        };
+        let asked = spawn_blocking(asked).await;
+        let answer = asked.map_err(|error| Failure::Server(error.to_string()))?;
+        // It has told why.
+        answer.map_err(|_| Failure::Server(format!("{PROGRAM} has ended")))
+    }
+}

@@ -1,0 +1,308 @@
+//! `qiang sink`: brings every flow to the shop's own systems, by a process beside the cluster.
+//!
+//! `source` reads flows from a node, `sql` writes them to a database, `webhook` posts them to a web
+//! service, `kafka` sends them to a topic. `state` keeps how far the last two are; `progress` and
+//! `metrics` say it.
+//!
+//! Invariant: no cursor moves before its flows were delivered. So a sink may be killed at any
+//! moment.
+
+mod flow;
+mod kafka;
+mod metrics;
+mod progress;
+mod source;
+mod sql;
+mod state;
+mod webhook;
+
+use std::collections::BTreeMap;
+use std::io::BufWriter;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use jiff::Timestamp;
+use qiang_engine::routing::shard_of;
+use qiang_engine::{PromotionId, UnixMs};
+use qiang_raft::backup;
+use tempfile::NamedTempFile;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{interval, timeout};
+
+pub(crate) use self::sql::Address;
+
+use self::kafka::KafkaArgs;
+use self::progress::Progress;
+use self::sql::Writer;
+use self::webhook::WebhookArgs;
+use crate::cli::{Output, tell};
+use crate::client::Client;
+use crate::client::flow_reader::ends;
+use crate::program::{Failure, StopSignals};
+
+/// How long what is being delivered may take when the sink is told to stop.
+const STOP_WITHIN: Duration = Duration::from_secs(10);
+
+/// How often the end of the log is looked at, to tell how much is left.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+const EXAMPLE: &str = "Example:\n  export QIANG_DATABASE_PASSWORD=…\n  \
+    qiang sink mysql://qiang@127.0.0.1/qiang --create-tables\n  \
+    qiang sink postgres://qiang@127.0.0.1/qiang --print-schema\n\n\
+    Every flow takes effect once, whatever is killed: the tables know how far they are. SIGTERM and Ctrl-C end it.";
+
+/// Where flows go, and which.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLE, args_conflicts_with_subcommands = true)]
+pub(crate) struct SinkArgs {
+    #[command(subcommand)]
+    elsewhere: Option<Elsewhere>,
+    #[command(flatten)]
+    database: DatabaseArgs,
+}
+
+/// Where flows go that go to no database.
+#[derive(Debug, Subcommand)]
+enum Elsewhere {
+    /// Post every flow to a web service, signed as Standard Webhooks says
+    Webhook(WebhookArgs),
+    /// Send every flow to a topic of Kafka, or of what speaks its protocol
+    Kafka(KafkaArgs),
+}
+
+/// A database, and what it is to have.
+#[derive(Debug, Args)]
+struct DatabaseArgs {
+    /// The database, without a password: mysql://USER@HOST/DATABASE or
+    /// postgres://USER@HOST/DATABASE
+    #[arg(value_name = "DATABASE")]
+    address: Option<Address>,
+    /// Make the tables that are not there
+    #[arg(long)]
+    create_tables: bool,
+    /// Print the statements that make the tables, and end
+    #[arg(long)]
+    print_schema: bool,
+    /// Correct tables that followed another history, or lack flows that nobody has any more, and go
+    /// on. Flows that the cluster does not have are put into this file
+    #[arg(long, value_name = "FILE")]
+    reconcile: Option<PathBuf>,
+    /// The file that the database's password is in, unless it is in `QIANG_DATABASE_PASSWORD`
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    #[command(flatten)]
+    flows: FlowArgs,
+}
+
+/// Which flows.
+#[derive(Debug, Args)]
+struct FlowArgs {
+    /// Where to begin the first time: with the oldest flow, the next one, or the log entry of a
+    /// cursor
+    #[arg(long, value_name = "start|now|CURSOR", default_value = "start")]
+    from: From,
+    /// Only flows of these types. Orders and promotions have tables of their own, which all flows
+    /// keep up to date
+    #[arg(long, value_name = "TYPE,…", value_delimiter = ',')]
+    types: Vec<String>,
+    /// Only flows about this promotion
+    #[arg(long, value_name = "PROMOTION_ID")]
+    promotion: Option<PromotionId>,
+    /// Serve metrics for Prometheus at this address
+    #[arg(long, value_name = "HOST:PORT")]
+    metrics: Option<SocketAddr>,
+}
+
+/// Where to begin where nothing was delivered yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Begin {
+    /// With the oldest flow there is.
+    Start,
+    /// With the next one.
+    Now,
+    /// With the log entry of this cursor.
+    At(u64),
+}
+
+/// The same as it is written.
+#[derive(Debug, Clone, Copy)]
+struct From(Begin);
+
+impl FromStr for From {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let begin = match text {
+            "start" => Begin::Start,
+            "now" => Begin::Now,
+            cursor => Begin::At(cursor.parse().map_err(|_| {
+                format!("{cursor:?} is neither `start` nor `now`, nor the cursor of a flow")
+            })?),
+        };
+        Ok(From(begin))
+    }
+}
+
+impl FlowArgs {
+    /// The only promotion that is wanted, and its shard, if not all are.
+    fn promotion(&self) -> Option<(String, u16)> {
+        let promotion = self.promotion.as_ref();
+        promotion.map(|id| (id.to_string(), shard_of(id).0))
+    }
+}
+
+/// The cursor of the end of a log entry: what follows it is in later ones.
+fn end_of_entry(index: u64) -> u64 {
+    index << 16 | 0xffff
+}
+
+/// The present history, and the cursor of each shard with which to begin in it.
+async fn begin(client: &Client, begin: Begin) -> Result<(String, BTreeMap<u16, u64>), Failure> {
+    // In this order: were there another history by now, the cursors would be refused with this one.
+    let history = client.history().await?;
+    let ends = ends(client).await?;
+    let cursor = |(shard, end): (u16, u64)| match begin {
+        Begin::Start => Ok((shard, 0)),
+        Begin::At(cursor) => Ok((shard, end_of_entry((cursor >> 16).saturating_sub(1)))),
+        Begin::Now if end < u64::MAX => Ok((shard, end_of_entry(end))),
+        Begin::Now => Err(Failure::Server(format!(
+            "shard {shard} has no leader just now, so that nobody knows how far its flows go"
+        ))),
+    };
+    let cursors: Result<_, Failure> = (0..).zip(ends).map(cursor).collect();
+    Ok((history, cursors?))
+}
+
+/// Delivers until it is told to stop.
+pub(crate) async fn run(args: SinkArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
+    match args.elsewhere {
+        Some(elsewhere) => deliver(elsewhere, client).await,
+        None => write(args.database, client, out).await,
+    }
+}
+
+/// Delivers to what is no database.
+async fn deliver(to: Elsewhere, client: &Client) -> Result<(), Failure> {
+    let mut stop = StopSignals::listen()?;
+    let flows = match &to {
+        Elsewhere::Webhook(args) => &args.flows,
+        Elsewhere::Kafka(args) => &args.flows,
+    };
+    let progress = watched(flows, client).await?;
+    let (client, of_sent) = (client.clone(), progress.clone());
+    let sent = async {
+        match to {
+            Elsewhere::Webhook(args) => webhook::run(args, client, of_sent).await,
+            Elsewhere::Kafka(args) => kafka::run(args, client, of_sent).await,
+        }
+    };
+    let outcome = tokio::select! {
+        outcome = sent => outcome,
+        () = stop.received() => Ok(()),
+    };
+    progress.end();
+    outcome
+}
+
+/// Writes to a database.
+async fn write(args: DatabaseArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
+    let address = args.address.ok_or_else(|| {
+        Failure::Usage("name a database, `webhook` or `kafka`: see qiang sink --help".to_owned())
+    })?;
+    if args.print_schema {
+        return out.text(address.schema().trim_end());
+    }
+    let mut signals = StopSignals::listen()?;
+    let progress = watched(&args.flows, client).await?;
+    let (stop, stopped) = watch::channel(false);
+    let promotion = args.flows.promotion();
+    let writer = Writer {
+        password: sql::password(args.password_file.as_ref())?,
+        address,
+        client: client.clone(),
+        options: sql::Options {
+            begin: args.flows.from.0,
+            create_tables: args.create_tables,
+            reconcile: args.reconcile,
+            types: args.flows.types,
+            promotion,
+        },
+        progress: progress.clone(),
+        runtime: Handle::current(),
+        stop: stopped,
+    };
+    let (done, mut ended) = oneshot::channel();
+    // The drivers of databases block.
+    std::thread::spawn(move || done.send(writer.run()));
+    let outcome = tokio::select! {
+        outcome = &mut ended => outcome,
+        () = signals.received() => {
+            stop.send_replace(true);
+            match timeout(STOP_WITHIN, ended).await {
+                Ok(outcome) => outcome,
+                // What was under way takes effect as a whole or not at all.
+                Err(_) => Ok(Ok(())),
+            }
+        }
+    };
+    progress.end();
+    let flows = progress.flows();
+    if flows > 0 {
+        tell(format_args!("{flows} flows were delivered"));
+    }
+    outcome.unwrap_or_else(|_| {
+        Err(Failure::Server(
+            "the sink broke off: this is a bug".to_owned(),
+        ))
+    })
+}
+
+/// Writes a backup of the state that the tables of a database lead to.
+pub(crate) fn backup_of(
+    address: &Address,
+    password_file: Option<&PathBuf>,
+) -> Result<NamedTempFile, Failure> {
+    let now = UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default());
+    let password = sql::password(password_file)?;
+    let found = sql::read(address, password.as_deref(), rand::random(), now)?;
+    let file = NamedTempFile::new()?;
+    backup::write_state(
+        &found.state,
+        found.index,
+        now,
+        env!("CARGO_PKG_VERSION"),
+        BufWriter::new(&file),
+    )?;
+    tell(format_args!(
+        "{} promotions and {} orders were read from the database",
+        found.promotions, found.orders
+    ));
+    Ok(file)
+}
+
+/// Progress that is shown and served as these arguments say.
+async fn watched(args: &FlowArgs, client: &Client) -> Result<Arc<Progress>, Failure> {
+    let progress = Arc::new(Progress::new());
+    if let Some(address) = args.metrics {
+        metrics::serve(address, progress.clone()).await?;
+    }
+    tokio::spawn(look_at_the_end(client.clone(), progress.clone()));
+    Ok(progress)
+}
+
+/// Looks how long the log is, for as long as the sink runs.
+async fn look_at_the_end(client: Client, progress: Arc<Progress>) {
+    let mut looks = interval(LOOK_EVERY);
+    loop {
+        looks.tick().await;
+        let known = ends(&client).await.unwrap_or_default();
+        if let Some(end) = known.into_iter().filter(|end| *end < u64::MAX).max() {
+            progress.on_log_end(end);
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! What flows change in the tables: many flows become one row for each order and promotion that
+//! they are about.
+//!
+//! Invariant: folding the same flows in other batches leads to the same tables.
+
+use std::collections::{BTreeMap, HashMap};
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::rows::{FlowRow, LineRow, OrderRow, PromotionRow, time};
+use crate::program::Failure;
+use crate::sink::flow::Flow;
+
+/// Up to which cursor each promotion was counted when it came into the tables.
+pub(super) type Counted = HashMap<String, u64>;
+
+/// In [`Counted`]: neither its creation was read nor does the cluster still know it, so it has no
+/// row and none of its flows is counted.
+const UNCOUNTED: u64 = u64::MAX;
+
+/// Asks the cluster how a promotion stands: the counters, and up to which cursor they have all
+/// flows, this one at least. `None` if it was forgotten.
+pub(super) type Ask<'a> = dyn FnMut(&str, u64) -> Result<Option<PromotionRow>, Failure> + 'a;
+
+/// The rows of one transaction.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    /// The only promotion whose units are counted, if not all are: of others only some flows come.
+    only: Option<String>,
+    pub(super) flows: Vec<FlowRow>,
+    pub(super) orders: BTreeMap<String, OrderRow>,
+    pub(super) lines: BTreeMap<(String, String), LineRow>,
+    /// Units to be taken out of lines that are in the tables already.
+    pub(super) given_back: BTreeMap<(String, String), LineRow>,
+    /// Promotions that are not in the tables yet.
+    pub(super) new_promotions: BTreeMap<String, PromotionRow>,
+    pub(super) promotions: BTreeMap<String, PromotionRow>,
+}
+
+impl Changes {
+    /// No changes yet, of all promotions or only of this one.
+    pub(super) fn only_of(promotion_id: Option<String>) -> Self {
+        Changes {
+            only: promotion_id,
+            ..Self::default()
+        }
+    }
+
+    /// Takes in the next flow of a shard. It has a row of its own if `is_kept`.
+    pub(super) fn fold(
+        &mut self,
+        flow: Flow,
+        is_kept: bool,
+        counted: &mut Counted,
+        ask: &mut Ask<'_>,
+    ) -> Result<(), Failure> {
+        self.fold_promotion(&flow, counted, ask)?;
+        self.fold_order(&flow);
+        if is_kept {
+            self.flows.push(FlowRow {
+                shard: flow.shard,
+                flow_cursor: flow.cursor,
+                at: time(&flow.at),
+                kind: flow.kind,
+                order_id: flow.order_id,
+                promotion_id: flow.promotion_id,
+                flow: flow.line,
+            });
+        }
+        Ok(())
+    }
+
+    fn fold_order(&mut self, flow: &Flow) {
+        let Some(order_id) = &flow.order_id else {
+            return;
+        };
+        let at = time(&flow.at);
+        let mut row = OrderRow {
+            order_id: order_id.clone(),
+            log_index: flow.index,
+            ..OrderRow::default()
+        };
+        match flow.kind.as_str() {
+            "granted" => {
+                row.state = "held";
+                row.pin.clone_from(&flow.pin);
+                row.ip.clone_from(&flow.ip);
+                row.channel.clone_from(&flow.channel);
+                row.pay_by = pay_by(flow);
+                row.granted_at = Some(at.clone());
+                for item in &flow.items {
+                    let line = LineRow {
+                        order_id: order_id.clone(),
+                        promotion_id: item.promotion_id.clone(),
+                        quantity: item.quantity,
+                        granted_at: at.clone(),
+                    };
+                    let key = (order_id.clone(), item.promotion_id.clone());
+                    // Units were given back of a former order of this id.
+                    self.given_back.remove(&key);
+                    self.lines.insert(key, line);
+                }
+            }
+            "sealed" => {
+                row.state = "held";
+                row.pay_by = flow.pay_by.as_deref().map(time);
+            }
+            "order_changed" => {
+                let is_paid = flow.from.as_deref() == Some("confirmed");
+                row.state = if is_paid { "confirmed" } else { "held" };
+                row.pin.clone_from(&flow.pin);
+                row.pay_by = flow.pay_by.as_deref().map(time);
+                for item in flow.items.iter().filter(|item| item.quantity > 0) {
+                    self.give_back(order_id, &item.promotion_id, item.quantity, &at);
+                }
+            }
+            "confirmed" => {
+                row.state = "confirmed";
+                row.confirmed_at = Some(at);
+            }
+            "returned" => {
+                row.state = "returned";
+                row.returned_at = Some(at);
+                row.reason.clone_from(&flow.reason);
+            }
+            // An order over several shards that came to nothing, in data of before format 7.
+            "undone" => {
+                row.state = "returned";
+                row.returned_at = Some(at);
+                row.reason = Some("undone".to_owned());
+            }
+            _ => return,
+        }
+        match self.orders.get_mut(order_id) {
+            Some(known) => known.take_over(row),
+            None => drop(self.orders.insert(order_id.clone(), row)),
+        }
+    }
+
+    /// An order that goes on has fewer units of a promotion.
+    fn give_back(&mut self, order_id: &str, promotion_id: &str, units: i64, at: &str) {
+        let key = (order_id.to_owned(), promotion_id.to_owned());
+        if let Some(line) = self.lines.get_mut(&key) {
+            line.quantity -= units;
+            return;
+        }
+        let (order_id, promotion_id) = key.clone();
+        let line = self.given_back.entry(key).or_insert_with(|| LineRow {
+            order_id,
+            promotion_id,
+            quantity: 0,
+            granted_at: at.to_owned(),
+        });
+        line.quantity += units;
+    }
+
+    fn fold_promotion(
+        &mut self,
+        flow: &Flow,
+        counted: &mut Counted,
+        ask: &mut Ask<'_>,
+    ) -> Result<(), Failure> {
+        let row = match flow.kind.as_str() {
+            "promotion_created" => {
+                let units = flow.quantity.unwrap_or_default();
+                PromotionRow {
+                    original: units,
+                    remaining: units,
+                    stopped: Some(false),
+                    created_at: Some(time(&flow.at)),
+                    counted_from: flow.cursor,
+                    ..PromotionRow::of_line(&flow.line)
+                }
+            }
+            "promotion_changed" => {
+                let units = flow.add_quantity.unwrap_or_default();
+                PromotionRow {
+                    added: units,
+                    remaining: units,
+                    stopped: flow.stopped,
+                    ..PromotionRow::of_line(&flow.line)
+                }
+            }
+            "promotion_closed" => PromotionRow {
+                closed: flow.reason.clone(),
+                closed_at: Some(time(&flow.at)),
+                ..PromotionRow::default()
+            },
+            "promotion_forgotten" => {
+                // Its row stays, until another promotion of its id takes it.
+                let is_of_it = |from: &u64| *from == UNCOUNTED || *from < flow.cursor;
+                if let Some(id) = &flow.promotion_id
+                    && counted.get(id).is_some_and(is_of_it)
+                {
+                    counted.remove(id);
+                }
+                return Ok(());
+            }
+            _ => return self.fold_units(flow, counted, ask),
+        };
+        let Some(promotion_id) = &flow.promotion_id else {
+            return Ok(());
+        };
+        let from = counted.get(promotion_id);
+        if flow.kind == "promotion_created" && from.is_none_or(|from| *from < flow.cursor) {
+            // What is still to be added is of a former promotion of this id.
+            self.promotions.remove(promotion_id);
+            counted.insert(promotion_id.clone(), flow.cursor);
+            let row = PromotionRow {
+                promotion_id: promotion_id.clone(),
+                shard: flow.shard,
+                ..row
+            };
+            self.new_promotions.insert(promotion_id.clone(), row);
+            return Ok(());
+        }
+        self.add(promotion_id, flow, row, counted, ask)
+    }
+
+    /// Counts the units that an order takes or gives back.
+    fn fold_units(
+        &mut self,
+        flow: &Flow,
+        counted: &mut Counted,
+        ask: &mut Ask<'_>,
+    ) -> Result<(), Failure> {
+        for item in &flow.items {
+            let units = item.quantity;
+            let mut row = PromotionRow::default();
+            match (flow.kind.as_str(), flow.from.as_deref()) {
+                ("granted", _) => {
+                    (row.remaining, row.held, row.granted) = (-units, units, units);
+                }
+                ("confirmed", _) => (row.held, row.confirmed) = (-units, units),
+                ("returned" | "order_changed", Some("confirmed")) => {
+                    (row.remaining, row.confirmed, row.returned) = (units, -units, units);
+                }
+                ("returned" | "order_changed", _) => {
+                    (row.remaining, row.held, row.returned) = (units, -units, units);
+                }
+                ("undone", _) => {
+                    (row.remaining, row.held, row.granted) = (units, -units, -units);
+                }
+                _ => return Ok(()),
+            }
+            self.add(&item.promotion_id, flow, row, counted, ask)?;
+        }
+        Ok(())
+    }
+
+    /// Adds `row` to what is known of a promotion, unless the flow is in its counters already.
+    fn add(
+        &mut self,
+        promotion_id: &str,
+        flow: &Flow,
+        row: PromotionRow,
+        counted: &mut Counted,
+        ask: &mut Ask<'_>,
+    ) -> Result<(), Failure> {
+        if self
+            .only
+            .as_deref()
+            .is_some_and(|only| only != promotion_id)
+        {
+            return Ok(());
+        }
+        let from = if let Some(from) = counted.get(promotion_id) {
+            *from
+        } else {
+            // It was created before the flows that were read.
+            let base = ask(promotion_id, flow.cursor)?;
+            let from = base.as_ref().map_or(UNCOUNTED, |base| base.counted_from);
+            counted.insert(promotion_id.to_owned(), from);
+            let row = base.map(|base| (promotion_id.to_owned(), base));
+            self.new_promotions.extend(row);
+            from
+        };
+        if flow.cursor <= from {
+            return Ok(());
+        }
+        let known = if let Some(new) = self.new_promotions.get_mut(promotion_id) {
+            new
+        } else {
+            let known = self.promotions.entry(promotion_id.to_owned());
+            known.or_insert_with(|| PromotionRow {
+                promotion_id: promotion_id.to_owned(),
+                ..PromotionRow::default()
+            })
+        };
+        known.take_over(row);
+        Ok(())
+    }
+}
+
+/// Until when a granted order waits for its payment.
+fn pay_by(flow: &Flow) -> Option<String> {
+    let granted_at: Timestamp = flow.at.parse().ok()?;
+    let within = SignedDuration::from_millis(flow.pay_within_ms?);
+    let pay_by = granted_at.checked_add(within).ok()?;
+    Some(time(&format!("{pay_by:.3}")))
+}
+
+#[cfg(test)]
+#[path = "changes_tests.rs"]
+mod tests;

@@ -1,0 +1,160 @@
+//! PostgreSQL.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use postgres::config::SslMode;
+use postgres::error::SqlState;
+use postgres::{Client, Config, SimpleQueryMessage, Statement};
+
+use super::postgres_tls::Tls;
+use super::{Cause, Database, Error, Given, Row, in_json};
+use crate::sink::sql::dialect::Statement as OnRows;
+
+/// How long connecting may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What a session begins with. Times are written and read in UTC.
+/// A machine that is gone keeps its lock for no longer than a minute and a half.
+const SESSION: &str = "SET TIME ZONE 'UTC'; SET client_min_messages = warning; \
+    SET tcp_keepalives_idle = 30; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 6";
+
+/// The parameter of an address that names the authority to trust. The driver has no word for it.
+const AUTHORITY: &str = "sslrootcert";
+
+/// A connection.
+pub(crate) struct Postgres {
+    client: Client,
+    statements: HashMap<String, Statement>,
+}
+
+impl Postgres {
+    /// Connects to the database at `url`.
+    pub(crate) fn connect(url: &str, password: Option<&str>) -> Result<Self, Error> {
+        let (url, authority) = without_authority(url);
+        let mut config: Config = url.parse().map_err(|error| told(&error))?;
+        config.connect_timeout(CONNECT_TIMEOUT);
+        config.application_name("qiang sink");
+        if let Some(password) = password {
+            config.password(password);
+        }
+        let tls = if authority.is_some() || config.get_ssl_mode() == SslMode::Require {
+            config.ssl_mode(SslMode::Require);
+            let tls = Tls::trusting(authority.as_deref());
+            tls.map_err(|why| Error::new(Cause::Address, why))?
+        } else {
+            config.ssl_mode(SslMode::Disable);
+            Tls::nobody()
+        };
+        let mut client = config.connect(tls).map_err(|error| told(&error))?;
+        client
+            .batch_execute(SESSION)
+            .map_err(|error| told(&error))?;
+        Ok(Self {
+            client,
+            statements: HashMap::new(),
+        })
+    }
+
+    fn prepared(&mut self, statement: &str) -> Result<Statement, Error> {
+        if let Some(known) = self.statements.get(statement) {
+            return Ok(known.clone());
+        }
+        let prepared = self
+            .client
+            .prepare(statement)
+            .map_err(|error| told(&error))?;
+        let kept = prepared.clone();
+        self.statements.insert(statement.to_owned(), kept);
+        Ok(prepared)
+    }
+}
+
+/// The address without the authority that it names, and that.
+fn without_authority(url: &str) -> (String, Option<PathBuf>) {
+    let Some((address, parameters)) = url.split_once('?') else {
+        return (url.to_owned(), None);
+    };
+    let of_authority = |parameter: &&str| parameter.starts_with(AUTHORITY);
+    let (authority, rest): (Vec<&str>, Vec<&str>) = parameters.split('&').partition(of_authority);
+    let authority = authority.first().and_then(|given| given.split_once('='));
+    let authority = authority.map(|(_, path)| PathBuf::from(path));
+    (format!("{address}?{}", rest.join("&")), authority)
+}
+
+impl Database for Postgres {
+    fn execute(&mut self, statement: &str) -> Result<(), Error> {
+        let run = self.client.batch_execute(statement);
+        run.map_err(|error| told(&error))
+    }
+
+    fn execute_with(&mut self, statement: &OnRows, rows: Vec<Given>) -> Result<u64, Error> {
+        let OnRows::OfArray(statement) = statement else {
+            unreachable!("PostgreSQL takes rows as an array: see Dialect::add");
+        };
+        let prepared = self.prepared(statement)?;
+        let run = self.client.execute(&prepared, &[&in_json(&rows)?]);
+        run.map_err(|error| told(&error))
+    }
+
+    fn read(&mut self, statement: &str) -> Result<Vec<Row>, Error> {
+        let answer = self.client.simple_query(statement);
+        let mut rows = Vec::new();
+        for message in answer.map_err(|error| told(&error))? {
+            if let SimpleQueryMessage::Row(row) = message {
+                let text = |column| row.get(column).map(str::to_owned);
+                rows.push((0..row.len()).map(text).collect());
+            }
+        }
+        Ok(rows)
+    }
+}
+
+/// What an error means, by its SQLSTATE.
+fn told(error: &postgres::Error) -> Error {
+    let Some(refused) = error.as_db_error() else {
+        // The driver says only where it arose.
+        let mut cause: &dyn std::error::Error = error;
+        while let Some(deeper) = cause.source() {
+            cause = deeper;
+        }
+        let cause_of = if error.to_string().contains("configuration")
+            || error.to_string().contains("connection string")
+        {
+            Cause::Address
+        } else {
+            Cause::Connection
+        };
+        return Error::new(cause_of, cause.to_string());
+    };
+    let code = refused.code();
+    let cause = match code.code().get(..2) {
+        _ if *code == SqlState::INVALID_CATALOG_NAME => Cause::NoDatabase,
+        _ if *code == SqlState::INSUFFICIENT_PRIVILEGE => Cause::Access,
+        _ if *code == SqlState::UNDEFINED_TABLE => Cause::NoTable,
+        _ if *code == SqlState::UNDEFINED_COLUMN || *code == SqlState::DATATYPE_MISMATCH => {
+            Cause::NoColumn
+        }
+        _ if *code == SqlState::DISK_FULL => Cause::DiskFull,
+        Some("28") => Cause::Access,
+        // Connections, transactions that were in each other's way, resources, an operator's doing.
+        Some("08" | "40" | "53" | "55" | "57") => Cause::Passing,
+        _ => Cause::Other,
+    };
+    Error::new(cause, format!("{} ({})", refused.message(), code.code()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_authority_is_taken_out_of_the_address() {
+        let url = "postgres://shop@db/shop?sslmode=require&sslrootcert=/etc/ca.pem";
+        let (url, authority) = without_authority(url);
+        assert_eq!(url, "postgres://shop@db/shop?sslmode=require");
+        assert_eq!(authority, Some(PathBuf::from("/etc/ca.pem")));
+        assert!(without_authority("postgres://shop@db/shop").1.is_none());
+    }
+}

@@ -1,0 +1,126 @@
+//! Flows into the tables of a database.
+//!
+//! `tables` says what there is, `rows` what is in it, `dialect` in which words, `changes` what
+//! flows make of it, `batch` what one transaction has of that. `writer` brings it there, over a
+//! connection of `mysql` or `postgres`. `reconcile` corrects tables that followed another history;
+//! `rebuild` makes a cluster's state of them.
+//!
+//! Invariant: a transaction moves the cursors of its flows from where they were, and writes all
+//! that the flows change. So each flow takes effect once, whatever dies, and however many sinks
+//! there are.
+
+mod batch;
+mod changes;
+mod database;
+mod dialect;
+mod rebuild;
+mod reconcile;
+mod rows;
+mod tables;
+mod writer;
+
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use self::database::{Database, Error, mysql, postgres};
+use self::dialect::Dialect;
+use crate::program::Failure;
+
+pub(super) use rebuild::read;
+pub(super) use writer::{Options, Writer};
+
+/// The variable with the database's password.
+const PASSWORD: &str = "QIANG_DATABASE_PASSWORD";
+
+/// Where a database is.
+#[derive(Debug, Clone)]
+pub(crate) struct Address {
+    url: String,
+    dialect: Dialect,
+}
+
+impl FromStr for Address {
+    type Err = String;
+
+    fn from_str(url: &str) -> Result<Self, String> {
+        let (scheme, rest) = url.split_once("://").unwrap_or_default();
+        let dialect = match scheme {
+            "mysql" | "mariadb" => Dialect::MySql,
+            "postgres" | "postgresql" => Dialect::Postgres,
+            _ => {
+                return Err(
+                    "write mysql://USER@HOST/DATABASE or postgres://USER@HOST/DATABASE".to_owned(),
+                );
+            }
+        };
+        let authority = rest.split(['/', '?']).next().unwrap_or_default();
+        let user = authority.rsplit_once('@').map_or("", |(user, _)| user);
+        if user.contains(':') {
+            return Err(format!(
+                "a password in an address is seen by everybody on this machine: give it in {PASSWORD} or --password-file"
+            ));
+        }
+        let scheme = if dialect == Dialect::MySql {
+            "mysql"
+        } else {
+            "postgres"
+        };
+        Ok(Address {
+            url: format!("{scheme}://{rest}"),
+            dialect,
+        })
+    }
+}
+
+impl Address {
+    /// The statements that make the tables, as a text.
+    pub(super) fn schema(&self) -> String {
+        let ended = |statement: String| [statement, ";\n".to_owned()].concat();
+        let statements = self.dialect.schema().into_iter().map(ended);
+        statements.collect()
+    }
+
+    /// Connects to the database.
+    fn connect(&self, password: Option<&str>) -> Result<Box<dyn Database>, Error> {
+        let connected: Result<Box<dyn Database>, Error> = match self.dialect {
+            Dialect::MySql => {
+                mysql::MySql::connect(&self.url, password).map(|database| Box::new(database) as _)
+            }
+            Dialect::Postgres => postgres::Postgres::connect(&self.url, password)
+                .map(|database| Box::new(database) as _),
+        };
+        connected.map_err(|mut error| {
+            error.told = format!("cannot connect to {}: {}", self.url, error.told);
+            error
+        })
+    }
+}
+
+/// The password in a file, or in the environment.
+pub(super) fn password(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
+    let Some(path) = file else {
+        return Ok(std::env::var(PASSWORD).ok());
+    };
+    let text = std::fs::read_to_string(path).map_err(|error| {
+        Failure::Usage(format!(
+            "cannot read the password from {}: {error}",
+            path.display()
+        ))
+    })?;
+    Ok(Some(text.trim_end_matches(['\n', '\r']).to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_names_a_database_and_no_password() {
+        let address: Address = "mariadb://shop@db:3306/shop".parse().unwrap();
+        assert_eq!(address.url, "mysql://shop@db:3306/shop");
+        for wrong in ["redis://db", "shop", "mysql://shop:secret@db/shop"] {
+            let why = wrong.parse::<Address>().unwrap_err();
+            assert!(!why.contains("secret"), "{why}");
+        }
+    }
+}

@@ -1,0 +1,428 @@
+//! Writes flows to a database, one transaction after the other.
+//!
+//! A session begins with the cursors that the database has, and ends with the first thing that goes
+//! wrong: whether a transaction that broke off has taken effect, the cursors say at the next one's
+//! beginning.
+//!
+//! Invariant: one sink writes at a time, and others wait for its lock. Should two write all the
+//! same, the cursors let only one of them through.
+
+use std::collections::BTreeMap;
+use std::panic::resume_unwind;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use serde_json::Value;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+
+use super::Address;
+use super::batch::Batch;
+use super::changes::Counted;
+use super::database::{Cause, Database, Error, Given, given};
+use super::dialect::{Dialect, Statement, Statements};
+use super::rows::PromotionRow;
+use super::tables::TABLES;
+use crate::cli::{in_url, tell};
+use crate::client::Client;
+use crate::program::Failure;
+use crate::sink::progress::Progress;
+use crate::sink::source::{Page, Source, Wanted};
+use crate::sink::{Begin, begin};
+
+/// The history that the tables follow, and the cursor of each shard.
+type Followed = (String, BTreeMap<u16, u64>);
+
+/// Flows in one transaction, about: beyond this no further page is taken into it. More would save
+/// no more syncs that count, and a transaction that breaks off is done again.
+const BATCH_FLOWS: usize = 8000;
+
+/// Bytes of rows in one statement, about: databases refuse messages of more than some megabytes.
+const STATEMENT_BYTES: usize = 1 << 20;
+
+/// Pause before a database that failed is tried again, at first and at most.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(15);
+
+/// How often a sink that waits for another one looks.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// How often the database hears of a sink that has nothing to write. It lets the lock of one go
+/// that it has not heard of for some times as long.
+const SIGN_OF_LIFE_EVERY: Duration = Duration::from_secs(20);
+
+/// How long a replica may take to come to a flow that another node has told already.
+const REPLICA_WITHIN: Duration = Duration::from_secs(10);
+
+/// What is to be written, and how.
+#[derive(Debug, Clone)]
+pub(in crate::sink) struct Options {
+    pub(in crate::sink) begin: Begin,
+    pub(in crate::sink) create_tables: bool,
+    /// Corrects the tables first; the file for flows that the cluster does not have.
+    pub(in crate::sink) reconcile: Option<PathBuf>,
+    /// Types of flows that have a row in `flows`; empty for all.
+    pub(in crate::sink) types: Vec<String>,
+    /// Only flows about this promotion, which is on this shard.
+    pub(in crate::sink) promotion: Option<(String, u16)>,
+}
+
+/// Writes until it is told to stop.
+pub(in crate::sink) struct Writer {
+    pub(in crate::sink) address: Address,
+    pub(in crate::sink) password: Option<String>,
+    pub(in crate::sink) client: Client,
+    pub(in crate::sink) options: Options,
+    pub(in crate::sink) progress: Arc<Progress>,
+    pub(in crate::sink) runtime: Handle,
+    pub(in crate::sink) stop: watch::Receiver<bool>,
+}
+
+/// Why a session ended.
+pub(super) enum End {
+    /// It was told to.
+    Stopped,
+    /// The database failed.
+    Database(Error),
+    /// Another sink has written.
+    Overtaken,
+    /// It cannot go on, and the next one could not either.
+    Failed(Failure),
+}
+
+impl From<Error> for End {
+    fn from(error: Error) -> Self {
+        End::Database(error)
+    }
+}
+
+impl From<Failure> for End {
+    fn from(failure: Failure) -> Self {
+        End::Failed(failure)
+    }
+}
+
+impl Writer {
+    /// Writes until it is told to stop, or cannot go on. Blocks.
+    pub(in crate::sink) fn run(mut self) -> Result<(), Failure> {
+        let mut pause = RETRY_AFTER;
+        let mut has_written = false;
+        loop {
+            let before = self.progress.flows();
+            let end = self.session(&mut has_written);
+            if self.progress.flows() > before {
+                pause = RETRY_AFTER;
+            }
+            match end {
+                Ok(()) | Err(End::Stopped) => return Ok(()),
+                Err(End::Failed(failure)) => {
+                    let told = failure.to_string();
+                    if told.contains("other_history") || told.contains("flows_forgotten") {
+                        tell("--reconcile FILE corrects the tables and goes on: see docs/sinks.md");
+                    }
+                    return Err(failure);
+                }
+                Err(End::Overtaken) => tell("another sink has written to these tables"),
+                // At the first attempt it is told to whoever has started it.
+                Err(End::Database(error)) if has_written && error.may_pass() => {
+                    tell(format_args!("{error}; trying again"));
+                }
+                Err(End::Database(error)) => return Err(error.into()),
+            }
+            if self.is_stopped_within(pause) {
+                return Ok(());
+            }
+            pause = (pause * 2).min(RETRY_AFTER_MAX);
+        }
+    }
+
+    fn is_stopped_within(&mut self, pause: Duration) -> bool {
+        let stopped = self.stop.wait_for(|stop| *stop);
+        // A timer is made within the runtime.
+        let waited = async { tokio::time::timeout(pause, stopped).await.is_ok() };
+        self.runtime.block_on(waited)
+    }
+
+    fn session(&mut self, has_begun: &mut bool) -> Result<(), End> {
+        let mut database = self.address.connect(self.password.as_deref())?;
+        let dialect = self.address.dialect;
+        let database = &mut *database;
+        self.lock(database)?;
+        if self.options.create_tables {
+            for statement in dialect.schema() {
+                database.execute(&statement)?;
+            }
+        }
+        for table in TABLES {
+            let (names, name) = (table.names(), table.name);
+            database.read(&format!("SELECT {names} FROM {name} WHERE 1 = 0"))?;
+        }
+        *has_begun = true;
+        let statements = dialect.statements();
+        if let Some(lost) = &self.options.reconcile {
+            self.reconcile(database, &statements, lost)?;
+            self.options.reconcile = None;
+        }
+        let (history, mut cursors) = self.cursors(database, &statements)?;
+        if let Some((_, shard)) = &self.options.promotion {
+            cursors.retain(|of, _| of == shard);
+        }
+        let mut counted = Counted::new();
+        for row in database.read("SELECT promotion_id, counted_from FROM promotions")? {
+            if let [Some(promotion_id), Some(from)] = &row[..] {
+                counted.insert(promotion_id.clone(), from.parse().unwrap_or(0));
+            }
+        }
+        let wanted = Wanted {
+            promotion_id: self.options.promotion.clone().map(|(id, _)| id),
+            history,
+        };
+        let (client, progress) = (&self.client, &self.progress);
+        let mut source = Source::begin(client, cursors, &wanted, progress, &self.runtime);
+        // The next batch is made while one is written, and waits until that is done.
+        let (to, batches) = sync_channel(0);
+        let (is_writing, mut has_ended) = oneshot::channel::<()>();
+        thread::scope(|scope| {
+            let statements = &statements;
+            let writing = scope.spawn(move || {
+                let _until_it_ends = is_writing;
+                write_all(database, statements, &batches, progress)
+            });
+            let made = loop {
+                let pages = match self.gather(&mut source, &mut has_ended) {
+                    Ok(pages) => pages,
+                    Err(end) => break end,
+                };
+                let types = &self.options.types;
+                let mut ask = |promotion_id: &str, reached: u64| self.ask(promotion_id, reached);
+                match Batch::of(pages, &wanted, types, statements, &mut counted, &mut ask) {
+                    Ok(batch) => {
+                        if to.send(batch).is_err() {
+                            break End::Overtaken;
+                        }
+                    }
+                    Err(end) => break end,
+                }
+            };
+            drop(to);
+            let written = writing.join();
+            written.unwrap_or_else(|panic| resume_unwind(panic))?;
+            Err(made)
+        })
+    }
+
+    /// Waits until no other sink writes to these tables.
+    fn lock(&mut self, database: &mut dyn Database) -> Result<(), End> {
+        let lock = match self.address.dialect {
+            Dialect::MySql => "SELECT GET_LOCK(CONCAT('qiang ', SHA2(DATABASE(), 224)), 0) = 1",
+            Dialect::Postgres => {
+                "SELECT pg_try_advisory_lock(hashtext('qiang sink'), hashtext(current_schema()))::int"
+            }
+        };
+        let mut is_told = false;
+        loop {
+            let rows = database.read(lock)?;
+            let is_ours = rows.first().and_then(|row| row.first().cloned().flatten());
+            if is_ours.as_deref() == Some("1") {
+                return Ok(());
+            }
+            if !is_told {
+                tell("another sink writes to these tables: waiting until it ends");
+                is_told = true;
+            }
+            if self.is_stopped_within(LOOK_EVERY) {
+                return Err(End::Stopped);
+            }
+        }
+    }
+
+    /// The history that the tables follow, and the cursor of each shard, if there are any yet.
+    pub(super) fn known_cursors(database: &mut dyn Database) -> Result<Option<Followed>, Error> {
+        let mut cursors = BTreeMap::new();
+        let mut known = None;
+        for row in database.read("SELECT shard, flow_cursor, history FROM cursors")? {
+            if let [Some(shard), Some(cursor), Some(history)] = &row[..] {
+                let wrong = |_| Error::new(Cause::Other, "the table cursors has what is no number");
+                let shard = shard.parse().map_err(wrong)?;
+                cursors.insert(shard, cursor.parse().map_err(wrong)?);
+                known = Some(history.clone());
+            }
+        }
+        Ok(known.map(|history| (history, cursors)))
+    }
+
+    /// The same. Where there are none, they are set as was asked for.
+    fn cursors(
+        &self,
+        database: &mut dyn Database,
+        statements: &Statements,
+    ) -> Result<(String, BTreeMap<u16, u64>), End> {
+        if let Some(known) = Self::known_cursors(database)? {
+            return Ok(known);
+        }
+        let (history, cursors) = self
+            .runtime
+            .block_on(begin(&self.client, self.options.begin))?;
+        let of_shards = cursors.iter().map(|(shard, cursor)| (*shard, *cursor));
+        set_cursors(database, statements, &history, of_shards)?;
+        Ok((history, cursors))
+    }
+
+    /// Waits for flows, and takes what else is at hand.
+    fn gather(
+        &self,
+        source: &mut Source,
+        has_ended: &mut oneshot::Receiver<()>,
+    ) -> Result<Vec<Page>, End> {
+        let mut stop = self.stop.clone();
+        let first = self.runtime.block_on(async {
+            tokio::select! {
+                page = source.next() => Ok(page?),
+                _ = stop.wait_for(|stop| *stop) => Err(End::Stopped),
+                _ = has_ended => Err(End::Overtaken),
+            }
+        });
+        let mut pages = vec![first?];
+        let mut flows = pages[0].flows.len();
+        while flows < BATCH_FLOWS {
+            let Some(page) = source.next_at_hand() else {
+                break;
+            };
+            let page = page?;
+            flows += page.flows.len();
+            pages.push(page);
+        }
+        Ok(pages)
+    }
+
+    /// How a promotion stands that was created before the flows that were read: as a replica has it
+    /// that is as far as these. `None` if the cluster has no such promotion any more.
+    pub(super) fn ask(
+        &self,
+        promotion_id: &str,
+        reached: u64,
+    ) -> Result<Option<PromotionRow>, Failure> {
+        let path = format!("/v1/promotions/{}?consistency=stale", in_url(promotion_id));
+        let until = Instant::now() + REPLICA_WITHIN;
+        loop {
+            let why = match self.runtime.block_on(self.client.get(&path)) {
+                Ok(answer) => match PromotionRow::of_view(&answer.json()?) {
+                    Some(row) if row.counted_from >= reached => return Ok(Some(row)),
+                    _ => format!("no replica that is asked has promotion {promotion_id} as it is"),
+                },
+                // A replica may not know of it yet; the leader tells.
+                Err(_) if self.is_unknown(promotion_id).unwrap_or(false) => return Ok(None),
+                Err(failure) => failure.to_string(),
+            };
+            if Instant::now() >= until {
+                return Err(Failure::Server(why));
+            }
+            thread::sleep(LOOK_EVERY / 20);
+        }
+    }
+
+    /// Whether the leader says that there is no such promotion.
+    pub(super) fn is_unknown(&self, promotion_id: &str) -> Result<bool, Failure> {
+        let path = format!("/v1/promotions/{}", in_url(promotion_id));
+        match self.runtime.block_on(self.client.refusal(&path))? {
+            None => Ok(false),
+            Some(refusal) if refusal["code"] == "promotion_not_found" => Ok(true),
+            Some(refusal) => Err(Failure::from_problem(503, refusal.to_string().as_bytes())),
+        }
+    }
+}
+
+/// Writes batches, each in one transaction, until there are no more.
+fn write_all(
+    database: &mut dyn Database,
+    statements: &Statements,
+    batches: &Receiver<Batch<'_>>,
+    progress: &Progress,
+) -> Result<(), End> {
+    loop {
+        match batches.recv_timeout(SIGN_OF_LIFE_EVERY) {
+            Ok(batch) => write(database, statements, batch, progress)?,
+            Err(RecvTimeoutError::Timeout) => database.execute("SELECT 1")?,
+            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+        }
+    }
+}
+
+fn write(
+    database: &mut dyn Database,
+    statements: &Statements,
+    batch: Batch<'_>,
+    progress: &Progress,
+) -> Result<(), End> {
+    database.execute("BEGIN")?;
+    let cursors = batch.moves.len() as u64;
+    if run_given(database, &statements.move_cursors, batch.moves)? != cursors {
+        database.execute("ROLLBACK")?;
+        return Err(End::Overtaken);
+    }
+    for (statement, rows) in batch.steps {
+        run_given(database, statement, rows)?;
+    }
+    database.execute("COMMIT")?;
+    for of_shard in batch.delivered {
+        progress.on_delivered(of_shard.first_index, &of_shard.last, of_shard.flows);
+    }
+    progress.show();
+    Ok(())
+}
+
+/// Sets cursors, whether they are there or not.
+pub(super) fn set_cursors(
+    database: &mut dyn Database,
+    statements: &Statements,
+    history: &str,
+    cursors: impl Iterator<Item = (u16, u64)>,
+) -> Result<(), Error> {
+    #[derive(Serialize)]
+    struct CursorRow<'a> {
+        shard: u16,
+        flow_cursor: u64,
+        history: &'a str,
+    }
+    let row = |(shard, flow_cursor)| CursorRow {
+        shard,
+        flow_cursor,
+        history,
+    };
+    run(database, &statements.set_cursors, cursors.map(row)).map(drop)
+}
+
+/// Runs a statement on rows, and says how many rows of the database it changed.
+pub(super) fn run<R: Serialize>(
+    database: &mut dyn Database,
+    statement: &Statement,
+    rows: impl IntoIterator<Item = R>,
+) -> Result<u64, Error> {
+    run_given(database, statement, given(rows)?)
+}
+
+/// The same, in several parts if the rows are many.
+fn run_given(
+    database: &mut dyn Database,
+    statement: &Statement,
+    rows: Vec<Given>,
+) -> Result<u64, Error> {
+    let (mut changed, mut bytes, mut part) = (0, 0, Vec::new());
+    for row in rows {
+        let texts = row.values().filter_map(Value::as_str);
+        bytes += texts.map(str::len).sum::<usize>();
+        part.push(row);
+        if bytes >= STATEMENT_BYTES {
+            changed += database.execute_with(statement, std::mem::take(&mut part))?;
+            bytes = 0;
+        }
+    }
+    if !part.is_empty() {
+        changed += database.execute_with(statement, part)?;
+    }
+    Ok(changed)
+}

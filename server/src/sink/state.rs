@@ -1,0 +1,126 @@
+//! How far flows were delivered to a system that does not keep that itself: a small file.
+//!
+//! Invariant: the file is whole at any moment, and one process at a time goes by it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::source::Wanted;
+use super::{FlowArgs, begin};
+use crate::client::Client;
+use crate::program::{Failure, Unfinished};
+
+/// How far it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SinkState {
+    pub(super) history: String,
+    /// Of each shard, the last flow that was delivered.
+    pub(super) cursors: BTreeMap<u16, u64>,
+    /// Where in each partition of a topic later flows would be.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) offsets: BTreeMap<i32, i64>,
+    /// The only promotion that was asked for, if not all were: flows of others were passed over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) promotion: Option<String>,
+    /// What tells messages that were sent by this file from others.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) sink: String,
+}
+
+/// The file.
+#[derive(Debug)]
+pub(super) struct StateFile {
+    path: PathBuf,
+    written: Option<SinkState>,
+    /// Held for as long as this lives.
+    _lock: File,
+}
+
+impl StateFile {
+    /// Reads the file. Where there is none yet, it begins as was asked for.
+    pub(super) async fn open(
+        path: &Path,
+        client: &Client,
+        flows: &FlowArgs,
+    ) -> Result<(Self, SinkState), Failure> {
+        let mut file = StateFile {
+            path: path.to_owned(),
+            written: None,
+            _lock: lock(path)?,
+        };
+        let told = |why: &dyn std::fmt::Display| {
+            let path = path.display();
+            Failure::Usage(format!("{path} does not say how far a sink is: {why}"))
+        };
+        let (promotion, shard) = flows.promotion().unzip();
+        let mut state: SinkState = match fs::read_to_string(path) {
+            Ok(text) => serde_json::from_str(&text).map_err(|error| told(&error))?,
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let (history, cursors) = begin(client, flows.from.0).await?;
+                let state = SinkState {
+                    history,
+                    cursors,
+                    offsets: BTreeMap::new(),
+                    promotion: promotion.clone(),
+                    sink: format!("{:016x}", rand::random::<u64>()),
+                };
+                file.write(&state)?;
+                state
+            }
+            Err(error) => return Err(told(&error)),
+        };
+        if state.promotion != promotion {
+            let about = state.promotion.map_or_else(
+                || "all promotions: give no --promotion".to_owned(),
+                |id| format!("one promotion: give --promotion {id}"),
+            );
+            let path = path.display();
+            return Err(Failure::Usage(format!(
+                "{path} says how far a sink is with {about}, or another file"
+            )));
+        }
+        if let Some(shard) = shard {
+            state.cursors.retain(|of, _| *of == shard);
+        }
+        Ok((file, state))
+    }
+
+    /// Writes it down, if there is anything new.
+    pub(super) fn write(&mut self, state: &SinkState) -> Result<(), Failure> {
+        if self.written.as_ref() == Some(state) {
+            return Ok(());
+        }
+        let unfinished = Unfinished::create(&self.path)?;
+        let text = serde_json::to_string(state);
+        let text = text.map_err(|error| Failure::Server(error.to_string()))?;
+        unfinished.file().write_all(text.as_bytes())?;
+        unfinished.replace(&self.path)?;
+        self.written = Some(state.clone());
+        Ok(())
+    }
+}
+
+impl SinkState {
+    /// Which flows are to be read on.
+    pub(super) fn wanted(&self, flows: &FlowArgs) -> Wanted {
+        Wanted {
+            promotion_id: flows.promotion().map(|(id, _)| id),
+            history: self.history.clone(),
+        }
+    }
+}
+
+/// Makes sure that no other process goes by the same file.
+fn lock(state: &Path) -> Result<File, Failure> {
+    let mut path = state.as_os_str().to_owned();
+    path.push(".lock");
+    let path = PathBuf::from(path);
+    let wrong = |why: &str| Failure::Usage(format!("cannot use {}: {why}", path.display()));
+    let file = File::create(&path).map_err(|error| wrong(&error.to_string()))?;
+    file.try_lock().map_err(|_| wrong("another sink has it"))?;
+    Ok(file)
+}

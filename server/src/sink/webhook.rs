@@ -1,0 +1,295 @@
+//! Flows to a web service of the shop's, one request each, signed as Standard Webhooks says
+//! (<https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md>),
+//! with the headers of CloudEvents.
+//!
+//! Invariant: the flows of a shard, and so of a promotion, are delivered in their order, each
+//! before the next. One may come again with the same id: what was answered last may not be written
+//! down yet.
+
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use clap::Args;
+use http_body_util::Full;
+use hyper::body::Bytes;
+use hyper::{Method, Request, StatusCode, Uri};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use jiff::Timestamp;
+use ring::hmac;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, interval, sleep, timeout};
+
+use super::FlowArgs;
+use super::flow::Flow;
+use super::progress::Progress;
+use super::source::Source;
+use super::state::StateFile;
+use crate::cli::tell;
+use crate::client::{Client, trust};
+use crate::program::Failure;
+
+/// How long an answer may take, as the standard advises.
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+
+/// Pause before a request is repeated, at first and at most.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+const RETRY_AFTER_MAX: Duration = Duration::from_mins(10);
+
+/// How often it is written down what was delivered.
+const WRITE_EVERY: Duration = Duration::from_millis(500);
+
+/// What a secret begins with.
+const SECRET: &str = "whsec_";
+
+/// The variable with the secret.
+const SECRET_IN: &str = "QIANG_WEBHOOK_SECRET";
+
+/// Where flows are sent.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  export QIANG_WEBHOOK_SECRET=whsec_$(openssl rand -base64 32)\n  \
+    qiang sink webhook https://shop.example/flows --state webhook.json"
+)]
+pub(super) struct WebhookArgs {
+    /// The address that every flow is posted to
+    #[arg(value_name = "URL")]
+    url: Uri,
+    /// The file that says how far it is
+    #[arg(long, value_name = "FILE")]
+    state: PathBuf,
+    /// The file that secrets are in, one a line, unless one is in `QIANG_WEBHOOK_SECRET`. With two
+    /// of them a request has both signatures, so that a secret can be changed without a pause
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// The file for flows that were refused for as long as --give-up-after
+    #[arg(long, value_name = "FILE", default_value = "undelivered.ndjson")]
+    dead_letters: PathBuf,
+    /// After how many minutes a flow is given up, and the next one is sent
+    #[arg(long, value_name = "MINUTES", default_value_t = 24 * 60)]
+    give_up_after: u64,
+    /// Certificates of the authorities to trust at that address, a PEM file; without it those that
+    /// this machine trusts
+    #[arg(long, value_name = "FILE")]
+    webhook_ca: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) flows: FlowArgs,
+}
+
+/// Why nothing more is sent.
+type Ended = Result<(), Failure>;
+
+struct Hook {
+    http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    url: Uri,
+    keys: Vec<hmac::Key>,
+    history: String,
+    types: Vec<String>,
+    give_up_after: Duration,
+    dead_letters: PathBuf,
+    cursors: Mutex<BTreeMap<u16, u64>>,
+    progress: Arc<Progress>,
+}
+
+/// Sends flows until this is dropped, or until it cannot go on.
+pub(super) async fn run(args: WebhookArgs, client: Client, progress: Arc<Progress>) -> Ended {
+    let keys = keys(args.secret_file.as_ref())?;
+    let (mut file, mut state) = StateFile::open(&args.state, &client, &args.flows).await?;
+    let wanted = state.wanted(&args.flows);
+    let hook = Arc::new(Hook {
+        http: speaker(args.webhook_ca.as_ref())?,
+        url: args.url,
+        keys,
+        history: state.history.clone(),
+        types: args.flows.types,
+        give_up_after: Duration::from_secs(args.give_up_after * 60),
+        dead_letters: args.dead_letters,
+        cursors: Mutex::new(state.cursors.clone()),
+        progress: progress.clone(),
+    });
+    let mut senders = JoinSet::new();
+    for (shard, after) in state.cursors.clone() {
+        let cursor = [(shard, after)];
+        let source = Source::begin(&client, cursor, &wanted, &progress, &Handle::current());
+        senders.spawn(hook.clone().send_all(source));
+    }
+    let mut writes = interval(WRITE_EVERY);
+    loop {
+        let ended = tokio::select! {
+            ended = senders.join_next() => ended,
+            _ = writes.tick() => None,
+        };
+        let cursors = hook.cursors.lock();
+        state.cursors = cursors.unwrap_or_else(PoisonError::into_inner).clone();
+        file.write(&state)?;
+        progress.show();
+        if let Some(ended) = ended {
+            return ended.unwrap_or_else(|error| Err(Failure::Server(error.to_string())));
+        }
+    }
+}
+
+/// The keys of the secrets in a file, or of the one in the environment.
+fn keys(file: Option<&PathBuf>) -> Result<Vec<hmac::Key>, Failure> {
+    let text = match file {
+        Some(path) => std::fs::read_to_string(path).map_err(|error| {
+            Failure::Usage(format!(
+                "cannot read secrets from {}: {error}",
+                path.display()
+            ))
+        })?,
+        None => std::env::var(SECRET_IN).unwrap_or_default(),
+    };
+    let secrets = text.split_whitespace();
+    let key = |secret: &str| {
+        let bytes = BASE64_STANDARD.decode(secret.strip_prefix(SECRET).unwrap_or(secret));
+        let bytes = bytes.ok().filter(|bytes| bytes.len() >= 24);
+        bytes.map(|bytes| hmac::Key::new(hmac::HMAC_SHA256, &bytes))
+    };
+    let keys: Option<Vec<hmac::Key>> = secrets.map(key).collect();
+    keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
+        Failure::Usage(format!(
+            "a secret is needed in {SECRET_IN} or --secret-file: {SECRET} and 24 bytes or more in base64, such as {SECRET}$(openssl rand -base64 32)"
+        ))
+    })
+}
+
+fn speaker(
+    authority: Option<&PathBuf>,
+) -> Result<legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>, Failure> {
+    let connector = HttpsConnectorBuilder::new()
+        .with_tls_config(trust::authorities(authority.map(PathBuf::as_path))?)
+        .https_or_http()
+        .enable_http1()
+        .build();
+    Ok(legacy::Client::builder(TokioExecutor::new()).build(connector))
+}
+
+/// What a signature says: the bytes that the standard signs.
+fn signature(keys: &[hmac::Key], id: &str, timestamp: i64, body: &str) -> String {
+    let signed = format!("{id}.{timestamp}.{body}");
+    let sign = |key| BASE64_STANDARD.encode(hmac::sign(key, signed.as_bytes()));
+    let signatures = keys.iter().map(|key| format!("v1,{}", sign(key)));
+    signatures.collect::<Vec<_>>().join(" ")
+}
+
+impl Hook {
+    async fn send_all(self: Arc<Self>, mut source: Source) -> Ended {
+        loop {
+            let page = source.next().await?;
+            let first = page.flows.first().map_or(0, |flow| flow.index);
+            for flow in page.flows {
+                if self.types.is_empty() || self.types.contains(&flow.kind) {
+                    self.send(&flow).await?;
+                }
+                let cursors = self.cursors.lock();
+                let mut cursors = cursors.unwrap_or_else(PoisonError::into_inner);
+                cursors.insert(flow.shard, flow.cursor);
+                self.progress.on_delivered(first, &flow, 1);
+            }
+        }
+    }
+
+    /// Sends a flow until it is taken, or given up.
+    async fn send(&self, flow: &Flow) -> Result<(), Failure> {
+        let began = Instant::now();
+        let mut pause = RETRY_AFTER;
+        loop {
+            let why = match timeout(ANSWER_WITHIN, self.http.request(self.request(flow)?)).await {
+                Ok(Ok(answer)) if answer.status().is_success() => return Ok(()),
+                // What the standard has for an address that wants no more.
+                Ok(Ok(answer)) if answer.status() == StatusCode::GONE => {
+                    let told = format!("{} wants no more flows: it answered 410", self.url);
+                    return Err(Failure::Refused(told));
+                }
+                Ok(Ok(answer)) => format!("it answered {}", answer.status().as_u16()),
+                Ok(Err(error)) => format!("{error}"),
+                Err(_) => format!("it did not answer within {} s", ANSWER_WITHIN.as_secs()),
+            };
+            if began.elapsed() + pause >= self.give_up_after {
+                tell(format_args!(
+                    "{}: {why}; given up, and written to {}: the flow of shard {} with cursor {}",
+                    self.url,
+                    self.dead_letters.display(),
+                    flow.shard,
+                    flow.cursor
+                ));
+                return self.keep(flow);
+            }
+            if pause >= 8 * RETRY_AFTER {
+                tell(format_args!(
+                    "{}: {why}; trying again in {pause:?}",
+                    self.url
+                ));
+            }
+            // Not all shards at once.
+            sleep(pause.mul_f64(rand::random_range(0.8..1.2))).await;
+            pause = (pause * 2).min(RETRY_AFTER_MAX);
+        }
+    }
+
+    fn request(&self, flow: &Flow) -> Result<Request<Full<Bytes>>, Failure> {
+        let id = format!("{}-{}-{:020}", self.history, flow.shard, flow.cursor);
+        let timestamp = Timestamp::now().as_second();
+        let signature = signature(&self.keys, &id, timestamp, &flow.line);
+        let request = Request::builder()
+            .method(Method::POST)
+            .uri(&self.url)
+            .header("content-type", "application/json")
+            .header("webhook-id", &id)
+            .header("webhook-timestamp", timestamp)
+            .header("webhook-signature", signature)
+            .header("ce-specversion", "1.0")
+            .header("ce-id", &id)
+            .header("ce-source", format!("urn:qiang:{}", self.history))
+            .header("ce-type", format!("qiang.{}", flow.kind))
+            .header("ce-time", &flow.at)
+            .body(Full::new(Bytes::from(flow.line.clone())));
+        request.map_err(|error| Failure::Usage(format!("cannot post to {}: {error}", self.url)))
+    }
+
+    /// Keeps a flow that nobody took.
+    fn keep(&self, flow: &Flow) -> Result<(), Failure> {
+        let file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(&self.dead_letters);
+        let written = file.and_then(|mut file| {
+            file.write_all(format!("{}\n", flow.line).as_bytes())?;
+            file.sync_all()
+        });
+        written.map_err(|error| {
+            let path = self.dead_letters.display();
+            Failure::Server(format!("cannot write to {path}: {error}"))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signature_is_that_of_the_standards_own_example() {
+        let secret = BASE64_STANDARD
+            .decode("MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
+            .unwrap();
+        let keys = [hmac::Key::new(hmac::HMAC_SHA256, &secret)];
+        let id = "msg_p5jXN8AQM9LWM0D4loKWxJek";
+        assert_eq!(
+            signature(&keys, id, 1_614_265_330, r#"{"test": 2432232314}"#),
+            "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
+        );
+    }
+}
