@@ -1,11 +1,21 @@
 //! One qiang node as a process: its HTTP interface and its command line.
 //!
-//! Each part uses only those after it: [`cli`], what people type; [`serve`], which puts a node
-//! together; `front`, which reads grabs in both protocols; `redis` and [`http`], what callers
-//! reach; [`metrics`]; [`service`], what a node does for its callers; `sheets`, which reads and
-//! writes spreadsheets; [`settings`].
+//! The modules form layers. Each imports only from the layers listed after it:
+//!
+//! 1. [`cli`]: argument parsing and printing.
+//! 2. `demo`, `sink`, `verify`: the programs that the CLI starts.
+//! 3. [`serve`]: the composition root of a node.
+//! 4. `client`: the HTTP client of the CLI and the sinks.
+//! 5. `fast_path`: event-loop threads that handle grabs in both protocols.
+//! 6. `http`, `redis`: the two protocols. Neither imports the other.
+//! 7. `api`: what the protocols share, such as request parsing, JSON views and admission control.
+//! 8. `auth`: tokens, roles, TLS, and the `Host` and `Origin` checks.
+//! 9. `metrics`, then `timeline` (sales over time) and `sheets` (spreadsheets).
+//! 10. [`service`]: the operations of a node, independent of any protocol.
+//! 11. [`settings`], `program` (exit codes, terminal output, signals) and `striped` (per-thread
+//!     counters).
 
-// These macros panic when nobody reads on; `cli::Output` and `cli::tell` do not.
+// These macros panic when nobody reads on; `cli::Output` and `terminal::tell` do not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod api;
@@ -14,8 +24,8 @@ pub mod cli;
 mod client;
 mod demo;
 mod fast_path;
-pub mod http;
-pub mod metrics;
+mod http;
+mod metrics;
 mod program;
 mod redis;
 pub mod serve;

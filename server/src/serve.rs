@@ -11,13 +11,14 @@ use qiang_raft::{Environment, Node, NodeInfo, NodeOptions, StartError, StartMode
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::api::Workers;
+use crate::api::{Http, Settings, Workers};
 use crate::auth::{Door, DoorError};
 use crate::fast_path::Front;
 use crate::http;
 use crate::redis;
 use crate::service::{Service, policy_before_any};
 use crate::settings::node_config::NodeConfig;
+use crate::timeline::Timeline;
 
 /// How long a node that was told to stop still takes requests while it says that it is not ready,
 /// so that whoever balances load stops sending them.
@@ -131,19 +132,19 @@ pub async fn run(
         node.clone(),
         Duration::from_millis(config.http.request_timeout_ms),
     );
-    let recording = service
-        .record_timeline()
-        .map_err(|source| ServeError::System {
+    let (timeline, recording) =
+        Timeline::start(&mut service).map_err(|source| ServeError::System {
             doing: "start the thread of the timeline",
             source,
         })?;
-    let callers = http::Callers::new(
+    let (context, phase) = Http::new(
         service,
-        http::Settings::from(&config.http),
+        timeline,
+        Settings::from(&config.http),
         door.clone(),
         workers,
     );
-    let front = Front::start(callers.http()).map_err(|source| ServeError::System {
+    let front = Front::start(&context).map_err(|source| ServeError::System {
         doing: "start the threads that serve connections",
         source,
     })?;
@@ -152,7 +153,7 @@ pub async fn run(
         tracing::info!(redis = %address, "Redis clients are served");
         let entrance = front.entrance();
         let to_front = move |accepted| entrance.serve_redis(accepted);
-        tokio::spawn(redis::serve(listener, callers.http().clone(), to_front));
+        tokio::spawn(redis::serve(listener, context.clone(), to_front));
     }
     let served = match (door.needs_tokens(), config.peer.listen.ip().is_loopback()) {
         (true, _) => "callers must show a token",
@@ -184,7 +185,7 @@ pub async fn run(
     };
     let entrance = front.entrance();
     let to_front = |socket, client| entrance.serve_http(socket, client);
-    let served = http::serve(listener, callers, to_front, shutdown).await;
+    let served = http::serve(listener, context, phase, to_front, shutdown).await;
     drop(front);
     recording.end().await;
     node.stop().await;

@@ -1,11 +1,17 @@
 //! What the HTTP and Redis protocols share: the server context, connection tracking, request
 //! parsing, JSON views, [`Problem`], authorization and admission control.
 
+pub(crate) mod accept;
+mod authorization;
 pub(crate) mod connection;
+mod context;
+pub(crate) mod grabs;
 pub(crate) mod news;
+pub(crate) mod orders;
 pub(crate) mod reply;
 pub(crate) mod request;
 
 pub use connection::workers::Workers;
+pub(crate) use context::{Http, Phase, Settings, past};
 pub(crate) use reply::problem::Problem;
 pub(crate) use request::route::Route;

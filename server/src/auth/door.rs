@@ -14,8 +14,7 @@ use tokio_rustls::TlsAcceptor;
 use super::certificate::Certificate;
 use super::host::{is_origin_of, is_public_name};
 use super::roles::{Access, OtherRole, Role};
-use super::{Caller, tls};
-use crate::api::{Problem, Route};
+use super::{Caller, Denied, tls};
 use crate::settings::node_config::HttpSection;
 use crate::settings::tokens;
 
@@ -136,14 +135,14 @@ impl Door {
     /// 401 or 403.
     pub(crate) fn check(
         &self,
-        route: Route<'_>,
+        needed: Option<Role>,
         method: &Method,
         caller: &Caller<'_>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), Denied> {
         if self.access.is_none() {
             return refuse_foreign_page(method, caller);
         }
-        self.check_token(route, method, caller.token())
+        self.check_token(needed, caller.token())
     }
 
     /// The same of a caller who shows this token, whatever protocol it speaks.
@@ -152,15 +151,14 @@ impl Door {
     /// 401 or 403.
     pub(crate) fn check_token(
         &self,
-        route: Route<'_>,
-        method: &Method,
+        needed: Option<Role>,
         shown: Option<&[u8]>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), Denied> {
         let Some(access) = &self.access else {
             return Ok(());
         };
         let access = access.read().unwrap_or_else(PoisonError::into_inner);
-        access.check(route, method, shown)
+        access.check(needed, shown)
     }
 
     /// Whether this is a token that the door knows.
@@ -175,10 +173,10 @@ impl Door {
 /// Refuses what a page of another site would change. Browsers say so, and let no page say
 /// otherwise. But they take a page for one of this node whose own name was made to lead here: so a
 /// name that others give out is refused altogether.
-fn refuse_foreign_page(method: &Method, caller: &Caller<'_>) -> Result<(), Problem> {
+fn refuse_foreign_page(method: &Method, caller: &Caller<'_>) -> Result<(), Denied> {
     let only_reads = matches!(*method, Method::GET | Method::HEAD);
     if !only_reads && is_foreign_page(caller) || caller.host.is_some_and(is_public_name) {
-        return Err(Problem::foreign_page());
+        return Err(Denied::ForeignPage);
     }
     Ok(())
 }
@@ -241,7 +239,8 @@ mod tests {
         let request = Request::get("/v1/config").header("authorization", format!("Bearer {token}"));
         let (head, ()) = request.body(()).unwrap().into_parts();
         let caller = Caller::of(&head.headers);
-        door.check(Route::Config, &head.method, &caller).is_ok()
+        door.check(Some(Role::Client), &head.method, &caller)
+            .is_ok()
     }
 
     #[test]
@@ -280,7 +279,8 @@ mod tests {
                 host: Some(host.as_bytes()),
                 ..Caller::default()
             };
-            door.check(Route::Flows, &Method::GET, &caller).is_ok()
+            door.check(Some(Role::Client), &Method::GET, &caller)
+                .is_ok()
         };
         for host in [
             "127.0.0.1:7400",

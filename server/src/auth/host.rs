@@ -8,14 +8,12 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use hyper::header::HOST;
 use hyper::{HeaderMap, Version};
 
-use crate::api::Problem;
-
 /// Whether a request says where it is sent to, and says it once. Which name it says does not
 /// matter here: gateways have names of their own for a node.
 ///
 /// # Errors
-/// 400.
-pub(crate) fn check(version: Version, headers: &HeaderMap) -> Result<(), Problem> {
+/// What is wrong with the header.
+pub(crate) fn check(version: Version, headers: &HeaderMap) -> Result<(), &'static str> {
     let mut hosts = headers.get_all(HOST).iter();
     let wrong = match (hosts.next(), hosts.next()) {
         (None, _) if version == Version::HTTP_10 => return Ok(()),
@@ -24,7 +22,7 @@ pub(crate) fn check(version: Version, headers: &HeaderMap) -> Result<(), Problem
         (Some(_), None) => "this header is not a name or an address, with or without a port",
         (Some(_), Some(_)) => "this header is given twice",
     };
-    Err(Problem::invalid("Host", wrong))
+    Err(wrong)
 }
 
 /// Whether this is a host as URIs have it (RFC 3986, section 3.2.2), with or without a port.

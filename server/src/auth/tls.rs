@@ -14,8 +14,6 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::server::TlsStream;
 
-use crate::api::Problem;
-
 /// The first byte of a client that begins TLS: that of a handshake record.
 const HANDSHAKE: u8 = 22;
 
@@ -65,17 +63,6 @@ pub(crate) async fn accept(
     accepted
         .inspect_err(|error| tracing::debug!(%error, "a client's TLS handshake failed"))
         .ok()
-}
-
-/// Says in plain HTTP that TLS is spoken here.
-pub(crate) fn refusal() -> Vec<u8> {
-    let mut body = Vec::new();
-    Problem::tls_required().write(&mut body);
-    let head = format!(
-        "HTTP/1.1 400 Bad Request\r\ncontent-type: application/problem+json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
-        body.len()
-    );
-    [head.as_bytes(), &body].concat()
 }
 
 /// Closes a connection with a last word. Whether the client hears it is its own affair.

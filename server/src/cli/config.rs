@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use super::output::{Output, cell, pairs};
+use super::output::Output;
 use super::values::{Ask, read_json};
 use crate::client::{Answer, Client};
 use crate::program::Failure;
+use crate::program::terminal::{cell, pairs, tell};
 use crate::serve;
 use crate::settings::node_config::{self, Effective};
 
@@ -190,7 +191,7 @@ fn check(args: &CheckArgs, out: &mut Output) -> Result<(), Failure> {
     let effective = Effective::load(Some(&args.file), [], &[]).map_err(|error| unusable(&error))?;
     let warnings = serve::check_files(&effective.config);
     for warning in warnings.map_err(|error| Failure::Usage(error.to_string()))? {
-        super::tell(format_args!("warning: {warning}"));
+        tell(format_args!("warning: {warning}"));
     }
     if out.is_json() {
         let report = json!({"file": args.file.display().to_string(), "ok": true, "config": effective.config});

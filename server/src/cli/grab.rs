@@ -6,11 +6,12 @@ use clap::Args;
 use qiang_engine::{OrderId, Pin};
 use serde_json::{Value, json};
 
-use super::output::{Output, cell};
+use super::output::Output;
 use super::promo::shown::money;
 use super::values::ItemArg;
 use crate::client::Client;
 use crate::program::Failure;
+use crate::program::terminal::cell;
 
 /// Where the grab comes from.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]

@@ -6,16 +6,17 @@
 //! differently from another for the same reason.
 
 mod config;
-pub(crate) mod flows;
+mod flows;
 mod generate;
 mod grab;
 mod node;
 mod order;
-pub(crate) mod output;
+mod output;
 mod promo;
 mod raft;
+mod sink;
 mod timeline;
-pub(crate) mod values;
+mod values;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -23,20 +24,16 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
-pub(crate) use output::{Output, tell};
-pub(crate) use values::{in_url, with_query};
-
-use output::Format;
+use output::{Format, Output};
 use values::Ask;
 
 use self::generate::{completions, man_pages};
-use self::node::{health, serve};
+use self::node::{demo, health, serve};
 use crate::client::Client;
 use crate::client::address::ServerAddress;
-use crate::demo;
+use crate::program::terminal::tell;
 use crate::program::{Failure, failure};
 use crate::settings::tokens::Given;
-use crate::sink;
 
 /// The top of the command line.
 #[derive(Debug, Parser)]
@@ -187,7 +184,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     let client = || Client::new(&server, token.as_ref(), ca.as_deref());
     match cli.command {
         Command::Serve(args) => serve::run(&args, &mut out),
-        Command::Demo(args) => wait(demo::run(&args, &mut out)),
+        Command::Demo(args) => wait(demo::run(args, &mut out)),
         Command::Promo(command) => wait(promo::run(command, ask, &client()?, &mut out)),
         Command::Grab(args) => wait(grab::run(args, &client()?, &mut out)),
         Command::Order(command) => wait(order::run(command, &client()?, &mut out)),

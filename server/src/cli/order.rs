@@ -4,10 +4,12 @@ use clap::{Args, Subcommand};
 use qiang_engine::{OrderId, Pin, PromotionId};
 use serde_json::{Map, Value, json};
 
-use super::output::{Output, cell};
-use super::values::{KeptArg, TimeArg, in_url, with_query};
+use super::output::Output;
+use super::values::{KeptArg, TimeArg};
+use crate::client::url::{in_url, with_query};
 use crate::client::{Answer, Client};
 use crate::program::Failure;
+use crate::program::terminal::cell;
 use crate::sheets::write::Table;
 
 /// What to do with an order.

@@ -3,7 +3,6 @@
 //! Invariant: nothing a stranger chose reaches a terminal as a control character, and a reader that
 //! leaves is no error: it ends the command, unless that has more to do than to print.
 
-use std::fmt::Display;
 use std::io::{self, ErrorKind, IsTerminal, StdoutLock, Write};
 
 use clap::ValueEnum;
@@ -11,6 +10,7 @@ use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde_json::Value;
 
 use crate::program::Failure;
+use crate::program::terminal::{cell, printable};
 use crate::sheets::write;
 
 /// How data is printed: columns for people; the server's JSON, indented on a terminal; or, of the
@@ -25,9 +25,6 @@ pub(crate) enum Format {
 
 /// Spaces between columns.
 const GAP: u16 = 3;
-
-/// What stands for an absent value.
-const NONE: &str = "-";
 
 /// Where a command's data goes.
 pub(crate) struct Output {
@@ -133,12 +130,6 @@ impl Output {
     }
 }
 
-/// Says something on stderr. Where nobody reads that any more, as behind `2>&1 | head`, `eprintln!`
-/// would panic, and the exit code would be that of the panic.
-pub(crate) fn tell(text: impl Display) {
-    let _ = writeln!(io::stderr(), "{text}");
-}
-
 /// One row for every member that is not itself an object; those of inner
 /// objects are named `outer.inner`.
 fn flatten(name: &str, value: &Value, rows: &mut Vec<Vec<String>>) {
@@ -182,34 +173,6 @@ fn grid(header: Option<Vec<String>>, right: &[bool], rows: &[Vec<String>]) -> St
     let text = table.to_string();
     let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
     lines.join("\n")
-}
-
-/// A value in a table: texts without quotes, nothing as a dash, lists with commas.
-pub(crate) fn cell(value: &Value) -> String {
-    match value {
-        Value::Null => NONE.to_owned(),
-        Value::String(text) if text.is_empty() => NONE.to_owned(),
-        Value::String(text) => printable(text),
-        Value::Array(items) if items.is_empty() => NONE.to_owned(),
-        Value::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(","),
-        Value::Object(_) => format!("{{{}}}", pairs(value)),
-        Value::Bool(_) | Value::Number(_) => value.to_string(),
-    }
-}
-
-/// The members of an object on one line: `name=value`, with spaces between.
-pub(crate) fn pairs(object: &Value) -> String {
-    let members = object.as_object().into_iter().flatten();
-    let members = members.map(|(name, value)| format!("{}={}", printable(name), cell(value)));
-    members.collect::<Vec<_>>().join(" ")
-}
-
-/// A text with every control character replaced: titles and ids come from others, and a
-/// terminal obeys such characters.
-pub(crate) fn printable(text: &str) -> String {
-    text.chars()
-        .map(|c| if c.is_control() { '\u{fffd}' } else { c })
-        .collect()
 }
 
 /// Valid JSON with line breaks and two spaces a level, its members in the order they came.
@@ -265,7 +228,6 @@ fn indented(json: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn a_table_has_no_borders_and_no_spaces_at_line_ends() {
@@ -287,20 +249,5 @@ mod tests {
         assert_eq!(indented(text), expected);
         let same = |text: &str| serde_json::from_str::<Value>(text).unwrap();
         assert_eq!(same(&indented(text)), same(text));
-    }
-
-    #[test]
-    fn nothing_that_a_terminal_obeys_is_printed() {
-        assert_eq!(cell(&json!("a\u{1b}[2Jb\nc")), "a\u{fffd}[2Jb\u{fffd}c");
-        assert_eq!(cell(&json!("剩余数 ok")), "剩余数 ok");
-    }
-
-    #[test]
-    fn cells_tell_absent_values_and_lists() {
-        assert_eq!(cell(&json!(null)), "-");
-        assert_eq!(cell(&json!([])), "-");
-        assert_eq!(cell(&json!(["app", "web"])), "app,web");
-        assert_eq!(cell(&json!({"a": 5, "b": "c"})), "{a=5 b=c}");
-        assert_eq!(cell(&json!(false)), "false");
     }
 }

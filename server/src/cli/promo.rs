@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use self::list::ListArgs;
 use self::terms::{CreateArgs, UpdateArgs, merged};
 use super::output::Output;
-use super::values::{Ask, TimeArg, in_url};
+use super::values::{Ask, TimeArg};
+use crate::client::url::in_url;
 use crate::client::{Answer, Client};
 use crate::program::Failure;
 

@@ -6,10 +6,12 @@ use jiff::{SignedDuration, Timestamp};
 use qiang_engine::PromotionId;
 use serde_json::{Value, json};
 
-use super::output::{Output, cell, tell};
-use super::values::{TimeArg, with_query};
+use super::output::Output;
+use super::values::TimeArg;
 use crate::client::Client;
+use crate::client::url::with_query;
 use crate::program::Failure;
+use crate::program::terminal::{cell, tell};
 
 /// What is counted beside refusals, in the order in which it is shown.
 const COUNTS: [&str; 6] = [

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::Client;
-use crate::cli::values::with_query;
+use super::url::with_query;
 use crate::program::Failure;
 
 /// Flows asked for at a time: a page of some hundred kilobytes.

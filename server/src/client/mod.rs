@@ -7,6 +7,7 @@ pub(crate) mod address;
 mod cluster_view;
 pub(crate) mod flow_reader;
 pub(crate) mod trust;
+pub(crate) mod url;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::DemoArgs;
+use super::DemoOptions;
 use super::home::Home;
 use super::process::{Begins, Place, Process, check_free, free_port};
-use crate::cli::tell;
 use crate::client::{ClusterView, GroupView};
 use crate::program::Failure;
+use crate::program::terminal::tell;
 
 /// How long the cluster may take until every group is as it should be. Nodes replay
 /// their logs first, if there are any.
@@ -29,12 +29,12 @@ const QUIET_FOR: Duration = Duration::from_secs(5);
 /// Starts every node. Those without data can only begin when the first one
 /// tells them which cluster it is.
 pub(super) async fn begin(
-    args: &DemoArgs,
+    options: &DemoOptions,
     nodes: &mut Vec<Process>,
     home: &Home,
 ) -> Result<(), Failure> {
-    let place = |number| Place::of(number, args.nodes, args.base_port, home);
-    for place in (1..=args.nodes).map(place) {
+    let place = |number| Place::of(number, options.nodes, options.base_port, home);
+    for place in (1..=options.nodes).map(place) {
         check_free(place.http)?;
         check_free(place.peer)?;
     }
@@ -47,7 +47,7 @@ pub(super) async fn begin(
     let join = Begins::With(first.peer);
     nodes.push(Process::start(first, Begins::Alone)?);
     let mut waited = false;
-    for place in (2..=args.nodes).map(place) {
+    for place in (2..=options.nodes).map(place) {
         if !waited && !place.data_dir.exists() {
             nodes[0].wait_alive().await?;
             waited = true;

@@ -13,14 +13,13 @@ mod samples;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
 use serde::Serialize;
 
 use self::formation::{begin, form};
 use self::home::Home;
 use self::process::{Process, Told};
 use self::samples::create_samples;
-use crate::cli::{Output, tell};
+use crate::program::terminal::tell;
 use crate::program::{Failure, StopSignals};
 
 /// Nodes of a demo at most: each is a process with threads and memory
@@ -39,42 +38,40 @@ const _: () = assert!(
 const WATCH_EVERY: Duration = Duration::from_millis(100);
 
 /// What to start, and where.
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  qiang demo\n  qiang demo --nodes 1\n  qiang demo --base-port 8400 --data-dir demo-data -o json\n\n\
-    The first half of the nodes stands in data centre a, the rest in b. A node that dies, killed or not, does not end \
-    the demo as long as others are left. Ctrl-C stops everything. Without --data-dir the data is temporary and removed \
-    at the end.\n\n\
-    Node 1 also serves Redis clients, on a free port of 127.0.0.1 that the system chooses at each start, whatever \
-    --base-port is. The demo prints it in a redis-cli command, and with -o json as the node's \"redis\"."
-)]
-pub(crate) struct DemoArgs {
-    /// How many nodes
-    #[arg(long, value_name = "COUNT", default_value_t = 4)]
-    nodes: u16,
-    /// Keep the data here and use it again next time; otherwise it is temporary
-    #[arg(long, value_name = "DIRECTORY")]
-    data_dir: Option<PathBuf>,
-    /// HTTP port of the first node, the others' follow; peer ports are 100 above
-    #[arg(long, value_name = "PORT", default_value_t = 7400)]
-    base_port: u16,
+#[derive(Debug)]
+pub(crate) struct DemoOptions {
+    pub(crate) nodes: u16,
+    /// Where the data is kept; a temporary directory if `None`.
+    pub(crate) data_dir: Option<PathBuf>,
+    /// HTTP port of the first node.
+    pub(crate) base_port: u16,
 }
 
 /// What `-o json` prints when everything is ready.
 #[derive(Serialize)]
-struct Ready {
+pub(crate) struct Ready {
     nodes: Vec<Told>,
+    /// What is printed without `-o json`.
+    #[serde(skip)]
+    pub(crate) instructions: String,
 }
 
 /// Runs the demo until it is told to stop, or no node is left.
-pub(crate) async fn run(args: &DemoArgs, out: &mut Output) -> Result<(), Failure> {
-    check(args)?;
+pub(crate) async fn run(
+    options: &DemoOptions,
+    on_ready: impl FnOnce(Ready) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    check(options)?;
     // Before the first child, so that no signal finds the demo without its hands free.
     let mut stop = StopSignals::listen()?;
-    let home = Home::open(args.data_dir.as_deref(), args.nodes, args.base_port)?;
+    let home = Home::open(
+        options.data_dir.as_deref(),
+        options.nodes,
+        options.base_port,
+    )?;
     let mut nodes = Vec::new();
     let outcome = tokio::select! {
-        outcome = show_and_watch(args, &mut nodes, &home, out) => outcome,
+        outcome = show_and_watch(options, &mut nodes, &home, on_ready) => outcome,
         () = stop.received() => Ok(()),
     };
     if outcome.is_ok() {
@@ -84,51 +81,41 @@ pub(crate) async fn run(args: &DemoArgs, out: &mut Output) -> Result<(), Failure
     outcome
 }
 
-fn check(args: &DemoArgs) -> Result<(), Failure> {
-    if args.nodes == 0 || args.nodes > NODES_MAX {
+fn check(options: &DemoOptions) -> Result<(), Failure> {
+    if options.nodes == 0 || options.nodes > NODES_MAX {
         return Err(Failure::Usage(format!(
             "--nodes {}: a demo has 1 to {NODES_MAX}",
-            args.nodes
+            options.nodes
         )));
     }
     // Port 0 would be any port, and the peer port counts from it.
-    if args.base_port == 0
-        || args
+    if options.base_port == 0
+        || options
             .base_port
-            .checked_add(PEER_PORT_OFFSET + args.nodes)
+            .checked_add(PEER_PORT_OFFSET + options.nodes)
             .is_none()
     {
         return Err(Failure::Usage(format!(
             "--base-port {}: there is no room for the ports after it",
-            args.base_port
+            options.base_port
         )));
     }
     Ok(())
 }
 
 async fn show_and_watch(
-    args: &DemoArgs,
+    options: &DemoOptions,
     nodes: &mut Vec<Process>,
     home: &Home,
-    out: &mut Output,
+    on_ready: impl FnOnce(Ready) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    begin(args, nodes, home).await?;
+    begin(options, nodes, home).await?;
     let serving = form(nodes).await?;
     create_samples(&nodes[serving].client).await?;
-    if out.is_json() {
-        let ready = Ready {
-            nodes: nodes.iter().map(Process::told).collect(),
-        };
-        let ready =
-            serde_json::to_string(&ready).expect("texts and numbers always have a JSON form");
-        out.json_line(&ready)?;
-    } else {
-        out.text(&instructions::whole(
-            nodes,
-            home,
-            &instructions::Shell::here(),
-        ))?;
-    }
+    on_ready(Ready {
+        nodes: nodes.iter().map(Process::told).collect(),
+        instructions: instructions::whole(nodes, home, &instructions::Shell::here()),
+    })?;
     watch(nodes).await
 }
 
@@ -170,15 +157,20 @@ mod tests {
 
     #[test]
     fn counts_and_ports_that_cannot_be_are_refused() {
-        let args = |nodes, base_port| DemoArgs {
+        let options = |nodes, base_port| DemoOptions {
             nodes,
             data_dir: None,
             base_port,
         };
-        for right in [args(1, 7400), args(4, 7400), args(16, 65_000)] {
+        for right in [options(1, 7400), options(4, 7400), options(16, 65_000)] {
             assert!(check(&right).is_ok(), "{right:?}");
         }
-        for wrong in [args(0, 7400), args(17, 7400), args(1, 0), args(4, 65_432)] {
+        for wrong in [
+            options(0, 7400),
+            options(17, 7400),
+            options(1, 0),
+            options(4, 65_432),
+        ] {
             assert_eq!(check(&wrong).unwrap_err().exit_code(), 2, "{wrong:?}");
         }
     }

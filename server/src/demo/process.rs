@@ -14,9 +14,9 @@ use serde::Serialize;
 
 use super::PEER_PORT_OFFSET;
 use super::home::Home;
-use crate::cli::tell;
 use crate::client::Client;
 use crate::program::Failure;
+use crate::program::terminal::tell;
 
 /// How long a node may take to stop; then it is killed. More than its default drain.
 const STOP_WITHIN: Duration = Duration::from_secs(20);

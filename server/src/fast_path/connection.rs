@@ -23,10 +23,9 @@ use super::protocol::{Found, Shape};
 use super::redis::{Conversation, Step};
 use super::round::Round;
 use super::stream::Stream;
-use crate::api::Problem;
 use crate::api::connection::client::Client;
 use crate::api::connection::idle::{Ended, UnderWay};
-use crate::http::{Http, Phase};
+use crate::api::{Http, Phase, Problem};
 use crate::redis::answer_grab;
 use crate::service::Permit;
 

@@ -12,10 +12,9 @@ use qiang_engine::command::Granted;
 
 use super::http_request;
 use super::protocol::{Found, Shape};
+use crate::api::grabs::reply_to_grab;
 use crate::api::request::grab_body::parse_grab;
-use crate::api::{Problem, Route};
-use crate::http::Http;
-use crate::http::grabs::reply_to_grab;
+use crate::api::{Http, Problem, Route};
 
 /// What the answers of one round say whatever they answer: the time, and who leads.
 #[derive(Debug, Default)]
@@ -53,7 +52,7 @@ pub(super) fn find(http: &Http, input: &[u8]) -> Found {
         http_request::Found::Other => return Found::Other,
     };
     let caller = &request.caller;
-    let admitted = http.door.check(Route::Grabs, &Method::POST, caller);
+    let admitted = http.authorize(Route::Grabs, &Method::POST, caller);
     let to_admin = http.door.is_admin(caller);
     Found::Grab {
         length: request.length,

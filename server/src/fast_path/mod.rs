@@ -38,8 +38,8 @@ use tokio::runtime::Handle;
 use self::inbox::{Inbox, Letter, Newcomer};
 use self::stream::Stream;
 use self::thread::{INBOX, Thread};
+use crate::api::Http;
 use crate::api::connection::client::Client;
-use crate::http::Http;
 use crate::redis::Accepted;
 
 /// The threads of the front. They end when it is dropped, and what is under way is given up.

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use super::protocol::{Found, Shape};
-use crate::http::Http;
+use crate::api::Http;
 use crate::redis::{After, Replies, Session, grab_of, read_command, run};
 
 /// A client of Redis's protocol, and the command that is being carried out for it.

@@ -10,9 +10,8 @@ use qiang_engine::Command;
 use qiang_engine::command::Grab;
 
 use super::inbox::{Asker, Inbox, Letter};
-use crate::api::Problem;
-use crate::http::Http;
-use crate::http::grabs::enter;
+use crate::api::grabs::enter;
+use crate::api::{Http, Problem};
 use crate::service::Permit;
 
 /// Grabs that are asked for as one. A longer round goes on with a further question, so that the

@@ -19,8 +19,9 @@ use super::connection::{Connection, Fate};
 use super::http::Present;
 use super::inbox::{Address, Asker, Inbox, Letter, Newcomer};
 use super::round::Round;
+use crate::api::Http;
 use crate::api::connection::client::Client;
-use crate::http::{Http, serve_by_hyper};
+use crate::http::serve_by_hyper;
 use crate::service::Outcomes;
 
 /// What the inbox shows up as.

@@ -17,27 +17,24 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::router::{answer, check_method};
-use super::routes::events::{self, News};
-use super::routes::{Http, Phase, Settings, past};
+use super::routes::events;
 use super::socket::Socket;
+use crate::api::accept::{accept, bind_to_thread};
 use crate::api::connection::client::Client;
-use crate::api::connection::idle::{Answering, Connections, Ended, OpenConnection};
-use crate::api::connection::workers::Workers;
+use crate::api::connection::idle::{Answering, Ended, OpenConnection};
 use crate::api::reply::streamed::ReplyBody;
 use crate::api::request::Asked;
 use crate::api::request::body::{discard, read_body};
-use crate::api::{Problem, Route};
+use crate::api::{Http, Phase, Problem, Route, past};
 use crate::auth::{Caller, Door, host, tls};
-use crate::metrics::Metrics;
-use crate::service::{GrabGate, Service};
 
 /// Bytes of a request's head, and of what is read ahead of a body.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -46,50 +43,6 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// stops: its first may be under way.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(250);
 
-/// How long to wait after the system refused a connection, mostly for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-/// What the interfaces for callers share: HTTP, and others beside it.
-pub(crate) struct Callers {
-    http: Arc<Http>,
-    phase: watch::Sender<Phase>,
-}
-
-impl Callers {
-    /// Callers of `service` who come through `door`, their connections on `workers`.
-    pub(crate) fn new(
-        service: Service,
-        settings: Settings,
-        door: Arc<Door>,
-        workers: Workers,
-    ) -> Self {
-        let gate = GrabGate::default();
-        let phase = watch::Sender::new(Phase::Serving);
-        let places = Arc::new(Semaphore::new(settings.places()));
-        let metrics = Metrics::new(service.clone(), gate.clone(), places.clone());
-        // No other process has the same number and began at the same moment.
-        let origin = format!("{}-{}", service.node().node_id(), service.now().0);
-        let http = Arc::new(Http {
-            service,
-            metrics,
-            gate,
-            settings,
-            door,
-            connections: Connections::new(settings.header_timeout),
-            places,
-            workers,
-            news: watch::Sender::new(News::new(origin)),
-            phase: phase.subscribe(),
-        });
-        Callers { http, phase }
-    }
-
-    /// What a request of theirs needs.
-    pub(crate) fn http(&self) -> &Arc<Http> {
-        &self.http
-    }
-}
-
 /// Serves HTTP until `shutdown` ends; then finishes what is in flight on all connections, of other
 /// interfaces too, at most for the drain timeout. Connections without TLS are given to `front`.
 ///
@@ -97,11 +50,11 @@ impl Callers {
 /// The listener's address is not of this machine alone, and the door asks nobody for a token.
 pub(crate) async fn serve(
     listener: TcpListener,
-    callers: Callers,
+    http: Arc<Http>,
+    phase: watch::Sender<Phase>,
     front: impl Fn(std::net::TcpStream, Client),
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
-    let Callers { http, phase } = callers;
     check_reach(&listener, &http.door)?;
     let looks = events::run_looks(http.clone());
     // On a thread of its own: to look at many promotions takes milliseconds.
@@ -152,51 +105,6 @@ fn check_reach(listener: &TcpListener, door: &Door) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::PermissionDenied, message))
 }
 
-/// The next connection for which there is a place; those before it are closed. It is not yet bound
-/// to a thread.
-pub(crate) async fn accept(listener: &TcpListener, http: &Http) -> (std::net::TcpStream, Client) {
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => match http.places.clone().try_acquire_owned() {
-                Ok(permit) => match stream.into_std() {
-                    Ok(stream) => return (stream, Client::new(http.connections.open(), permit)),
-                    Err(error) => tracing::warn!(%error, "cannot serve a connection; closing it"),
-                },
-                Err(_) => http.metrics.on_connection_refused(),
-            },
-            Err(error) if of_one_connection(&error) => {}
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection; trying again");
-                sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
-}
-
-/// Whether only the connection that was to be accepted is gone.
-fn of_one_connection(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset
-    )
-}
-
-/// A new connection's stream, on the thread that is to serve it.
-pub(crate) fn bind_to_thread(stream: std::net::TcpStream) -> Option<TcpStream> {
-    let stream = match TcpStream::from_std(stream) {
-        Ok(stream) => stream,
-        Err(error) => {
-            tracing::warn!(%error, "cannot serve a connection; closing it");
-            return None;
-        }
-    };
-    // A reply must not wait for the acknowledgement of the one before it.
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "cannot set TCP_NODELAY");
-    }
-    Some(stream)
-}
-
 async fn run_secured(
     stream: std::net::TcpStream,
     tls: TlsAcceptor,
@@ -208,11 +116,22 @@ async fn run_secured(
     };
     let mut secured = None;
     // Who takes its time to begin TLS has no more of that than for its first request.
-    let handshake = async { secured = tls::accept(&tls, stream, tls::refusal).await };
+    let handshake = async { secured = tls::accept(&tls, stream, tls_required_response).await };
     client.line.drive(handshake).await;
     if let Some(stream) = secured {
         run_requests(stream, &http, client).await;
     }
+}
+
+/// Says in plain HTTP that TLS is spoken here.
+fn tls_required_response() -> Vec<u8> {
+    let mut body = Vec::new();
+    Problem::tls_required().write(&mut body);
+    let head = format!(
+        "HTTP/1.1 400 Bad Request\r\ncontent-type: application/problem+json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
+        body.len()
+    );
+    [head.as_bytes(), &body].concat()
 }
 
 /// Serves a connection that asks for what the front does not answer.
@@ -300,8 +219,9 @@ async fn respond(
     let route = Route::of(path);
     let caller = Caller::of(&head.headers);
     let admitted = host::check(head.version, &head.headers)
+        .map_err(|why| Problem::invalid("Host", why))
         .and_then(|()| check_method(route, &head.method, path))
-        .and_then(|()| http.door.check(route, &head.method, &caller));
+        .and_then(|()| http.authorize(route, &head.method, &caller));
     let body = match admitted {
         // No read has a body, and whoever may read without a token is a stranger.
         Ok(()) if matches!(head.method, Method::GET | Method::HEAD) => {

@@ -18,9 +18,7 @@ mod router;
 mod routes;
 mod socket;
 
-pub(crate) use listener::{Callers, accept, bind_to_thread, serve, serve_by_hyper};
-pub use routes::Settings;
+pub(crate) use listener::{serve, serve_by_hyper};
 pub(crate) use routes::promotions::import::{
     BYTES_MAX as IMPORT_BYTES_MAX, LINES_MAX as IMPORT_LINES_MAX,
 };
-pub(crate) use routes::{Http, Phase, grabs, orders, past};

@@ -7,13 +7,12 @@ use hyper::Method;
 
 use super::routes::promotions::{self, import, sheets};
 use super::routes::{
-    Http, cluster, config, console, downloads, events, flows, grabs, health, openapi, orders,
-    timeline,
+    cluster, config, console, downloads, events, flows, grabs, health, openapi, orders, timeline,
 };
 use crate::api::reply::response::Outcome;
 use crate::api::request::Asked;
 use crate::api::request::route::IMPORT;
-use crate::api::{Problem, Route};
+use crate::api::{Http, Problem, Route};
 
 /// Answers a request whose route has its method.
 pub(super) async fn answer(http: &Http, route: Route<'_>, asked: Asked<'_>) -> Outcome {

@@ -27,6 +27,7 @@ use self::labelled::Labelled;
 use self::node::NodeCollector;
 use crate::service::{GrabGate, Service};
 use crate::striped::Striped;
+use crate::timeline::Timeline;
 
 /// Inclusive upper bounds of the buckets of request durations, in microseconds.
 const DURATION_BOUNDS_US: [u64; 16] = [
@@ -63,7 +64,12 @@ struct ResultLabel {
 impl Metrics {
     /// The metrics of a node's public interface; `connections` has one
     /// permit for each further connection.
-    pub(crate) fn new(service: Service, gate: GrabGate, connections: Arc<Semaphore>) -> Self {
+    pub(crate) fn new(
+        service: Service,
+        timeline: &'static Timeline,
+        gate: GrabGate,
+        connections: Arc<Semaphore>,
+    ) -> Self {
         let mut registry = Registry::with_prefix("qiang");
         let requests = Labelled::<RequestLabels, Count>::default();
         let durations = Labelled::<RouteLabel, Durations>::default();
@@ -107,6 +113,7 @@ impl Metrics {
         let most = connections.available_permits();
         registry.register_collector(Box::new(NodeCollector {
             service,
+            timeline,
             gate,
             connections,
             most,

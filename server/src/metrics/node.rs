@@ -15,10 +15,12 @@ use tokio::sync::Semaphore;
 
 use super::encode_histogram;
 use crate::service::{GrabGate, Service};
+use crate::timeline::Timeline;
 
 /// Reads the node's own numbers at each scrape.
 pub(super) struct NodeCollector {
     pub(super) service: Service,
+    pub(super) timeline: &'static Timeline,
     pub(super) gate: GrabGate,
     /// One permit for each further connection.
     pub(super) connections: Arc<Semaphore>,
@@ -34,7 +36,7 @@ impl fmt::Debug for NodeCollector {
 
 impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        super::promotions::encode(&self.service, &mut encoder)?;
+        super::promotions::encode(&self.service, self.timeline, &mut encoder)?;
         self.encode_interface(&mut encoder)?;
         self.encode_shards(&mut encoder)?;
         self.encode_kept(&mut encoder)?;

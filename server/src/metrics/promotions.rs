@@ -11,6 +11,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use qiang_engine::promotion::{CloseReason, Counters};
 
 use crate::service::Service;
+use crate::timeline::Timeline;
 
 type Read = fn(&Counters) -> u64;
 
@@ -47,8 +48,12 @@ const UNITS: [(&str, &str, MetricType, Read); 5] = [
     ),
 ];
 
-pub(super) fn encode(service: &Service, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    let busiest = service.busiest();
+pub(super) fn encode(
+    service: &Service,
+    timeline: &Timeline,
+    encoder: &mut DescriptorEncoder<'_>,
+) -> fmt::Result {
+    let busiest = timeline.busiest();
     let shown = busiest
         .iter()
         .filter_map(|(id, _)| service.read_view().get(id));

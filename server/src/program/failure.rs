@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::cli::output::cell;
+use super::terminal::{cell, printable};
 
 /// Exit code of wrong use.
 pub(crate) const USAGE: u8 = 2;
@@ -71,7 +71,7 @@ impl Failure {
         let problem: Option<Value> = serde_json::from_slice(body).ok();
         let text = |member: &str| {
             let value = problem.as_ref()?.get(member)?;
-            value.as_str().map(crate::cli::output::printable)
+            value.as_str().map(printable)
         };
         let code = text("code").unwrap_or_else(|| format!("status {status}"));
         let told = text("detail").or_else(|| text("title"));

@@ -3,6 +3,7 @@
 
 pub(crate) mod failure;
 mod signals;
+pub(crate) mod terminal;
 mod unfinished;
 
 pub use failure::Failure;

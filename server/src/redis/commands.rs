@@ -8,7 +8,7 @@ use super::reply::Replies;
 use super::script::{self, Script};
 use super::session::{self, Session};
 use super::{counters, orders};
-use crate::http::Http;
+use crate::api::Http;
 
 /// A command, by its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,8 +12,7 @@ use qiang_engine::{Command, PromotionId, Refusal};
 
 use super::reply::Replies;
 use super::session::Session;
-use crate::api::{Problem, Route};
-use crate::http::Http;
+use crate::api::{Http, Problem, Route};
 use crate::service::as_read;
 
 /// The fields of the hash.

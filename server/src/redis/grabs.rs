@@ -11,11 +11,10 @@ use qiang_engine::command::{Grab, Granted};
 use super::reply::Replies;
 use super::script;
 use super::session::Session;
+use crate::api::grabs::word;
 use crate::api::reply::order_view::granted_body;
 use crate::api::request::grab_body::{Words as GrabWords, parse_words};
-use crate::api::{Problem, Route};
-use crate::http::Http;
-use crate::http::grabs::word;
+use crate::api::{Http, Problem, Route};
 
 /// How a grab is answered.
 #[derive(Debug, Clone, Copy)]

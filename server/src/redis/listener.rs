@@ -10,9 +10,10 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConnection;
 
 use super::session::Session;
+use crate::api::accept::{accept, bind_to_thread};
 use crate::api::connection::client::Client;
+use crate::api::{Http, Phase, past};
 use crate::auth::tls;
-use crate::http::{Http, Phase, accept, bind_to_thread, past};
 
 /// What a client is told that speaks no TLS where it is spoken.
 const TLS_REQUIRED: &[u8] =

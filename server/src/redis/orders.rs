@@ -10,11 +10,10 @@ use qiang_engine::{OrderId, PromotionId};
 
 use super::reply::Replies;
 use super::session::Session;
+use crate::api::orders::{Reason, show};
 use crate::api::reply::response::Outcome;
 use crate::api::request::grab_body::id_of_word;
-use crate::api::{Problem, Route};
-use crate::http::Http;
-use crate::http::orders::{Reason, show};
+use crate::api::{Http, Problem, Route};
 use crate::service::CancelOrder;
 
 /// `GRAB.ORDER order [promotion]`

@@ -18,8 +18,7 @@ use super::counters::in_braces;
 use super::reply::Replies;
 use super::session::Session;
 use crate::api::request::grab_body::{Words as GrabWords, id_of_word, parse_words};
-use crate::api::{Problem, Route};
-use crate::http::Http;
+use crate::api::{Http, Problem, Route};
 use crate::service::CancelOrder;
 
 /// Keys of either script: the sale, and what pins, ips and orders have of it.

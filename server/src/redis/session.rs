@@ -3,8 +3,7 @@
 use hyper::Method;
 
 use super::reply::{Protocol, Replies};
-use crate::api::{Problem, Route};
-use crate::http::Http;
+use crate::api::{Http, Problem, Route};
 
 /// The version of Redis whose clients find here what they ask for: from it on they introduce
 /// themselves with `CLIENT SETINFO`.
@@ -43,7 +42,7 @@ impl Session {
         route: Route<'_>,
         method: &Method,
     ) -> Result<(), Problem> {
-        http.door.check_token(route, method, self.token.as_deref())
+        http.authorize_token(route, method, self.token.as_deref())
     }
 
     /// Whether it is still to show a token.

@@ -7,7 +7,7 @@ use qiang_engine::{Answer, Command, Refusal};
 use qiang_raft::{CommandResult, PerCommand, shard_of_grab};
 
 use super::Service;
-use crate::timeline::RefusalCounter;
+use super::refusal_counter::RefusalCounter;
 
 /// What grabs that were asked for together came to, in their order. A refusal is counted when it is
 /// taken.

@@ -7,6 +7,7 @@ mod grabs;
 pub(crate) mod import;
 pub(crate) mod order_list;
 mod orders;
+mod refusal_counter;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -20,12 +21,14 @@ use qiang_raft::{Flow, FlowError, Node, NodeReport, Policy, ReadView};
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
 
+use self::refusal_counter::RefusalCounter;
 use crate::settings::cluster_config::{ClusterConfig, Later, RETENTION_MS_MAX};
 
 pub(crate) use grab_gate::{BATCH_GRABS_MAX, GrabGate, Permit};
 pub(crate) use grabs::Outcomes;
 pub use orders::CancelOrder;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
+pub(crate) use refusal_counter::RefusalObserver;
 
 /// Promotions that a shard is asked for at a time: as large as they can be, so many fit a message
 /// between nodes.
@@ -42,8 +45,7 @@ const LISTED_AT_LEAST: usize = 8;
 pub struct Service {
     pub(crate) node: Node,
     shared: Arc<Shared>,
-    /// Absent in a simulation.
-    pub(crate) timeline: Option<&'static crate::timeline::Timeline>,
+    refusals: RefusalCounter,
 }
 
 struct Shared {
@@ -112,7 +114,7 @@ impl Service {
         let service = Service {
             node,
             shared: Arc::new(shared),
-            timeline: None,
+            refusals: RefusalCounter::default(),
         };
         service.follow_config();
         service

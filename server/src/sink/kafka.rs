@@ -11,11 +11,10 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 
-use clap::Args;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
-use super::FlowArgs;
+use super::FlowOptions;
 use super::progress::Progress;
 use super::source::{Page, Source};
 use super::state::{SinkState, StateFile};
@@ -28,26 +27,14 @@ const PROGRAM: &str = "qiang-sink-kafka";
 /// Flows that the brokers are asked about at once, about.
 const BATCH_FLOWS: usize = 20_000;
 
-/// Where flows are sent.
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  \
-    qiang sink kafka flows --brokers kafka-1:9092,kafka-2:9092 --state kafka.json\n\n\
-    Needs the program qiang-sink-kafka beside this one, or in PATH: docs/sinks.md says how to build it.")]
-pub(super) struct KafkaArgs {
-    /// The topic
-    topic: String,
-    /// The brokers to ask first
-    #[arg(long, value_name = "HOST:PORT,…")]
-    brokers: String,
-    /// The file that says how far it is
-    #[arg(long, value_name = "FILE")]
-    state: PathBuf,
-    /// Settings of librdkafka, such as those of TLS and of users: a file with NAME=VALUE on each
-    /// line
-    #[arg(long, value_name = "FILE")]
-    settings: Option<PathBuf>,
-    #[command(flatten)]
-    pub(super) flows: FlowArgs,
+/// Options of the Kafka sink. `qiang sink kafka --help` describes each.
+#[derive(Debug)]
+pub(crate) struct KafkaOptions {
+    pub(crate) topic: String,
+    pub(crate) brokers: String,
+    pub(crate) state: PathBuf,
+    pub(crate) settings: Option<PathBuf>,
+    pub(crate) flows: FlowOptions,
 }
 
 /// The program. It is killed when this is dropped: the next one finds out how far it was.
@@ -61,18 +48,18 @@ struct Pipes {
 
 /// Sends flows until this is dropped, or until it cannot go on.
 pub(super) async fn run(
-    args: KafkaArgs,
+    options: KafkaOptions,
     client: Client,
     progress: Arc<Progress>,
 ) -> Result<(), Failure> {
-    let (_program, pipes) = Program::start(&args)?;
-    let (mut file, known) = StateFile::open(&args.state, &client, &args.flows).await?;
+    let (_program, pipes) = Program::start(&options)?;
+    let (mut file, known) = StateFile::open(&options.state, &client, &options.flows).await?;
     let written = serde_json::to_string(&known).map_err(std::io::Error::from)?;
     let (mut pipes, mut state) = pipes.ask(written).await?;
     state.promotion = known.promotion;
     file.write(&state)?;
 
-    let wanted = state.wanted(&args.flows);
+    let wanted = state.wanted(&options.flows);
     let cursors = state.cursors.clone();
     let mut source = Source::begin(&client, cursors, &wanted, &progress, &Handle::current());
     loop {
@@ -87,7 +74,7 @@ pub(super) async fn run(
             pages.push(page);
         }
         let taken;
-        (pipes, taken) = pipes.ask(lines(&pages, &args.flows.types)).await?;
+        (pipes, taken) = pipes.ask(lines(&pages, &options.flows.types)).await?;
         state.offsets = taken.offsets;
         for page in &pages {
             on_delivered(&mut state, page, &progress);
@@ -112,12 +99,12 @@ fn on_delivered(state: &mut SinkState, page: &Page, progress: &Progress) {
 }
 
 impl Program {
-    fn start(args: &KafkaArgs) -> Result<(Self, Pipes), Failure> {
+    fn start(options: &KafkaOptions) -> Result<(Self, Pipes), Failure> {
         let beside = current_exe().map(|path| path.with_file_name(PROGRAM));
         let beside = beside.ok().filter(|path| path.is_file());
         let mut command = Command::new(beside.unwrap_or_else(|| PROGRAM.into()));
-        command.args([&args.topic, &args.brokers]);
-        command.args(&args.settings);
+        command.args([&options.topic, &options.brokers]);
+        command.args(&options.settings);
         let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = started.map_err(|error| {
             let why = match error.kind() {

@@ -24,7 +24,6 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{PromotionId, UnixMs};
@@ -36,13 +35,13 @@ use tokio::time::{interval, timeout};
 
 pub(crate) use self::sql::Address;
 
-use self::kafka::KafkaArgs;
+pub(crate) use self::kafka::KafkaOptions;
 use self::progress::Progress;
 use self::sql::Writer;
-use self::webhook::WebhookArgs;
-use crate::cli::{Output, tell};
+pub(crate) use self::webhook::WebhookOptions;
 use crate::client::Client;
 use crate::client::flow_reader::ends;
+use crate::program::terminal::tell;
 use crate::program::{Failure, StopSignals};
 
 /// How long what is being delivered may take when the sink is told to stop.
@@ -51,76 +50,36 @@ const STOP_WITHIN: Duration = Duration::from_secs(10);
 /// How often the end of the log is looked at, to tell how much is left.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-const EXAMPLE: &str = "Example:\n  export QIANG_DATABASE_PASSWORD=…\n  \
-    qiang sink mysql://qiang@127.0.0.1/qiang --create-tables\n  \
-    qiang sink postgres://qiang@127.0.0.1/qiang --print-schema\n\n\
-    Every flow takes effect once, whatever is killed: the tables know how far they are. SIGTERM and Ctrl-C end it.";
-
-/// Where flows go, and which.
-#[derive(Debug, Args)]
-#[command(after_help = EXAMPLE, args_conflicts_with_subcommands = true)]
-pub(crate) struct SinkArgs {
-    #[command(subcommand)]
-    elsewhere: Option<Elsewhere>,
-    #[command(flatten)]
-    database: DatabaseArgs,
+/// A destination that is not a database.
+#[derive(Debug)]
+pub(crate) enum Destination {
+    Webhook(WebhookOptions),
+    Kafka(KafkaOptions),
 }
 
-/// Where flows go that go to no database.
-#[derive(Debug, Subcommand)]
-enum Elsewhere {
-    /// Post every flow to a web service, signed as Standard Webhooks says
-    Webhook(WebhookArgs),
-    /// Send every flow to a topic of Kafka, or of what speaks its protocol
-    Kafka(KafkaArgs),
+/// Options of the database sink. `qiang sink --help` describes each.
+#[derive(Debug)]
+pub(crate) struct DatabaseOptions {
+    pub(crate) address: Address,
+    pub(crate) create_tables: bool,
+    pub(crate) reconcile: Option<PathBuf>,
+    pub(crate) password_file: Option<PathBuf>,
+    pub(crate) flows: FlowOptions,
 }
 
-/// A database, and what it is to have.
-#[derive(Debug, Args)]
-struct DatabaseArgs {
-    /// The database, without a password: mysql://USER@HOST/DATABASE or
-    /// postgres://USER@HOST/DATABASE
-    #[arg(value_name = "DATABASE")]
-    address: Option<Address>,
-    /// Make the tables that are not there
-    #[arg(long)]
-    create_tables: bool,
-    /// Print the statements that make the tables, and end
-    #[arg(long)]
-    print_schema: bool,
-    /// Correct tables that followed another history, or lack flows that nobody has any more, and go
-    /// on. Flows that the cluster does not have are put into this file
-    #[arg(long, value_name = "FILE")]
-    reconcile: Option<PathBuf>,
-    /// The file that the database's password is in, unless it is in `QIANG_DATABASE_PASSWORD`
-    #[arg(long, value_name = "FILE")]
-    password_file: Option<PathBuf>,
-    #[command(flatten)]
-    flows: FlowArgs,
-}
-
-/// Which flows.
-#[derive(Debug, Args)]
-struct FlowArgs {
-    /// Where to begin the first time: with the oldest flow, the next one, or the log entry of a
-    /// cursor
-    #[arg(long, value_name = "start|now|CURSOR", default_value = "start")]
-    from: From,
-    /// Only flows of these types. Orders and promotions have tables of their own, which all flows
-    /// keep up to date
-    #[arg(long, value_name = "TYPE,…", value_delimiter = ',')]
-    types: Vec<String>,
-    /// Only flows about this promotion
-    #[arg(long, value_name = "PROMOTION_ID")]
-    promotion: Option<PromotionId>,
-    /// Serve metrics for Prometheus at this address
-    #[arg(long, value_name = "HOST:PORT")]
-    metrics: Option<SocketAddr>,
+/// Options of every sink: which flows to deliver, and where to serve metrics.
+#[derive(Debug)]
+pub(crate) struct FlowOptions {
+    pub(crate) from: Begin,
+    /// The flow types to deliver; all if empty.
+    pub(crate) types: Vec<String>,
+    pub(crate) promotion: Option<PromotionId>,
+    pub(crate) metrics: Option<SocketAddr>,
 }
 
 /// Where to begin where nothing was delivered yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Begin {
+pub(crate) enum Begin {
     /// With the oldest flow there is.
     Start,
     /// With the next one.
@@ -129,26 +88,21 @@ enum Begin {
     At(u64),
 }
 
-/// The same as it is written.
-#[derive(Debug, Clone, Copy)]
-struct From(Begin);
-
-impl FromStr for From {
+impl FromStr for Begin {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let begin = match text {
+        Ok(match text {
             "start" => Begin::Start,
             "now" => Begin::Now,
             cursor => Begin::At(cursor.parse().map_err(|_| {
                 format!("{cursor:?} is neither `start` nor `now`, nor the cursor of a flow")
             })?),
-        };
-        Ok(From(begin))
+        })
     }
 }
 
-impl FlowArgs {
+impl FlowOptions {
     /// The only promotion that is wanted, and its shard, if not all are.
     fn promotion(&self) -> Option<(String, u16)> {
         let promotion = self.promotion.as_ref();
@@ -178,27 +132,19 @@ async fn begin(client: &Client, begin: Begin) -> Result<(String, BTreeMap<u16, u
     Ok((history, cursors?))
 }
 
-/// Delivers until it is told to stop.
-pub(crate) async fn run(args: SinkArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
-    match args.elsewhere {
-        Some(elsewhere) => deliver(elsewhere, client).await,
-        None => write(args.database, client, out).await,
-    }
-}
-
 /// Delivers to what is no database.
-async fn deliver(to: Elsewhere, client: &Client) -> Result<(), Failure> {
+pub(crate) async fn deliver(to: Destination, client: &Client) -> Result<(), Failure> {
     let mut stop = StopSignals::listen()?;
     let flows = match &to {
-        Elsewhere::Webhook(args) => &args.flows,
-        Elsewhere::Kafka(args) => &args.flows,
+        Destination::Webhook(options) => &options.flows,
+        Destination::Kafka(options) => &options.flows,
     };
     let progress = watched(flows, client).await?;
     let (client, of_sent) = (client.clone(), progress.clone());
     let sent = async {
         match to {
-            Elsewhere::Webhook(args) => webhook::run(args, client, of_sent).await,
-            Elsewhere::Kafka(args) => kafka::run(args, client, of_sent).await,
+            Destination::Webhook(options) => webhook::run(options, client, of_sent).await,
+            Destination::Kafka(options) => kafka::run(options, client, of_sent).await,
         }
     };
     let outcome = tokio::select! {
@@ -210,26 +156,20 @@ async fn deliver(to: Elsewhere, client: &Client) -> Result<(), Failure> {
 }
 
 /// Writes to a database.
-async fn write(args: DatabaseArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
-    let address = args.address.ok_or_else(|| {
-        Failure::Usage("name a database, `webhook` or `kafka`: see qiang sink --help".to_owned())
-    })?;
-    if args.print_schema {
-        return out.text(address.schema().trim_end());
-    }
+pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
-    let progress = watched(&args.flows, client).await?;
+    let progress = watched(&options.flows, client).await?;
     let (stop, stopped) = watch::channel(false);
-    let promotion = args.flows.promotion();
+    let promotion = options.flows.promotion();
     let writer = Writer {
-        password: sql::password(args.password_file.as_ref())?,
-        address,
+        password: sql::password(options.password_file.as_ref())?,
+        address: options.address,
         client: client.clone(),
         options: sql::Options {
-            begin: args.flows.from.0,
-            create_tables: args.create_tables,
-            reconcile: args.reconcile,
-            types: args.flows.types,
+            begin: options.flows.from,
+            create_tables: options.create_tables,
+            reconcile: options.reconcile,
+            types: options.flows.types,
             promotion,
         },
         progress: progress.clone(),
@@ -286,9 +226,9 @@ pub(crate) fn backup_of(
 }
 
 /// Progress that is shown and served as these arguments say.
-async fn watched(args: &FlowArgs, client: &Client) -> Result<Arc<Progress>, Failure> {
+async fn watched(options: &FlowOptions, client: &Client) -> Result<Arc<Progress>, Failure> {
     let progress = Arc::new(Progress::new());
-    if let Some(address) = args.metrics {
+    if let Some(address) = options.metrics {
         metrics::serve(address, progress.clone()).await?;
     }
     tokio::spawn(look_at_the_end(client.clone(), progress.clone()));

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use qiang_engine::routing::SHARDS;
 
 use super::flow::Flow;
-use crate::cli::tell;
+use crate::program::terminal::tell;
 
 /// How often a line is written where no terminal shows a bar.
 const LINE_EVERY: Duration = Duration::from_mins(1);

@@ -14,9 +14,10 @@ use tokio::time::sleep;
 
 use super::flow::Flow;
 use super::progress::Progress;
-use crate::cli::{tell, with_query};
 use crate::client::Client;
+use crate::client::url::with_query;
 use crate::program::Failure;
+use crate::program::terminal::tell;
 
 /// Flows asked for at a time: a page of about a megabyte.
 const PAGE_FLOWS: u64 = 4000;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::source::Wanted;
-use super::{FlowArgs, begin};
+use super::{FlowOptions, begin};
 use crate::client::Client;
 use crate::program::{Failure, Unfinished};
 
@@ -45,7 +45,7 @@ impl StateFile {
     pub(super) async fn open(
         path: &Path,
         client: &Client,
-        flows: &FlowArgs,
+        flows: &FlowOptions,
     ) -> Result<(Self, SinkState), Failure> {
         let mut file = StateFile {
             path: path.to_owned(),
@@ -60,7 +60,7 @@ impl StateFile {
         let mut state: SinkState = match fs::read_to_string(path) {
             Ok(text) => serde_json::from_str(&text).map_err(|error| told(&error))?,
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                let (history, cursors) = begin(client, flows.from.0).await?;
+                let (history, cursors) = begin(client, flows.from).await?;
                 let state = SinkState {
                     history,
                     cursors,
@@ -106,7 +106,7 @@ impl StateFile {
 
 impl SinkState {
     /// Which flows are to be read on.
-    pub(super) fn wanted(&self, flows: &FlowArgs) -> Wanted {
+    pub(super) fn wanted(&self, flows: &FlowOptions) -> Wanted {
         Wanted {
             promotion_id: flows.promotion().map(|(id, _)| id),
             history: self.history.clone(),

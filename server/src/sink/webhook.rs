@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use clap::Args;
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode, Uri};
@@ -30,14 +29,14 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
-use super::FlowArgs;
+use super::FlowOptions;
 use super::flow::Flow;
 use super::progress::Progress;
 use super::source::Source;
 use super::state::StateFile;
-use crate::cli::tell;
 use crate::client::{Client, trust};
 use crate::program::Failure;
+use crate::program::terminal::tell;
 
 /// How long an answer may take, as the standard advises.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
@@ -55,35 +54,16 @@ const SECRET: &str = "whsec_";
 /// The variable with the secret.
 const SECRET_IN: &str = "QIANG_WEBHOOK_SECRET";
 
-/// Where flows are sent.
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  export QIANG_WEBHOOK_SECRET=whsec_$(openssl rand -base64 32)\n  \
-    qiang sink webhook https://shop.example/flows --state webhook.json"
-)]
-pub(super) struct WebhookArgs {
-    /// The address that every flow is posted to
-    #[arg(value_name = "URL")]
-    url: Uri,
-    /// The file that says how far it is
-    #[arg(long, value_name = "FILE")]
-    state: PathBuf,
-    /// The file that secrets are in, one a line, unless one is in `QIANG_WEBHOOK_SECRET`. With two
-    /// of them a request has both signatures, so that a secret can be changed without a pause
-    #[arg(long, value_name = "FILE")]
-    secret_file: Option<PathBuf>,
-    /// The file for flows that were refused for as long as --give-up-after
-    #[arg(long, value_name = "FILE", default_value = "undelivered.ndjson")]
-    dead_letters: PathBuf,
-    /// After how many minutes a flow is given up, and the next one is sent
-    #[arg(long, value_name = "MINUTES", default_value_t = 24 * 60)]
-    give_up_after: u64,
-    /// Certificates of the authorities to trust at that address, a PEM file; without it those that
-    /// this machine trusts
-    #[arg(long, value_name = "FILE")]
-    webhook_ca: Option<PathBuf>,
-    #[command(flatten)]
-    pub(super) flows: FlowArgs,
+/// Options of the webhook sink. `qiang sink webhook --help` describes each.
+#[derive(Debug)]
+pub(crate) struct WebhookOptions {
+    pub(crate) url: Uri,
+    pub(crate) state: PathBuf,
+    pub(crate) secret_file: Option<PathBuf>,
+    pub(crate) dead_letters: PathBuf,
+    pub(crate) give_up_after: Duration,
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) flows: FlowOptions,
 }
 
 /// Why nothing more is sent.
@@ -102,18 +82,18 @@ struct Hook {
 }
 
 /// Sends flows until this is dropped, or until it cannot go on.
-pub(super) async fn run(args: WebhookArgs, client: Client, progress: Arc<Progress>) -> Ended {
-    let keys = keys(args.secret_file.as_ref())?;
-    let (mut file, mut state) = StateFile::open(&args.state, &client, &args.flows).await?;
-    let wanted = state.wanted(&args.flows);
+pub(super) async fn run(options: WebhookOptions, client: Client, progress: Arc<Progress>) -> Ended {
+    let keys = keys(options.secret_file.as_ref())?;
+    let (mut file, mut state) = StateFile::open(&options.state, &client, &options.flows).await?;
+    let wanted = state.wanted(&options.flows);
     let hook = Arc::new(Hook {
-        http: speaker(args.webhook_ca.as_ref())?,
-        url: args.url,
+        http: speaker(options.ca.as_ref())?,
+        url: options.url,
         keys,
         history: state.history.clone(),
-        types: args.flows.types,
-        give_up_after: Duration::from_secs(args.give_up_after * 60),
-        dead_letters: args.dead_letters,
+        types: options.flows.types,
+        give_up_after: options.give_up_after,
+        dead_letters: options.dead_letters,
         cursors: Mutex::new(state.cursors.clone()),
         progress: progress.clone(),
     });

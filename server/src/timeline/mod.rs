@@ -30,13 +30,13 @@ use self::picture::Part;
 pub(crate) use self::picture::{Picture, Question};
 use self::recorder::{Recorder, Recording};
 use self::refusals::Refusals;
-use crate::service::{Service, as_read};
+use crate::service::{RefusalObserver, Service, as_read};
 
 /// Pictures that a node works on at a time: whoever watches must not take the cores from the sale.
 const PICTURES_MAX: usize = 1;
 
 /// What a node has counted.
-pub(super) struct Timeline {
+pub(crate) struct Timeline {
     refusals: Refusals,
     book: RwLock<Book>,
     busiest: Mutex<Vec<Busy>>,
@@ -45,59 +45,50 @@ pub(super) struct Timeline {
     clock: Box<dyn Fn() -> UnixMs + Send + Sync>,
 }
 
-/// Counts refusals, where a timeline is kept. A copy goes with every grab, and costs nothing.
-#[derive(Clone, Copy)]
-pub(crate) struct RefusalCounter(Option<&'static Timeline>);
-
-impl RefusalCounter {
-    /// So many grabs were refused.
-    pub(crate) fn count(self, refusal: &Refusal, grabs: usize) {
-        if let Some(timeline) = self.0.filter(|_| grabs > 0) {
-            let now = (timeline.clock)();
-            timeline.refusals.count(refusal, grabs as u64, now);
-        }
+impl RefusalObserver for Timeline {
+    fn on_refused(&self, refusal: &Refusal, grabs: u64) {
+        self.refusals.count(refusal, grabs, (self.clock)());
     }
 }
 
-impl Service {
+impl Timeline {
     /// Begins to keep a timeline. Once in a process: it is never freed.
-    pub(crate) fn record_timeline(&mut self) -> io::Result<Recording> {
+    pub(crate) fn start(service: &mut Service) -> io::Result<(&'static Self, Recording)> {
         let timeline: &Timeline = Box::leak(Box::new(Timeline {
             refusals: Refusals::default(),
             book: RwLock::default(),
             busiest: Mutex::default(),
             pictures: Semaphore::new(PICTURES_MAX),
-            read_view: self.read_view().clone(),
-            clock: self.node.clock(),
+            read_view: service.read_view().clone(),
+            clock: service.node.clock(),
         }));
-        self.timeline = Some(timeline);
-        let recording = Recorder::start(timeline, self.node.clone())?;
-        self.node.serve_timeline(|question| {
+        service.observe_refusals(timeline);
+        let recording = Recorder::start(timeline, service.node.clone())?;
+        service.node.serve_timeline(|question| {
             let part = timeline.part(&codec::decode(question).ok()?);
             Some(codec::encode(&part).into())
         });
-        Ok(recording)
-    }
-
-    pub(crate) fn refusal_counter(&self) -> RefusalCounter {
-        RefusalCounter(self.timeline)
+        Ok((timeline, recording))
     }
 
     /// The promotions with the most grabs of late.
     pub(crate) fn busiest(&self) -> Vec<Busy> {
-        self.timeline.map_or_else(Vec::new, |timeline| {
-            let busiest = timeline.busiest.lock();
-            busiest.unwrap_or_else(PoisonError::into_inner).clone()
-        })
+        let busiest = self.busiest.lock();
+        busiest.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// A sale over time, as all nodes that answer have counted it. It needs no quorum.
-    pub(crate) async fn picture(&self, question: &Question) -> Result<Picture, Refusal> {
-        let own = tokio::time::timeout_at(self.deadline(), self.own_part(question.clone())).await;
+    pub(crate) async fn picture(
+        &'static self,
+        service: &Service,
+        question: &Question,
+    ) -> Result<Picture, Refusal> {
+        let own =
+            tokio::time::timeout_at(service.deadline(), self.own_part(question.clone())).await;
         let mut parts = vec![own.ok().flatten().ok_or(Refusal::Unavailable)?];
         let mut missing_nodes = Vec::new();
         let asked = codec::encode(question).into();
-        for (node, answer) in self.node.query_timelines(asked).await {
+        for (node, answer) in service.node.query_timelines(asked).await {
             match answer.and_then(|answer| codec::decode(&answer).ok()) {
                 Some(part) => parts.push(part),
                 None => missing_nodes.push(node_number(node)),
@@ -109,7 +100,7 @@ impl Service {
             && !parts.iter().any(|part| part.is_known)
         {
             let promotion_id = id.clone();
-            let get = self.promotion(id, Command::GetPromotion { promotion_id });
+            let get = service.promotion(id, Command::GetPromotion { promotion_id });
             get.await.map_err(as_read)?;
         }
         Ok(Picture {
@@ -118,18 +109,15 @@ impl Service {
         })
     }
 
-    async fn own_part(&self, question: Question) -> Option<Part> {
-        let timeline = self.timeline?;
-        let permit = timeline.pictures.acquire().await.ok()?;
+    async fn own_part(&'static self, question: Question) -> Option<Part> {
+        let permit = self.pictures.acquire().await.ok()?;
         let work = move || {
             let _permit = permit;
-            timeline.part(&question)
+            self.part(&question)
         };
         tokio::task::spawn_blocking(work).await.ok()
     }
-}
 
-impl Timeline {
     fn part(&self, question: &Question) -> Part {
         let mut shown = Vec::new();
         let mut show = |promotion: &Promotion| {

@@ -2,7 +2,8 @@
 //! or in the data directory of a stopped one (`offline`), and rebuilds the counters from the flows.
 
 mod change;
+pub(crate) mod drift;
 pub(crate) mod offline;
 pub(crate) mod online;
 pub(crate) mod states;
-pub(crate) mod tally;
+mod tally;

@@ -5,23 +5,16 @@
 //! begins with a snapshot.
 
 use std::collections::HashSet;
-use std::fmt::Write as _;
 use std::path::Path;
 
-use qiang_engine::promotion::Promotion;
 use qiang_engine::{PromotionId, Shard};
-use qiang_raft::offline::{
-    Missing, Offline, OfflineError, Rebuilt, ReplaySource, Replayed, ShardSet,
-};
-use serde_json::{Value, json};
+use qiang_raft::offline::{Offline, OfflineError, Rebuilt, ReplaySource, Replayed, ShardSet};
 
 use super::change::Change;
-use super::states;
+use super::drift::{Drift, ShardReport, drift};
 use super::tally::{Counters, Tally};
-use crate::cli::flows::RebuildArgs;
-use crate::cli::flows::report::{self, Drift, ShardReport, drift};
-use crate::cli::output::{Output, tell};
-use crate::program::{Failure, Unfinished};
+use crate::program::Failure;
+use crate::program::terminal::tell;
 
 /// What helps where a directory is damaged and there is no other copy.
 const SALVAGE: &str = "without another copy, `qiang flows export --salvage --data-dir` writes what is whole, and \
@@ -77,7 +70,7 @@ pub(crate) fn check_flows_are_left(offline: &Offline, dir: &Path) -> Result<(), 
 
 /// Compares, for shards that share a log at once, three folds: the engine's from flows alone, the
 /// engine's from the newest snapshot, and the command line's own.
-pub(crate) fn verify(dir: &Path, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn verify(dir: &Path) -> Result<Vec<ShardReport>, Failure> {
     let fail = |error: OfflineError| unreadable(dir, &error);
     let offline = open(dir)?;
     let mut reports = Vec::new();
@@ -85,7 +78,7 @@ pub(crate) fn verify(dir: &Path, out: &mut Output) -> Result<(), Failure> {
         reports.extend(verify_part(&offline, dir, part)?);
     }
     reports.sort_unstable_by_key(|report| report.shard);
-    report::print(&reports, out)
+    Ok(reports)
 }
 
 fn verify_part(offline: &Offline, dir: &Path, part: ShardSet) -> Result<Vec<ShardReport>, Failure> {
@@ -147,7 +140,7 @@ fn shard_report(shard: &Rebuilt, tally: &Tally) -> ShardReport {
 
 /// What differs between the counters that the newest snapshot leads
 /// to and those of the flows alone.
-fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
+pub(crate) fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     let Some(counted) = &shard.counted else {
         return Vec::new();
     };
@@ -170,81 +163,9 @@ fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     ids.into_iter().flat_map(drift_of).collect()
 }
 
-/// What rebuilding one shard yielded, beside what the others of its part did.
-struct Row<'a> {
-    shard: &'a Rebuilt,
-    part: &'a Replayed,
-    drift: Vec<Drift>,
-}
-
-impl Row<'_> {
-    /// The counters agree, and something else of the state does not.
-    fn differs(&self) -> bool {
-        self.drift.is_empty() && self.shard.counted.is_some()
-    }
-
-    fn is_ok(&self) -> bool {
-        self.shard.counted.is_none() && self.part.missing.is_empty()
-    }
-}
-
-/// Rebuilds every counter from the flows alone, and compares it with what the newest snapshot leads
-/// to. Of damaged data, from whichever of the two leads further.
-pub(crate) fn rebuild(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
-    let dir = &args.data_dir;
-    let fail = |error: OfflineError| unreadable(dir, &error);
-    let file = args.out.as_deref().map(Unfinished::begin).transpose()?;
-    let (offline, is_damaged) = open_damaged(dir)?;
-    let parts = offline.parts().map_err(fail)?.into_iter();
-    let parts = parts.map(|part| rebuild_part(&offline, part, is_damaged, args.ignore_snapshots));
-    let parts: Vec<Replayed> = parts.collect::<Result<_, _>>().map_err(fail)?;
-    let rows = parts.iter().flat_map(|part| {
-        part.shards.iter().map(move |shard| Row {
-            shard,
-            part,
-            drift: drift_between(shard),
-        })
-    });
-    let mut rows: Vec<Row<'_>> = rows.collect();
-    rows.sort_unstable_by_key(|row| row.shard.id);
-    out.outlive_reader();
-    if out.is_json() {
-        out.json(&rebuilt_json(&rows).to_string())?;
-    } else {
-        print_rebuilt(&rows, &parts, out)?;
-    }
-    if let (Some(file), Some(target)) = (file, &args.out) {
-        let lines = states::write(file.file(), rows.iter().map(|row| &row.shard.state))?;
-        file.finish(target)?;
-        let target = target.display();
-        tell(format_args!(
-            "{lines} promotions and orders written to {target}"
-        ));
-    }
-    let drift: Vec<&Drift> = rows.iter().flat_map(|row| &row.drift).collect();
-    report::verdict(&drift)?;
-    if let Some(row) = rows.iter().find(|row| row.differs()) {
-        return Err(Failure::Check(format!(
-            "the orders of shard {} that its snapshot leads to differ from those of its flows; its counters agree",
-            row.shard.id
-        )));
-    }
-    tell_missing(parts.iter().flat_map(|part| &part.missing));
-    for part in parts.iter().filter(|part| !part.missing.is_empty()) {
-        tell_reached(part);
-    }
-    if is_damaged || parts.iter().any(|part| !part.missing.is_empty()) {
-        let dir = dir.display();
-        return Err(Failure::Server(format!(
-            "data directory {dir} is damaged: the counters above are of what is whole"
-        )));
-    }
-    Ok(())
-}
-
 /// Folds the flows of a part's shards from the first on. Where that ends before the newest
 /// snapshot, because of damage, it begins with the snapshot instead.
-fn rebuild_part(
+pub(crate) fn rebuild_part(
     offline: &Offline,
     part: ShardSet,
     is_damaged: bool,
@@ -274,140 +195,5 @@ fn rebuild_part(
     Ok(Replayed {
         missing,
         ..replayed
-    })
-}
-
-/// Says how far the counters of a part go of which something is missing.
-fn tell_reached(part: &Replayed) {
-    let mut told = format!("their counters are as of log entry {}", part.last_index);
-    if let Some(snapshot) = part.snapshot_index.filter(|_| !part.is_whole) {
-        let _ = write!(told, ", from the snapshot of entry {snapshot} on");
-    }
-    if part.left_out > 0 {
-        let behind = part.left_out;
-        let _ = write!(
-            told,
-            ": {behind} entries behind what is missing are whole and were not counted"
-        );
-    }
-    tell(told);
-}
-
-/// Says what is missing, each once.
-pub(crate) fn tell_missing<'a>(missing: impl Iterator<Item = &'a Missing>) {
-    let mut told: Vec<&Missing> = Vec::new();
-    for missing in missing {
-        if !told.contains(&missing) {
-            tell(format_args!("{missing}"));
-            told.push(missing);
-        }
-    }
-}
-
-/// The counters that are told, in the order of the columns.
-fn counters_of(promotion: &Promotion) -> [(&'static str, i64); 7] {
-    let counters = &promotion.counters;
-    let units = |units: u64| i64::try_from(units).unwrap_or(i64::MAX);
-    [
-        ("original", units(counters.original)),
-        ("added", counters.added),
-        ("remaining", units(counters.remaining)),
-        ("held", units(counters.held)),
-        ("confirmed", units(counters.confirmed)),
-        ("granted", units(counters.granted)),
-        ("returned", units(counters.returned)),
-    ]
-}
-
-fn print_rebuilt(shards: &[Row<'_>], parts: &[Replayed], out: &mut Output) -> Result<(), Failure> {
-    let mut rows = Vec::new();
-    for row in shards {
-        for promotion in row.shard.state.promotions() {
-            let of_promotion = |drift: &&Drift| drift.promotion == promotion.id.as_str();
-            let drifts = row.drift.iter().filter(of_promotion);
-            let drifts: Vec<&str> = drifts.map(|drift| drift.counter).collect();
-            let compared = match (row.part.is_compared(), drifts.is_empty()) {
-                (false, _) => "-".to_owned(),
-                (true, true) => "none".to_owned(),
-                _ => drifts.join(","),
-            };
-            let mut cells = vec![promotion.id.to_string(), row.shard.id.to_string()];
-            cells.extend(counters_of(promotion).map(|(_, units)| units.to_string()));
-            cells.push(compared);
-            rows.push(cells);
-        }
-    }
-    rows.sort();
-    let columns = [
-        "PROMOTION",
-        ">SHARD",
-        ">ORIGINAL",
-        ">ADDED",
-        ">REMAINING",
-        ">HELD",
-        ">CONFIRMED",
-        ">GRANTED",
-        ">RETURNED",
-        "DRIFT",
-    ];
-    out.table(&columns, &rows)?;
-    let drift: Vec<&Drift> = shards.iter().flat_map(|row| &row.drift).collect();
-    if !drift.is_empty() {
-        out.text("")?;
-        report::print_drift(&drift, out)?;
-    }
-    let entries: u64 = parts.iter().map(|part| part.entries).sum();
-    let is_compared = |row: &&Row<'_>| row.part.is_compared();
-    tell(format_args!(
-        "{} shards rebuilt from {entries} log entries; {} compared with a snapshot",
-        shards.len(),
-        shards.iter().filter(is_compared).count()
-    ));
-    Ok(())
-}
-
-fn rebuilt_json(rows: &[Row<'_>]) -> Value {
-    let promotion = |row: &Row<'_>, promotion: &Promotion| {
-        let mut told = json!({"promotion_id": promotion.id.as_str(), "shard": row.shard.id});
-        for (name, units) in counters_of(promotion) {
-            told[name] = json!(units);
-        }
-        told
-    };
-    let missing = |missing: &Missing| {
-        let (first_cursor, last_cursor) = missing.cursors();
-        json!({
-            "first_index": missing.first,
-            "last_index": missing.last,
-            "first_cursor": first_cursor.to_string(),
-            "last_cursor": last_cursor.map(|cursor| cursor.to_string()),
-        })
-    };
-    let shard = |row: &Row<'_>| {
-        json!({
-            "shard": row.shard.id,
-            "first_index": row.part.first_index,
-            "last_index": row.part.last_index,
-            "entries": row.part.entries,
-            "voids": row.part.voids.len(),
-            "orders": row.shard.state.order_count(),
-            "snapshot_index": row.part.snapshot_index,
-            "missing": row.part.missing.iter().map(missing).collect::<Vec<_>>(),
-            "ok": row.is_ok(),
-        })
-    };
-    let promotions = rows.iter().flat_map(|row| {
-        let promotions = row.shard.state.promotions();
-        promotions.map(move |one| promotion(row, one))
-    });
-    let drift = rows
-        .iter()
-        .flat_map(|row| &row.drift)
-        .map(report::drift_json);
-    json!({
-        "ok": rows.iter().all(Row::is_ok),
-        "promotions": promotions.collect::<Vec<_>>(),
-        "shards": rows.iter().map(shard).collect::<Vec<_>>(),
-        "drift": drift.collect::<Vec<_>>(),
     })
 }

@@ -10,15 +10,14 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use qiang_engine::PromotionId;
-use qiang_engine::routing::shard_of;
+use qiang_engine::routing::{SHARDS, shard_of};
 use serde_json::Value;
 
 use super::change::Change;
+use super::drift::{ShardReport, drift};
 use super::tally::{Counters, Tally};
-use crate::cli::flows::report::{self, ShardReport, drift};
-use crate::cli::output::Output;
-use crate::cli::values::{in_url, with_query};
 use crate::client::flow_reader::{Page, Reader, ends};
+use crate::client::url::{in_url, with_query};
 use crate::client::{Client, ClusterView};
 use crate::program::Failure;
 
@@ -39,13 +38,13 @@ const PAGE: usize = 500;
 /// longer has all flows refuses it.
 const BEGINNING: u64 = 1;
 
-/// Compares all shards and prints what was found.
-pub(crate) async fn run(client: &Client, out: &mut Output) -> Result<(), Failure> {
+/// Compares all shards.
+pub(crate) async fn verify(client: &Client) -> Result<Vec<ShardReport>, Failure> {
     let mut reports = Vec::new();
-    for shard in crate::cli::flows::shards(None) {
+    for shard in 0..SHARDS {
         reports.push(verify_shard(client, shard, SETTLE_WITHIN).await?);
     }
-    report::print(&reports, out)
+    Ok(reports)
 }
 
 /// The fold of one shard, and the counters still to be met by it.

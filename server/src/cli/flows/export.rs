@@ -10,10 +10,12 @@ use qiang_raft::Flow;
 use qiang_raft::offline::Missing;
 use serde::Deserialize;
 
+use super::rebuild::tell_missing;
 use super::{ExportArgs, shards};
-use crate::cli::output::{Output, tell};
+use crate::cli::output::Output;
 use crate::client::Client;
 use crate::client::flow_reader::{Reader, ends};
+use crate::program::terminal::tell;
 use crate::program::{Failure, Unfinished};
 use crate::verify::offline;
 use crate::verify::online::has_all_flows;
@@ -78,7 +80,7 @@ impl Lacks {
                 "earlier flows are not there any more, as after `flow_retention_ms` or a restore: {from}"
             ));
         }
-        offline::tell_missing(self.missing.iter());
+        tell_missing(self.missing.iter());
         for (shard, cursor) in &self.ends {
             tell(format_args!(
                 "shard {shard}: the last flow that is left has cursor {cursor}"

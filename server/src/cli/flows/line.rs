@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::cli::output::cell;
+use crate::program::terminal::cell;
 
 /// The column heads.
 pub(crate) fn head() -> String {

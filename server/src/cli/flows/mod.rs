@@ -3,7 +3,8 @@
 
 mod export;
 mod line;
-pub(crate) mod report;
+mod rebuild;
+mod report;
 mod tail;
 
 use std::path::PathBuf;
@@ -111,7 +112,7 @@ pub(crate) struct VerifyArgs {
 pub(crate) struct RebuildArgs {
     /// The data of a stopped node; with --from-sql, that of a new one, absent or empty
     #[arg(long, value_name = "DIRECTORY")]
-    pub(crate) data_dir: PathBuf,
+    data_dir: PathBuf,
     /// Make that directory from the tables that `qiang sink` keeps in this database
     #[arg(long, value_name = "DATABASE", conflicts_with_all = ["ignore_snapshots", "out"])]
     from_sql: Option<sink::Address>,
@@ -120,10 +121,10 @@ pub(crate) struct RebuildArgs {
     password_file: Option<PathBuf>,
     /// Do not even look at snapshots: nothing is compared then
     #[arg(long)]
-    pub(crate) ignore_snapshots: bool,
+    ignore_snapshots: bool,
     /// Also write every promotion and order to this file, which must not exist yet
     #[arg(long, value_name = "FILE")]
-    pub(crate) out: Option<PathBuf>,
+    out: Option<PathBuf>,
 }
 
 /// Runs the command.
@@ -136,8 +137,8 @@ pub(crate) async fn run(
         FlowsCommand::Tail(args) => tail::run(&args, client, out).await,
         FlowsCommand::Export(args) => export::run(&args, client, out).await,
         FlowsCommand::Verify(args) => match &args.data_dir {
-            Some(dir) => offline::verify(dir, out),
-            None => online::run(client, out).await,
+            Some(dir) => report::print(&offline::verify(dir)?, out),
+            None => report::print(&online::verify(client).await?, out),
         },
         FlowsCommand::Rebuild(args) => match &args.from_sql {
             Some(address) => {
@@ -150,12 +151,12 @@ pub(crate) async fn run(
                     file.map_err(|_| Failure::Server("reading the tables broke off".to_owned()))??;
                 super::raft::restore(file.path(), &args.data_dir, out)
             }
-            None => offline::rebuild(&args, out),
+            None => rebuild::run(&args, out),
         },
     }
 }
 
 /// The shards that a command is about.
-pub(crate) fn shards(only: Option<u16>) -> std::ops::Range<u16> {
+fn shards(only: Option<u16>) -> std::ops::Range<u16> {
     only.map_or(0..qiang_engine::routing::SHARDS, |shard| shard..shard + 1)
 }

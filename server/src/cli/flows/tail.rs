@@ -9,10 +9,11 @@ use qiang_engine::routing::shard_of;
 use serde_json::Value;
 
 use super::{TailArgs, line, shards};
-use crate::cli::output::{Output, tell};
+use crate::cli::output::Output;
 use crate::client::Client;
 use crate::client::flow_reader::{Page, Reader, ends};
 use crate::program::Failure;
+use crate::program::terminal::tell;
 
 /// How long a node may hold back a page for flows to come. Longer saves requests; the node answers
 /// at once when there is something.

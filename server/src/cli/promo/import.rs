@@ -15,10 +15,11 @@ use serde_json::{Value, json};
 
 use super::lines::{self, LineResult, Tally};
 use super::shown::{self, start_and_end};
-use crate::cli::output::{Output, cell, printable, tell};
+use crate::cli::output::Output;
 use crate::cli::values::Ask;
 use crate::client::Client;
 use crate::program::Failure;
+use crate::program::terminal::{cell, printable, tell};
 use crate::sheets::cell::{money, time};
 use crate::sheets::file::{Bounds, has_json_lines};
 use crate::sheets::warnings::Warning;

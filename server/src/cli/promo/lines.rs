@@ -8,11 +8,12 @@ use std::io::{BufRead, Read};
 
 use serde::Deserialize;
 
-use crate::cli::output::{Output, printable, tell};
-use crate::cli::values::with_query;
+use crate::cli::output::Output;
 use crate::client::Client;
+use crate::client::url::with_query;
 use crate::http::{IMPORT_BYTES_MAX, IMPORT_LINES_MAX};
 use crate::program::Failure;
+use crate::program::terminal::{printable, tell};
 
 /// Imports the lines, and prints the result of each.
 pub(super) async fn import(

@@ -10,10 +10,11 @@ use qiang_engine::PromotionId;
 use serde_json::{Value, json};
 
 use super::shown::{money, when};
-use crate::cli::output::{Output, cell};
-use crate::cli::with_query;
+use crate::cli::output::Output;
 use crate::client::Client;
+use crate::client::url::with_query;
 use crate::program::Failure;
+use crate::program::terminal::cell;
 use crate::sheets::cell::time::time_of;
 use crate::sheets::write::Table;
 

@@ -7,9 +7,10 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
-use crate::cli::output::{Output, cell, tell};
+use crate::cli::output::Output;
 use crate::cli::values::Ask;
 use crate::program::Failure;
+use crate::program::terminal::{cell, tell};
 use crate::sheets::cell::money::amount;
 use crate::sheets::cell::time::{time_of, written};
 use crate::sheets::warnings::Warning;

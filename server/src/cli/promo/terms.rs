@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use crate::cli::grab::ChannelArg;
-use crate::cli::tell;
 use crate::cli::values::{LimitArg, TimeArg, read_json};
 use crate::program::Failure;
+use crate::program::terminal::tell;
 use crate::sheets::cell::time::time_of;
 use crate::sheets::cell::{COMMAS, money, sku_ids};
 

@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 use super::progress::{Progress, Stage};
 use super::wait::wait;
 use super::{Waiting, done, revision};
-use crate::cli::output::{Output, cell, printable, table, tell};
+use crate::cli::output::{Output, table};
 use crate::client::{Client, ClusterView, GroupView};
 use crate::program::Failure;
+use crate::program::terminal::{cell, printable, tell};
 
 /// Who is to lead the shards.
 #[derive(Debug, Args)]

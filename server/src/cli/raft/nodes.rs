@@ -8,7 +8,8 @@ use super::progress::{Progress, Stage};
 use super::wait::wait;
 use super::{Waiting, done, revision};
 use crate::cli::output::Output;
-use crate::cli::values::{Ask, in_url, with_query};
+use crate::cli::values::Ask;
+use crate::client::url::{in_url, with_query};
 use crate::client::{Client, ClusterView, GroupView};
 use crate::program::Failure;
 

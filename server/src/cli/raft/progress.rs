@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::cli::tell;
+use crate::program::terminal::tell;
 
 /// How far something is.
 #[derive(Debug, Clone, PartialEq, Eq)]

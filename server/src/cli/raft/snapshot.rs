@@ -25,9 +25,10 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::progress::{Progress, Stage};
-use crate::cli::output::{Output, printable};
+use crate::cli::output::Output;
 use crate::cli::values::Ask;
 use crate::client::Client;
+use crate::program::terminal::printable;
 use crate::program::{Failure, Unfinished};
 use crate::settings::node_config::NodeConfig;
 

@@ -4,9 +4,10 @@ use clap::Args;
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use serde_json::Value;
 
-use crate::cli::output::{Output, printable, table, tell};
+use crate::cli::output::{Output, table};
 use crate::client::{Client, ClusterView};
 use crate::program::Failure;
+use crate::program::terminal::{printable, tell};
 
 /// Whom to ask.
 #[derive(Debug, Clone, Copy, Args)]

@@ -13,12 +13,11 @@ use serde::de::{
 };
 use serde_json::Value;
 
-use super::Http;
-use crate::api::Problem;
 use crate::api::reply::response::{Outcome, Reply};
 use crate::api::reply::time::Time;
 use crate::api::request::json::{Object, Whole, parse};
 use crate::api::request::query::Query;
+use crate::api::{Http, Problem};
 use crate::service::{ConfigRefusal, ConfigVersion};
 use crate::settings::cluster_config::{ClusterConfig, Later};
 

@@ -14,13 +14,13 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use super::promotions::sheets::take_zone;
-use super::{Http, orders, promotions};
-use crate::api::Problem;
+use super::{orders, promotions};
 use crate::api::reply::order_view::OrderShape;
 use crate::api::reply::promotion_view::PromotionShape;
 use crate::api::reply::response::{Media, Outcome, Reply};
 use crate::api::reply::streamed::stream;
 use crate::api::request::query::Query;
+use crate::api::{Http, Problem};
 use crate::service::Service;
 use crate::service::order_list::Cursor;
 use crate::sheets::write::{Language, Table};

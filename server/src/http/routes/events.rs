@@ -13,15 +13,13 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
-use super::{Http, Phase, past};
 use crate::api::connection::probes::Probes;
-use crate::api::news::{LastStates, MESSAGES_MAX};
+use crate::api::news::{LastStates, MESSAGES_MAX, News};
 use crate::api::reply::response::{Media, Outcome, Reply};
 use crate::api::reply::streamed::{Block, STALLED_AFTER};
 use crate::api::request::Asked;
 use crate::api::request::query::Query;
-
-pub(crate) use crate::api::news::News;
+use crate::api::{Http, Phase, past};
 
 /// How often states are looked at, which is how late a message may be.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

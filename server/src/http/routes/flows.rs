@@ -11,11 +11,10 @@ use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{OrderId, PromotionId, ShardId};
 use qiang_raft::FlowError;
 
-use super::{Http, Phase, past};
-use crate::api::Problem;
 use crate::api::reply::flow_lines::{Cursor, write_flow};
 use crate::api::reply::response::{Media, Outcome, Reply};
 use crate::api::request::query::{Query, parse_number};
+use crate::api::{Http, Phase, Problem, past};
 use crate::service::FlowQuery;
 
 /// Flows in one answer, at most: it is built in memory.

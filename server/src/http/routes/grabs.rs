@@ -3,19 +3,17 @@
 //! Invariant: every grab that is let in passes the gate first and is counted
 //! once in metrics by its outcome.
 
-use bytes::Bytes;
 use qiang_engine::Refusal;
 use qiang_engine::command::{Grab, Granted};
 
-use super::Http;
-use crate::api::Problem;
+use crate::api::grabs::{as_told, enter, reply_to_grab, word};
 use crate::api::reply::order_view::write_granted;
 use crate::api::reply::response::{Media, Outcome, Reply};
 use crate::api::request::Asked;
 use crate::api::request::grab_body::{parse_batch, parse_grab};
 use crate::api::request::query::Query;
+use crate::api::{Http, Problem};
 use crate::auth::Caller;
-use crate::service::Permit;
 
 /// Bytes of the answer to one grab, roughly: what the buffer starts with.
 const RESULT_BYTES: usize = 256;
@@ -35,42 +33,6 @@ pub(crate) async fn grab(http: &Http, asked: Asked<'_>) -> Outcome {
     let reply = reply_to_grab(http, outcome, to_admin, &mut body);
     let body = body.into();
     Ok(Reply { body, ..reply })
-}
-
-/// The answer to a grab, which is counted with it. Its body is appended to `body`, so that whoever
-/// answers many needs one buffer for all.
-pub(crate) fn reply_to_grab(
-    http: &Http,
-    outcome: Result<Granted, Problem>,
-    to_admin: impl FnOnce() -> bool,
-    body: &mut Vec<u8>,
-) -> Reply {
-    let reply = match outcome {
-        Ok(granted) => {
-            body.push(b'{');
-            write_granted(&granted, body);
-            Reply {
-                code: word(&granted),
-                ..Reply::new(200, Media::Json, Bytes::new())
-            }
-        }
-        Err(problem) => {
-            let problem = as_told(problem, to_admin());
-            problem.write(body);
-            problem.head()
-        }
-    };
-    http.metrics.on_grab(reply.code);
-    reply
-}
-
-/// Whose orders come from an ip only admins are told.
-fn as_told(problem: Problem, to_admin: bool) -> Problem {
-    if to_admin {
-        problem
-    } else {
-        problem.without_orders_of_ip()
-    }
 }
 
 /// Asks for a grab that came alone, if there is room for it.
@@ -125,31 +87,6 @@ fn write_result(result: Result<Granted, Problem>, out: &mut Vec<u8>) -> &'static
             problem.code()
         }
     }
-}
-
-/// What metrics count it as.
-pub(crate) fn word(granted: &Granted) -> &'static str {
-    if granted.replayed {
-        "replayed"
-    } else {
-        "granted"
-    }
-}
-
-/// Lets so many grabs in that came together.
-///
-/// # Errors
-/// 429 where there are too many.
-pub(crate) fn enter(http: &Http, grabs: usize) -> Result<Permit<'_>, Problem> {
-    let detail =
-        "as many grabs are in flight on this node as its configuration allows; nothing was done";
-    http.gate
-        .enter(grabs as u64, http.service.grabs_max())
-        .ok_or_else(|| {
-            let refusals = http.service.refusal_counter();
-            refusals.count(&Refusal::Overloaded, grabs);
-            Problem::overloaded(detail)
-        })
 }
 
 #[cfg(test)]

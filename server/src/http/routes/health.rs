@@ -8,10 +8,9 @@ use qiang_engine::routing::SHARDS;
 use qiang_raft::{GroupStatus, NodeReport};
 use qiang_storage::node_number;
 
-use super::Http;
-use crate::api::Problem;
 use crate::api::reply::problem::ShardProblem;
 use crate::api::reply::response::{Media, Outcome, Reply};
+use crate::api::{Http, Problem};
 
 /// What the group of the cluster's own state is called.
 pub(crate) const META: &str = "meta";

@@ -2,19 +2,18 @@
 //!
 //! Invariant: an order that an old log has left undecided is shown to nobody.
 
-use qiang_engine::command::{Code, OrderChange, OrderFilter, OrderStage, Rejection};
+use qiang_engine::command::{OrderChange, OrderFilter, OrderStage};
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
-use qiang_engine::order::{Item, Items, Order, OrderState, ReturnReason};
+use qiang_engine::order::{Item, Items, ReturnReason};
 use qiang_engine::{OrderId, Pin, PromotionId};
-use serde::de::{Deserialize, Deserializer, Error, Unexpected};
 
-use super::Http;
-use crate::api::Problem;
+use crate::api::orders::{Reason, show};
 use crate::api::reply::order_view::OrderShape;
 use crate::api::reply::response::{Outcome, Reply};
 use crate::api::reply::time::parse_time;
 use crate::api::request::json::{List, Object, TimeText, Whole, parse, present};
 use crate::api::request::query::{Query, path_id};
+use crate::api::{Http, Problem};
 use crate::service::CancelOrder;
 use crate::service::order_list::{Cursor, ListRefusal};
 
@@ -55,33 +54,6 @@ struct ChangeOrderBody {
 struct KeptBody {
     promotion_id: PromotionId,
     quantity: Whole<0, QUANTITY_MAX>,
-}
-
-/// The reasons that callers may give; `expired` is the engine's own.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Reason(pub(crate) ReturnReason);
-
-impl Reason {
-    /// The reason of this name.
-    pub(crate) fn of(name: &str) -> Option<Self> {
-        const KNOWN: [ReturnReason; 3] = [
-            ReturnReason::User,
-            ReturnReason::Stock,
-            ReturnReason::Downstream,
-        ];
-        let known = KNOWN.into_iter().find(|known| known.as_str() == name);
-        known.map(Reason)
-    }
-}
-
-impl<'de> Deserialize<'de> for Reason {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        Reason::of(&text).ok_or_else(|| {
-            let expected = "one of \"user\", \"stock\", \"downstream\"";
-            D::Error::invalid_value(Unexpected::Str(&text), &expected)
-        })
-    }
 }
 
 /// Orders in one page of a list, at most.
@@ -254,17 +226,6 @@ fn parse_change(
         pay_by: body.pay_by.map(|time| time.0),
         pin: body.pin,
     })
-}
-
-/// The order as the contract shows it.
-///
-/// # Errors
-/// 404 for one that an old log has left undecided.
-pub(crate) fn show(order: &Order) -> Outcome {
-    if order.state == OrderState::Tentative {
-        return Err(Rejection::new(Code::OrderNotFound, None).into());
-    }
-    Ok(Reply::json(200, &OrderShape::from(order)))
 }
 
 #[cfg(test)]

@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 use qiang_engine::{PromotionId, UnixMs};
 use serde::Serialize;
 
-use super::Http;
-use crate::api::Problem;
 use crate::api::reply::response::{Outcome, Reply};
 use crate::api::reply::time::{Time, parse_time};
 use crate::api::request::query::Query;
+use crate::api::{Http, Problem};
 use crate::timeline::{Kind, Picture, Question};
 
 /// Steps in one answer, at most: an hour in seconds.
@@ -75,7 +74,7 @@ impl<T> Counts<T> {
 /// Reads a timeline.
 pub(crate) async fn read(http: &Http, query: Option<&str>) -> Outcome {
     let question = parse_question(query)?;
-    let picture = http.service.picture(&question).await?;
+    let picture = http.timeline.picture(&http.service, &question).await?;
     let length_ms = picture.step_ms * picture.remaining.len() as u64;
     let shape = TimelineShape {
         promotion_id: question.promotion_id.as_ref(),

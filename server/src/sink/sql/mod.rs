@@ -74,7 +74,7 @@ impl FromStr for Address {
 
 impl Address {
     /// The statements that make the tables, as a text.
-    pub(super) fn schema(&self) -> String {
+    pub(crate) fn schema(&self) -> String {
         let ended = |statement: String| [statement, ";\n".to_owned()].concat();
         let statements = self.dialect.schema().into_iter().map(ended);
         statements.collect()

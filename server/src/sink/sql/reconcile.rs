@@ -21,8 +21,9 @@ use super::database::Database;
 use super::dialect::Statements;
 use super::rows::{LineRow, OrderRow, PromotionRow, time};
 use super::writer::{End, Writer, run, set_cursors};
-use crate::cli::{in_url, tell};
+use crate::client::url::in_url;
 use crate::program::Failure;
+use crate::program::terminal::tell;
 use crate::sink::end_of_entry;
 
 /// A cursor before all flows.

@@ -22,13 +22,12 @@ use serde::Serialize;
 
 use self::bodies::{AddBody, DcBody, DrainBody, LeaderBody, RecoverBody, check_address, check_dc};
 use self::view::{Heard, Survey};
-use super::Http;
-use crate::api::Problem;
 use crate::api::reply::response::{Outcome, Reply};
 use crate::api::request::Asked;
 use crate::api::request::json::{Object, parse};
 use crate::api::request::query::{Query, parse_number};
 use crate::api::request::route::ClusterRoute;
+use crate::api::{Http, Problem};
 use crate::http::routes::health::META;
 use crate::http::routes::orders::check_no_body;
 

@@ -5,11 +5,10 @@
 
 use qiang_raft::backup::TakeError;
 
-use crate::api::Problem;
 use crate::api::reply::response::{Media, Outcome, Reply};
 use crate::api::reply::streamed::stream;
 use crate::api::request::query::Query;
-use crate::http::routes::Http;
+use crate::api::{Http, Problem};
 use crate::http::routes::orders::check_no_body;
 
 /// Takes a backup and streams it.

@@ -7,11 +7,10 @@
 use qiang_engine::PromotionId;
 use serde::de::IgnoredAny;
 
-use crate::api::Problem;
 use crate::api::reply::response::{Media, Outcome, Reply};
 use crate::api::request::promotion_body::parse_create;
 use crate::api::request::query::Query;
-use crate::http::routes::Http;
+use crate::api::{Http, Problem};
 use crate::service::import::{Imported, Offer};
 use crate::sheets::file::BYTE_ORDER_MARK;
 

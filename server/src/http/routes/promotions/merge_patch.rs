@@ -11,11 +11,10 @@ use qiang_engine::{Command, PromotionId, Refusal};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-use crate::api::Problem;
 use crate::api::reply::promotion_view::PromotionShape;
 use crate::api::request::json::{Object, parse};
 use crate::api::request::promotion_body::parse_change;
-use crate::http::routes::Http;
+use crate::api::{Http, Problem};
 
 /// What a body is called that is one.
 pub(super) const MEDIA_TYPE: &str = "application/merge-patch+json";

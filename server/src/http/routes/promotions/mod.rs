@@ -12,15 +12,14 @@ use qiang_engine::promotion::{PromotionState, PromotionView};
 use qiang_engine::{Command, PromotionId, Rejection};
 use serde::Serialize;
 
-use super::Http;
 use super::orders::check_no_body;
-use crate::api::Problem;
 use crate::api::reply::promotion_view::PromotionShape;
 use crate::api::reply::response::{Outcome, Reply};
 use crate::api::request::Asked;
 use crate::api::request::json::{Object, parse};
 use crate::api::request::promotion_body::{parse_change, parse_create};
 use crate::api::request::query::{Query, path_id};
+use crate::api::{Http, Problem};
 
 /// Promotions in one page of a list, at most.
 const LIST_MAX: u64 = 1000;

@@ -11,10 +11,9 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::import::{LINES_MAX, numbered_lines, parse_offer};
-use crate::api::Problem;
 use crate::api::reply::response::{Outcome, Reply};
 use crate::api::request::query::Query;
-use crate::http::routes::Http;
+use crate::api::{Http, Problem};
 use crate::service::import::{Imported, Offer};
 use crate::sheets::cell::{money, time};
 use crate::sheets::file::Bounds;

@@ -1,0 +1,58 @@
+//! Accepts TCP connections for both protocols, up to the connection limit that they share.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::sleep;
+
+use super::Http;
+use super::connection::client::Client;
+
+/// How long to wait after the system refused a connection, mostly for want of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The next connection for which there is a place; those before it are closed. It is not yet bound
+/// to a thread.
+pub(crate) async fn accept(listener: &TcpListener, http: &Http) -> (std::net::TcpStream, Client) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => match http.places.clone().try_acquire_owned() {
+                Ok(permit) => match stream.into_std() {
+                    Ok(stream) => return (stream, Client::new(http.connections.open(), permit)),
+                    Err(error) => tracing::warn!(%error, "cannot serve a connection; closing it"),
+                },
+                Err(_) => http.metrics.on_connection_refused(),
+            },
+            Err(error) if of_one_connection(&error) => {}
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection; trying again");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Whether only the connection that was to be accepted is gone.
+fn of_one_connection(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset
+    )
+}
+
+/// A new connection's stream, on the thread that is to serve it.
+pub(crate) fn bind_to_thread(stream: std::net::TcpStream) -> Option<TcpStream> {
+    let stream = match TcpStream::from_std(stream) {
+        Ok(stream) => stream,
+        Err(error) => {
+            tracing::warn!(%error, "cannot serve a connection; closing it");
+            return None;
+        }
+    };
+    // A reply must not wait for the acknowledgement of the one before it.
+    if let Err(error) = stream.set_nodelay(true) {
+        tracing::debug!(%error, "cannot set TCP_NODELAY");
+    }
+    Some(stream)
+}

@@ -1,0 +1,179 @@
+//! The role that each route requires.
+//!
+//! Invariant: one exhaustive match lists every route, so a new route does not compile until its
+//! role is chosen.
+
+use hyper::Method;
+
+use super::{Http, Problem, Route};
+use crate::auth::{Caller, Denied, Role};
+
+impl Http {
+    /// Checks that the sender of an HTTP request may use this route.
+    ///
+    /// # Errors
+    /// 401 or 403.
+    pub(crate) fn authorize(
+        &self,
+        route: Route<'_>,
+        method: &Method,
+        caller: &Caller<'_>,
+    ) -> Result<(), Problem> {
+        Ok(self.door.check(needed(route, method), method, caller)?)
+    }
+
+    /// Checks that a client of any protocol may use this route with this token.
+    ///
+    /// # Errors
+    /// 401 or 403.
+    pub(crate) fn authorize_token(
+        &self,
+        route: Route<'_>,
+        method: &Method,
+        token: Option<&[u8]>,
+    ) -> Result<(), Problem> {
+        Ok(self.door.check_token(needed(route, method), token)?)
+    }
+}
+
+impl From<Denied> for Problem {
+    fn from(denied: Denied) -> Self {
+        match denied {
+            Denied::NoToken => Problem::no_token(),
+            Denied::UnknownToken => Problem::unknown_token(),
+            Denied::Forbidden => Problem::forbidden(),
+            Denied::ForeignPage => Problem::foreign_page(),
+        }
+    }
+}
+
+/// The role that a request needs; `None`: whoever reaches this node may ask.
+fn needed(route: Route<'_>, method: &Method) -> Option<Role> {
+    let by_method = if matches!(*method, Method::GET | Method::HEAD) {
+        Role::Client
+    } else {
+        Role::Admin
+    };
+    match route {
+        Route::Grabs
+        | Route::GrabsBatch
+        | Route::Orders
+        | Route::OrdersCsv
+        | Route::Order(_)
+        | Route::OrderConfirm(_)
+        | Route::OrderCancel(_) => Some(Role::Client),
+        Route::Promotions
+        | Route::PromotionsCsv
+        | Route::SheetPreview
+        | Route::Promotion(_)
+        | Route::PromotionStop(_)
+        | Route::PromotionResume(_)
+        | Route::PromotionCallOff(_)
+        | Route::Flows
+        | Route::Events
+        | Route::Timeline
+        | Route::Config
+        | Route::ConfigHistory
+        | Route::ConfigRollback
+        | Route::Cluster(_)
+        | Route::Metrics => Some(by_method),
+        // Those who balance load have no token, the interface is no secret, and the console's page
+        // asks for one. Of what does not exist there is nothing to keep.
+        Route::Livez | Route::Readyz | Route::OpenApi | Route::Console(_) | Route::Unknown => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::auth::Door;
+    use hyper::Request;
+
+    const CLIENT: &str = "client-0123456789abcdef0123456789";
+    const ADMIN: &str = "admin-0123456789abcdef0123456789ab";
+
+    fn door() -> Door {
+        let section = format!("client_tokens = \"{CLIENT}\"\nadmin_tokens = \"{ADMIN}\"");
+        Door::load(&toml::from_str(&section).unwrap()).unwrap()
+    }
+
+    fn asked(method: &str, path: &str, authorization: Option<&str>) -> u16 {
+        let mut request = Request::builder().method(method).uri(path);
+        if let Some(value) = authorization {
+            request = request.header("authorization", value);
+        }
+        let (head, ()) = request.body(()).unwrap().into_parts();
+        let checked = door().check(
+            needed(Route::of(path), &head.method),
+            &head.method,
+            &Caller::of(&head.headers),
+        );
+        checked.map_or_else(|denied| Problem::from(denied).status(), |()| 200)
+    }
+
+    #[test]
+    fn a_client_grabs_handles_orders_and_reads_and_an_admin_does_everything() {
+        let cases = [
+            ("POST", "/v1/grabs", 200),
+            ("POST", "/v1/grabs/batch", 200),
+            ("GET", "/v1/orders/o-1", 200),
+            ("PATCH", "/v1/orders/o-1", 200),
+            ("POST", "/v1/orders/o-1/confirm", 200),
+            ("POST", "/v1/orders/o-1/cancel", 200),
+            ("GET", "/v1/promotions", 200),
+            ("HEAD", "/v1/promotions/A", 200),
+            ("GET", "/v1/flows", 200),
+            ("GET", "/v1/config", 200),
+            ("GET", "/v1/config/history", 200),
+            ("GET", "/v1/cluster", 200),
+            ("GET", "/v1/cluster/moves", 200),
+            ("GET", "/metrics", 200),
+            ("POST", "/v1/promotions", 403),
+            ("PATCH", "/v1/promotions/A", 403),
+            ("POST", "/v1/sheets/preview", 403),
+            ("GET", "/v1/promotions.csv", 200),
+            ("GET", "/v1/orders.csv", 200),
+            ("DELETE", "/v1/promotions/A", 403),
+            ("POST", "/v1/promotions/A/stop", 403),
+            ("POST", "/v1/promotions/A/resume", 403),
+            ("POST", "/v1/promotions/A/call-off", 403),
+            ("PUT", "/v1/config", 403),
+            ("POST", "/v1/config/rollback", 403),
+            ("POST", "/v1/cluster/nodes", 403),
+            ("DELETE", "/v1/cluster/nodes/5", 403),
+            ("POST", "/v1/cluster/snapshot", 403),
+        ];
+        let (client, admin) = (format!("Bearer {CLIENT}"), format!("Bearer {ADMIN}"));
+        for (method, path, for_client) in cases {
+            assert_eq!(asked(method, path, None), 401, "{method} {path}");
+            let told = asked(method, path, Some(&client));
+            assert_eq!(told, for_client, "{method} {path}");
+            assert_eq!(asked(method, path, Some(&admin)), 200, "{method} {path}");
+        }
+        for path in ["/livez", "/readyz", "/nowhere"] {
+            assert_eq!(asked("GET", path, None), 200, "{path}");
+        }
+    }
+
+    #[test]
+    fn only_the_whole_token_of_the_right_scheme_counts() {
+        let shown = |value: &str| asked("GET", "/v1/config", Some(value));
+        assert_eq!(shown(&format!("bEARER   {CLIENT}")), 200);
+        let wrong = [
+            String::new(),
+            "Bearer".to_owned(),
+            "Bearer ".to_owned(),
+            CLIENT.to_owned(),
+            format!("Basic {CLIENT}"),
+            format!("Bearer{CLIENT}"),
+            format!("Bearer {CLIENT}0"),
+            format!("Bearer {}", &CLIENT[1..]),
+            format!("Bearer {}", &CLIENT[..CLIENT.len() - 1]),
+            format!("Bearer {}", CLIENT.to_uppercase()),
+            format!("Bearer {}", "x".repeat(5000)),
+        ];
+        for value in wrong {
+            assert_eq!(shown(&value), 401, "{value:?}");
+        }
+    }
+}

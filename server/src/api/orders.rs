@@ -1,0 +1,46 @@
+//! What the order requests of all protocols share: cancel reasons and the JSON response.
+
+use qiang_engine::command::{Code, Rejection};
+use qiang_engine::order::{Order, OrderState, ReturnReason};
+use serde::de::{Deserialize, Deserializer, Error, Unexpected};
+
+use super::reply::order_view::OrderShape;
+use super::reply::response::{Outcome, Reply};
+
+/// The reasons that callers may give; `expired` is the engine's own.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Reason(pub(crate) ReturnReason);
+
+impl Reason {
+    /// The reason of this name.
+    pub(crate) fn of(name: &str) -> Option<Self> {
+        const KNOWN: [ReturnReason; 3] = [
+            ReturnReason::User,
+            ReturnReason::Stock,
+            ReturnReason::Downstream,
+        ];
+        let known = KNOWN.into_iter().find(|known| known.as_str() == name);
+        known.map(Reason)
+    }
+}
+
+impl<'de> Deserialize<'de> for Reason {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        Reason::of(&text).ok_or_else(|| {
+            let expected = "one of \"user\", \"stock\", \"downstream\"";
+            D::Error::invalid_value(Unexpected::Str(&text), &expected)
+        })
+    }
+}
+
+/// The order as the contract shows it.
+///
+/// # Errors
+/// 404 for one that an old log has left undecided.
+pub(crate) fn show(order: &Order) -> Outcome {
+    if order.state == OrderState::Tentative {
+        return Err(Rejection::new(Code::OrderNotFound, None).into());
+    }
+    Ok(Reply::json(200, &OrderShape::from(order)))
+}

@@ -1,0 +1,223 @@
+//! `qiang flows rebuild` of a stopped node's data directory: prints the rebuilt counters, their
+//! drift, and which log entries are missing.
+
+use std::fmt::Write as _;
+
+use qiang_engine::promotion::Promotion;
+use qiang_raft::offline::{Missing, OfflineError, Rebuilt, Replayed};
+use serde_json::{Value, json};
+
+use super::{RebuildArgs, report};
+use crate::cli::output::Output;
+use crate::program::terminal::tell;
+use crate::program::{Failure, Unfinished};
+use crate::verify::drift::{Drift, verdict};
+use crate::verify::offline::{drift_between, open_damaged, rebuild_part, unreadable};
+use crate::verify::states;
+
+/// What rebuilding one shard yielded, beside what the others of its part did.
+struct Row<'a> {
+    shard: &'a Rebuilt,
+    part: &'a Replayed,
+    drift: Vec<Drift>,
+}
+
+impl Row<'_> {
+    /// The counters agree, and something else of the state does not.
+    fn differs(&self) -> bool {
+        self.drift.is_empty() && self.shard.counted.is_some()
+    }
+
+    fn is_ok(&self) -> bool {
+        self.shard.counted.is_none() && self.part.missing.is_empty()
+    }
+}
+
+/// Rebuilds every counter from the flows alone, and compares it with what the newest snapshot leads
+/// to. Of damaged data, from whichever of the two leads further.
+pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
+    let dir = &args.data_dir;
+    let fail = |error: OfflineError| unreadable(dir, &error);
+    let file = args.out.as_deref().map(Unfinished::begin).transpose()?;
+    let (offline, is_damaged) = open_damaged(dir)?;
+    let parts = offline.parts().map_err(fail)?.into_iter();
+    let parts = parts.map(|part| rebuild_part(&offline, part, is_damaged, args.ignore_snapshots));
+    let parts: Vec<Replayed> = parts.collect::<Result<_, _>>().map_err(fail)?;
+    let rows = parts.iter().flat_map(|part| {
+        part.shards.iter().map(move |shard| Row {
+            shard,
+            part,
+            drift: drift_between(shard),
+        })
+    });
+    let mut rows: Vec<Row<'_>> = rows.collect();
+    rows.sort_unstable_by_key(|row| row.shard.id);
+    out.outlive_reader();
+    if out.is_json() {
+        out.json(&rebuilt_json(&rows).to_string())?;
+    } else {
+        print_rebuilt(&rows, &parts, out)?;
+    }
+    if let (Some(file), Some(target)) = (file, &args.out) {
+        let lines = states::write(file.file(), rows.iter().map(|row| &row.shard.state))?;
+        file.finish(target)?;
+        let target = target.display();
+        tell(format_args!(
+            "{lines} promotions and orders written to {target}"
+        ));
+    }
+    let drift: Vec<&Drift> = rows.iter().flat_map(|row| &row.drift).collect();
+    verdict(&drift)?;
+    if let Some(row) = rows.iter().find(|row| row.differs()) {
+        return Err(Failure::Check(format!(
+            "the orders of shard {} that its snapshot leads to differ from those of its flows; its counters agree",
+            row.shard.id
+        )));
+    }
+    tell_missing(parts.iter().flat_map(|part| &part.missing));
+    for part in parts.iter().filter(|part| !part.missing.is_empty()) {
+        tell_reached(part);
+    }
+    if is_damaged || parts.iter().any(|part| !part.missing.is_empty()) {
+        let dir = dir.display();
+        return Err(Failure::Server(format!(
+            "data directory {dir} is damaged: the counters above are of what is whole"
+        )));
+    }
+    Ok(())
+}
+
+/// Says how far the counters of a part go of which something is missing.
+fn tell_reached(part: &Replayed) {
+    let mut told = format!("their counters are as of log entry {}", part.last_index);
+    if let Some(snapshot) = part.snapshot_index.filter(|_| !part.is_whole) {
+        let _ = write!(told, ", from the snapshot of entry {snapshot} on");
+    }
+    if part.left_out > 0 {
+        let behind = part.left_out;
+        let _ = write!(
+            told,
+            ": {behind} entries behind what is missing are whole and were not counted"
+        );
+    }
+    tell(told);
+}
+
+/// Says what is missing, each once.
+pub(crate) fn tell_missing<'a>(missing: impl Iterator<Item = &'a Missing>) {
+    let mut told: Vec<&Missing> = Vec::new();
+    for missing in missing {
+        if !told.contains(&missing) {
+            tell(format_args!("{missing}"));
+            told.push(missing);
+        }
+    }
+}
+
+/// The counters that are told, in the order of the columns.
+fn counters_of(promotion: &Promotion) -> [(&'static str, i64); 7] {
+    let counters = &promotion.counters;
+    let units = |units: u64| i64::try_from(units).unwrap_or(i64::MAX);
+    [
+        ("original", units(counters.original)),
+        ("added", counters.added),
+        ("remaining", units(counters.remaining)),
+        ("held", units(counters.held)),
+        ("confirmed", units(counters.confirmed)),
+        ("granted", units(counters.granted)),
+        ("returned", units(counters.returned)),
+    ]
+}
+
+fn print_rebuilt(shards: &[Row<'_>], parts: &[Replayed], out: &mut Output) -> Result<(), Failure> {
+    let mut rows = Vec::new();
+    for row in shards {
+        for promotion in row.shard.state.promotions() {
+            let of_promotion = |drift: &&Drift| drift.promotion == promotion.id.as_str();
+            let drifts = row.drift.iter().filter(of_promotion);
+            let drifts: Vec<&str> = drifts.map(|drift| drift.counter).collect();
+            let compared = match (row.part.is_compared(), drifts.is_empty()) {
+                (false, _) => "-".to_owned(),
+                (true, true) => "none".to_owned(),
+                _ => drifts.join(","),
+            };
+            let mut cells = vec![promotion.id.to_string(), row.shard.id.to_string()];
+            cells.extend(counters_of(promotion).map(|(_, units)| units.to_string()));
+            cells.push(compared);
+            rows.push(cells);
+        }
+    }
+    rows.sort();
+    let columns = [
+        "PROMOTION",
+        ">SHARD",
+        ">ORIGINAL",
+        ">ADDED",
+        ">REMAINING",
+        ">HELD",
+        ">CONFIRMED",
+        ">GRANTED",
+        ">RETURNED",
+        "DRIFT",
+    ];
+    out.table(&columns, &rows)?;
+    let drift: Vec<&Drift> = shards.iter().flat_map(|row| &row.drift).collect();
+    if !drift.is_empty() {
+        out.text("")?;
+        report::print_drift(&drift, out)?;
+    }
+    let entries: u64 = parts.iter().map(|part| part.entries).sum();
+    let is_compared = |row: &&Row<'_>| row.part.is_compared();
+    tell(format_args!(
+        "{} shards rebuilt from {entries} log entries; {} compared with a snapshot",
+        shards.len(),
+        shards.iter().filter(is_compared).count()
+    ));
+    Ok(())
+}
+
+fn rebuilt_json(rows: &[Row<'_>]) -> Value {
+    let promotion = |row: &Row<'_>, promotion: &Promotion| {
+        let mut told = json!({"promotion_id": promotion.id.as_str(), "shard": row.shard.id});
+        for (name, units) in counters_of(promotion) {
+            told[name] = json!(units);
+        }
+        told
+    };
+    let missing = |missing: &Missing| {
+        let (first_cursor, last_cursor) = missing.cursors();
+        json!({
+            "first_index": missing.first,
+            "last_index": missing.last,
+            "first_cursor": first_cursor.to_string(),
+            "last_cursor": last_cursor.map(|cursor| cursor.to_string()),
+        })
+    };
+    let shard = |row: &Row<'_>| {
+        json!({
+            "shard": row.shard.id,
+            "first_index": row.part.first_index,
+            "last_index": row.part.last_index,
+            "entries": row.part.entries,
+            "voids": row.part.voids.len(),
+            "orders": row.shard.state.order_count(),
+            "snapshot_index": row.part.snapshot_index,
+            "missing": row.part.missing.iter().map(missing).collect::<Vec<_>>(),
+            "ok": row.is_ok(),
+        })
+    };
+    let promotions = rows.iter().flat_map(|row| {
+        let promotions = row.shard.state.promotions();
+        promotions.map(move |one| promotion(row, one))
+    });
+    let drift = rows
+        .iter()
+        .flat_map(|row| &row.drift)
+        .map(report::drift_json);
+    json!({
+        "ok": rows.iter().all(Row::is_ok),
+        "promotions": promotions.collect::<Vec<_>>(),
+        "shards": rows.iter().map(shard).collect::<Vec<_>>(),
+        "drift": drift.collect::<Vec<_>>(),
+    })
+}

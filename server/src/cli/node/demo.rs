@@ -1,0 +1,49 @@
+//! `qiang demo`: its arguments, and what it prints once the cluster is ready.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::cli::output::Output;
+use crate::demo::{self, DemoOptions, Ready};
+use crate::program::Failure;
+
+/// What to start, and where.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  qiang demo\n  qiang demo --nodes 1\n  qiang demo --base-port 8400 --data-dir demo-data -o json\n\n\
+    The first half of the nodes stands in data centre a, the rest in b. A node that dies, killed or not, does not end \
+    the demo as long as others are left. Ctrl-C stops everything. Without --data-dir the data is temporary and removed \
+    at the end.\n\n\
+    Node 1 also serves Redis clients, on a free port of 127.0.0.1 that the system chooses at each start, whatever \
+    --base-port is. The demo prints it in a redis-cli command, and with -o json as the node's \"redis\"."
+)]
+pub(crate) struct DemoArgs {
+    /// How many nodes
+    #[arg(long, value_name = "COUNT", default_value_t = 4)]
+    nodes: u16,
+    /// Keep the data here and use it again next time; otherwise it is temporary
+    #[arg(long, value_name = "DIRECTORY")]
+    data_dir: Option<PathBuf>,
+    /// HTTP port of the first node, the others' follow; peer ports are 100 above
+    #[arg(long, value_name = "PORT", default_value_t = 7400)]
+    base_port: u16,
+}
+
+/// Runs the demo until it receives a stop signal or no node is left.
+pub(crate) async fn run(args: DemoArgs, out: &mut Output) -> Result<(), Failure> {
+    let options = DemoOptions {
+        nodes: args.nodes,
+        data_dir: args.data_dir,
+        base_port: args.base_port,
+    };
+    demo::run(&options, |ready| print_ready(&ready, out)).await
+}
+
+fn print_ready(ready: &Ready, out: &mut Output) -> Result<(), Failure> {
+    if !out.is_json() {
+        return out.text(&ready.instructions);
+    }
+    let json = serde_json::to_string(ready).expect("strings and numbers always serialize");
+    out.json_line(&json)
+}

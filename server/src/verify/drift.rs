@@ -1,0 +1,121 @@
+//! Drift: counters that differ from the sum of their flows.
+//!
+//! Invariant: drift is always exit code 6 and always names the promotion, the counter and both
+//! values.
+
+use super::tally::{Counters, NAMES};
+use crate::program::Failure;
+
+/// One counter that differs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Drift {
+    /// The promotion.
+    pub promotion: String,
+    /// Its shard.
+    pub shard: u16,
+    /// The counter's name.
+    pub counter: &'static str,
+    /// What is counted; `None` if the promotion is not there.
+    pub counted: Option<i64>,
+    /// What the flows add up to; `None` if they do not have the promotion.
+    pub flows: Option<i64>,
+}
+
+/// The counters of one promotion that differ.
+pub(crate) fn drift(
+    shard: u16,
+    promotion: &str,
+    counted: Option<Counters>,
+    flows: Option<Counters>,
+) -> Vec<Drift> {
+    let one = |(place, counter)| {
+        let value = |counters: Option<Counters>| counters.map(|counters| counters.values()[place]);
+        let (counted, flows) = (value(counted), value(flows));
+        (counted != flows).then(|| Drift {
+            promotion: promotion.to_owned(),
+            shard,
+            counter,
+            counted,
+            flows,
+        })
+    };
+    NAMES.into_iter().enumerate().filter_map(one).collect()
+}
+
+/// What was found in one shard.
+#[derive(Debug, Default)]
+pub(crate) struct ShardReport {
+    /// The shard.
+    pub shard: u16,
+    /// Flows folded.
+    pub flows: u64,
+    /// Promotions compared.
+    pub compared: u64,
+    /// Promotions that could not be compared, because retention removed their first flows.
+    pub too_old: Vec<String>,
+    /// What differs.
+    pub drift: Vec<Drift>,
+}
+
+/// The failure that drift is.
+pub(crate) fn verdict(drift: &[&Drift]) -> Result<(), Failure> {
+    let Some(first) = drift.first() else {
+        return Ok(());
+    };
+    let told = |value: Option<i64>| value.map_or("absent".to_owned(), |value| value.to_string());
+    Err(Failure::Check(format!(
+        "{} counters drift from their flows, the first: {} of promotion {} on shard {} is {}, its flows say {}",
+        drift.len(),
+        first.counter,
+        first.promotion,
+        first.shard,
+        told(first.counted),
+        told(first.flows)
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_counter_that_differs_is_named_with_both_values() {
+        let counted = Counters {
+            original: 5,
+            remaining: 3,
+            granted: 2,
+            ..Counters::default()
+        };
+        let flows = Counters {
+            remaining: 4,
+            granted: 1,
+            ..counted
+        };
+        assert_eq!(drift(3, "A", Some(counted), Some(counted)), []);
+        let found = drift(3, "A", Some(counted), Some(flows));
+        let told: Vec<_> = found
+            .iter()
+            .map(|drift| (drift.counter, drift.counted, drift.flows))
+            .collect();
+        assert_eq!(
+            told,
+            [
+                ("remaining", Some(3), Some(4)),
+                ("granted", Some(2), Some(1))
+            ]
+        );
+        let failure = verdict(&found.iter().collect::<Vec<_>>()).unwrap_err();
+        assert_eq!(failure.exit_code(), 6);
+        assert!(
+            failure
+                .to_string()
+                .contains("remaining of promotion A on shard 3 is 3, its flows say 4"),
+            "{failure}"
+        );
+        assert_eq!(
+            drift(3, "A", None, Some(flows)).len(),
+            NAMES.len(),
+            "a promotion that is not there differs in all"
+        );
+    }
+}
