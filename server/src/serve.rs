@@ -11,12 +11,12 @@ use qiang_raft::{Environment, Node, NodeInfo, NodeOptions, StartError, StartMode
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::api::{Http, Settings, Workers};
-use crate::auth::{Door, DoorError};
-use crate::fast_path::Front;
+use crate::api::{ServerContext, ServerLimits, Workers};
+use crate::auth::{Auth, AuthError};
+use crate::fast_path::FastPath;
 use crate::http;
 use crate::redis;
-use crate::service::{Service, policy_before_any};
+use crate::service::{Service, initial_policy};
 use crate::settings::node_config::NodeConfig;
 use crate::timeline::Timeline;
 
@@ -54,7 +54,7 @@ pub enum ServeError {
     },
     /// Tokens, or its certificate for clients, cannot be used.
     #[error(transparent)]
-    Door(#[from] DoorError),
+    Auth(#[from] AuthError),
     /// Its certificate for peers cannot be used.
     #[error("no TLS between nodes: {0}")]
     Tls(#[from] TlsError),
@@ -77,7 +77,7 @@ impl ServeError {
         matches!(
             self,
             ServeError::NotLoopback { .. }
-                | ServeError::Door(_)
+                | ServeError::Auth(_)
                 | ServeError::Tls(_)
                 | ServeError::Start(
                     StartError::NotBootstrapped { .. }
@@ -97,19 +97,19 @@ pub async fn run(
     is_numbered: bool,
     workers: Workers,
 ) -> Result<(), ServeError> {
-    let door = Arc::new(Door::load(&config.http)?);
+    let auth = Arc::new(Auth::load(&config.http)?);
     let reachable = config
         .callers_listen()
         .find(|(_, listen)| !listen.ip().is_loopback());
     if let Some((key, address)) = reachable
-        && !door.needs_tokens()
+        && !auth.needs_tokens()
     {
         return Err(ServeError::NotLoopback { key, address });
     }
     // The signals are caught before anything is started that they would have to stop.
-    let told_to_stop = stop_signal()?;
+    let stop_requested = stop_signal()?;
     let hang_up = watch(SignalKind::hangup())?;
-    tokio::spawn(renew(door.clone(), config.clone(), hang_up));
+    tokio::spawn(reload(auth.clone(), config.clone(), hang_up));
     // Nobody is let in before there is an answer: whoever calls then goes to another node.
     let callers = bind(&mut config.http.listen)?;
     let redis = config.redis.listen.0.as_mut().map(bind).transpose()?;
@@ -122,7 +122,7 @@ pub async fn run(
     }
     let node = Node::start(
         node_options(&config, start_mode),
-        policy_before_any(),
+        initial_policy(),
         environment,
     )
     .await?;
@@ -137,25 +137,25 @@ pub async fn run(
             doing: "start the thread of the timeline",
             source,
         })?;
-    let (context, phase) = Http::new(
+    let (context, phase) = ServerContext::new(
         service,
         timeline,
-        Settings::from(&config.http),
-        door.clone(),
+        ServerLimits::from(&config.http),
+        auth.clone(),
         workers,
     );
-    let front = Front::start(&context).map_err(|source| ServeError::System {
+    let fast_path = FastPath::start(&context).map_err(|source| ServeError::System {
         doing: "start the threads that serve connections",
         source,
     })?;
     if let (Some(socket), Some(address)) = (redis, config.redis.listen.0) {
         let listener = listen(socket, address)?;
         tracing::info!(redis = %address, "Redis clients are served");
-        let entrance = front.entrance();
-        let to_front = move |accepted| entrance.serve_redis(accepted);
-        tokio::spawn(redis::serve(listener, context.clone(), to_front));
+        let handle = fast_path.handle();
+        let to_fast_path = move |accepted| handle.serve_redis(accepted);
+        tokio::spawn(redis::serve(listener, context.clone(), to_fast_path));
     }
-    let served = match (door.needs_tokens(), config.peer.listen.ip().is_loopback()) {
+    let served = match (auth.needs_tokens(), config.peer.listen.ip().is_loopback()) {
         (true, _) => "callers must show a token",
         (false, true) => "no tokens are configured, so only this machine is served",
         (false, false) => "no tokens are configured, so HTTP is on loopback; the peer port is not",
@@ -165,7 +165,7 @@ pub async fn run(
         cluster = node.store().identity().cluster_id, "serving; {served}"
     );
     if let Some((key, address)) = reachable
-        && !door.is_secured()
+        && !auth.uses_tls()
     {
         tracing::warn!(
             %key,
@@ -173,20 +173,20 @@ pub async fn run(
             "tokens travel in the clear: set http.tls_certificate and http.tls_key, unless a gateway in front of this node speaks TLS"
         );
     }
-    for warning in warnings(&config, &door) {
+    for warning in warnings(&config, &auth) {
         tracing::warn!("{warning}");
     }
     let draining = node.clone();
     let shutdown = async move {
-        told_to_stop.await;
+        stop_requested.await;
         tracing::info!("told to stop: handing leaderships over, finishing what is under way");
         draining.drain().await;
         tokio::time::sleep(DRAIN_NOTICE).await;
     };
-    let entrance = front.entrance();
-    let to_front = |socket, client| entrance.serve_http(socket, client);
-    let served = http::serve(listener, context, phase, to_front, shutdown).await;
-    drop(front);
+    let handle = fast_path.handle();
+    let to_fast_path = |socket, client| handle.serve_http(socket, client);
+    let served = http::serve(listener, context, phase, to_fast_path, shutdown).await;
+    drop(fast_path);
     recording.end().await;
     node.stop().await;
     tracing::info!("stopped");
@@ -197,8 +197,8 @@ pub async fn run(
 }
 
 /// What a node starts with, and operators should know of.
-fn warnings(config: &NodeConfig, door: &Door) -> Vec<String> {
-    let all = [open_peer_port(config), door.certificate_out_of_time()];
+fn warnings(config: &NodeConfig, auth: &Auth) -> Vec<String> {
+    let all = [open_peer_port(config), auth.certificate_warning()];
     all.into_iter().flatten().collect()
 }
 
@@ -219,9 +219,9 @@ fn open_peer_port(config: &NodeConfig) -> Option<String> {
 /// # Errors
 /// What a start would refuse.
 pub fn check_files(config: &NodeConfig) -> Result<Vec<String>, ServeError> {
-    let door = Door::load(&config.http)?;
+    let auth = Auth::load(&config.http)?;
     config.peer_tls().as_ref().map(Tls::load).transpose()?;
-    Ok(warnings(config, &door))
+    Ok(warnings(config, &auth))
 }
 
 /// Takes `address`, which then has the port that the system chose for port 0.
@@ -273,11 +273,11 @@ fn node_options(config: &NodeConfig, start_mode: StartMode) -> NodeOptions {
 
 /// Reads tokens and certificate again whenever `hang_up` comes: who has left may no
 /// more, and nobody else notices.
-async fn renew(door: Arc<Door>, config: NodeConfig, mut hang_up: Signal) {
+async fn reload(auth: Arc<Auth>, config: NodeConfig, mut hang_up: Signal) {
     let address = config.http_address();
     let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
     while hang_up.recv().await.is_some() {
-        match door.renew(&config.http, host.trim_matches(['[', ']'])) {
+        match auth.reload(&config.http, host.trim_matches(['[', ']'])) {
             Ok(()) => tracing::info!("tokens and certificate for clients were read again"),
             Err(error) => {
                 tracing::error!(%error, "tokens and certificate for clients stay as they were");

@@ -22,7 +22,7 @@ impl<T: Default> Default for Striped<T> {
 
 impl<T> Striped<T> {
     /// The part of this thread. Where there are more threads than parts, some have the same.
-    pub(crate) fn own(&self) -> &T {
+    pub(crate) fn local(&self) -> &T {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local! {
             static NUMBER: usize = THREADS.fetch_add(1, Ordering::Relaxed);

@@ -6,25 +6,30 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
-use super::Http;
-use super::connection::client::Client;
+use super::ServerContext;
+use super::connection::client::ClientInfo;
 
 /// How long to wait after the system refused a connection, mostly for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The next connection for which there is a place; those before it are closed. It is not yet bound
 /// to a thread.
-pub(crate) async fn accept(listener: &TcpListener, http: &Http) -> (std::net::TcpStream, Client) {
+pub(crate) async fn accept(
+    listener: &TcpListener,
+    context: &ServerContext,
+) -> (std::net::TcpStream, ClientInfo) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => match http.places.clone().try_acquire_owned() {
+            Ok((stream, _)) => match context.connection_permits.clone().try_acquire_owned() {
                 Ok(permit) => match stream.into_std() {
-                    Ok(stream) => return (stream, Client::new(http.connections.open(), permit)),
+                    Ok(stream) => {
+                        return (stream, ClientInfo::new(context.connections.open(), permit));
+                    }
                     Err(error) => tracing::warn!(%error, "cannot serve a connection; closing it"),
                 },
-                Err(_) => http.metrics.on_connection_refused(),
+                Err(_) => context.metrics.on_connection_refused(),
             },
-            Err(error) if of_one_connection(&error) => {}
+            Err(error) if is_connection_error(&error) => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection; trying again");
                 sleep(ACCEPT_PAUSE).await;
@@ -34,7 +39,7 @@ pub(crate) async fn accept(listener: &TcpListener, http: &Http) -> (std::net::Tc
 }
 
 /// Whether only the connection that was to be accepted is gone.
-fn of_one_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset

@@ -5,10 +5,10 @@
 
 use hyper::Method;
 
-use super::{Http, Problem, Route};
+use super::{Problem, Route, ServerContext};
 use crate::auth::{Caller, Denied, Role};
 
-impl Http {
+impl ServerContext {
     /// Checks that the sender of an HTTP request may use this route.
     ///
     /// # Errors
@@ -19,7 +19,9 @@ impl Http {
         method: &Method,
         caller: &Caller<'_>,
     ) -> Result<(), Problem> {
-        Ok(self.door.check(needed(route, method), method, caller)?)
+        Ok(self
+            .auth
+            .check(required_role(route, method), method, caller)?)
     }
 
     /// Checks that a client of any protocol may use this route with this token.
@@ -32,7 +34,7 @@ impl Http {
         method: &Method,
         token: Option<&[u8]>,
     ) -> Result<(), Problem> {
-        Ok(self.door.check_token(needed(route, method), token)?)
+        Ok(self.auth.check_token(required_role(route, method), token)?)
     }
 }
 
@@ -48,7 +50,7 @@ impl From<Denied> for Problem {
 }
 
 /// The role that a request needs; `None`: whoever reaches this node may ask.
-fn needed(route: Route<'_>, method: &Method) -> Option<Role> {
+fn required_role(route: Route<'_>, method: &Method) -> Option<Role> {
     let by_method = if matches!(*method, Method::GET | Method::HEAD) {
         Role::Client
     } else {
@@ -86,25 +88,25 @@ fn needed(route: Route<'_>, method: &Method) -> Option<Role> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::Door;
+    use crate::auth::Auth;
     use hyper::Request;
 
     const CLIENT: &str = "client-0123456789abcdef0123456789";
     const ADMIN: &str = "admin-0123456789abcdef0123456789ab";
 
-    fn door() -> Door {
+    fn auth() -> Auth {
         let section = format!("client_tokens = \"{CLIENT}\"\nadmin_tokens = \"{ADMIN}\"");
-        Door::load(&toml::from_str(&section).unwrap()).unwrap()
+        Auth::load(&toml::from_str(&section).unwrap()).unwrap()
     }
 
-    fn asked(method: &str, path: &str, authorization: Option<&str>) -> u16 {
+    fn status_of(method: &str, path: &str, authorization: Option<&str>) -> u16 {
         let mut request = Request::builder().method(method).uri(path);
         if let Some(value) = authorization {
             request = request.header("authorization", value);
         }
         let (head, ()) = request.body(()).unwrap().into_parts();
-        let checked = door().check(
-            needed(Route::of(path), &head.method),
+        let checked = auth().check(
+            required_role(Route::of(path), &head.method),
             &head.method,
             &Caller::of(&head.headers),
         );
@@ -145,20 +147,24 @@ mod tests {
         ];
         let (client, admin) = (format!("Bearer {CLIENT}"), format!("Bearer {ADMIN}"));
         for (method, path, for_client) in cases {
-            assert_eq!(asked(method, path, None), 401, "{method} {path}");
-            let told = asked(method, path, Some(&client));
-            assert_eq!(told, for_client, "{method} {path}");
-            assert_eq!(asked(method, path, Some(&admin)), 200, "{method} {path}");
+            assert_eq!(status_of(method, path, None), 401, "{method} {path}");
+            let status = status_of(method, path, Some(&client));
+            assert_eq!(status, for_client, "{method} {path}");
+            assert_eq!(
+                status_of(method, path, Some(&admin)),
+                200,
+                "{method} {path}"
+            );
         }
         for path in ["/livez", "/readyz", "/nowhere"] {
-            assert_eq!(asked("GET", path, None), 200, "{path}");
+            assert_eq!(status_of("GET", path, None), 200, "{path}");
         }
     }
 
     #[test]
     fn only_the_whole_token_of_the_right_scheme_counts() {
-        let shown = |value: &str| asked("GET", "/v1/config", Some(value));
-        assert_eq!(shown(&format!("bEARER   {CLIENT}")), 200);
+        let status_with = |value: &str| status_of("GET", "/v1/config", Some(value));
+        assert_eq!(status_with(&format!("bEARER   {CLIENT}")), 200);
         let wrong = [
             String::new(),
             "Bearer".to_owned(),
@@ -173,7 +179,7 @@ mod tests {
             format!("Bearer {}", "x".repeat(5000)),
         ];
         for value in wrong {
-            assert_eq!(shown(&value), 401, "{value:?}");
+            assert_eq!(status_with(&value), 401, "{value:?}");
         }
     }
 }

@@ -8,16 +8,16 @@ use tokio::sync::{Semaphore, watch};
 
 use super::connection::idle::Connections;
 use super::connection::workers::Workers;
-use super::news::News;
-use crate::auth::Door;
+use super::event_feed::EventFeed;
+use crate::auth::Auth;
 use crate::metrics::Metrics;
-use crate::service::{GrabGate, Service};
+use crate::service::{AdmissionControl, Service};
 use crate::settings::node_config::HttpSection;
 use crate::timeline::Timeline;
 
 /// The bounds of the public interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Settings {
+pub struct ServerLimits {
     /// Connections served at a time; further ones are closed at once.
     pub connections_max: usize,
     /// How long a client may take to send a request's head.
@@ -28,16 +28,16 @@ pub struct Settings {
     pub drain_timeout: Duration,
 }
 
-impl Settings {
+impl ServerLimits {
     /// How many connections there is place for.
-    pub(crate) fn places(&self) -> usize {
+    pub(crate) fn connection_limit(&self) -> usize {
         self.connections_max.min(Semaphore::MAX_PERMITS)
     }
 }
 
-impl From<&HttpSection> for Settings {
+impl From<&HttpSection> for ServerLimits {
     fn from(section: &HttpSection) -> Self {
-        Settings {
+        ServerLimits {
             connections_max: section.connections_max,
             header_timeout: Duration::from_millis(section.header_timeout_ms),
             body_timeout: Duration::from_millis(section.request_timeout_ms),
@@ -57,58 +57,63 @@ pub(crate) enum Phase {
 }
 
 /// What every request needs.
-pub(crate) struct Http {
+pub(crate) struct ServerContext {
     pub(crate) service: Service,
     pub(crate) timeline: &'static Timeline,
     pub(crate) metrics: Metrics,
-    pub(crate) gate: GrabGate,
-    pub(crate) settings: Settings,
-    pub(crate) door: Arc<Door>,
+    pub(crate) admission: AdmissionControl,
+    pub(crate) settings: ServerLimits,
+    pub(crate) auth: Arc<Auth>,
     pub(crate) connections: Connections,
     /// One permit for each further connection.
-    pub(crate) places: Arc<Semaphore>,
+    pub(crate) connection_permits: Arc<Semaphore>,
     /// The threads that serve connections.
     pub(crate) workers: Workers,
     /// What there is to tell of promotions. Receivers are listeners.
-    pub(crate) news: watch::Sender<News>,
+    pub(crate) event_feed: watch::Sender<EventFeed>,
     pub(crate) phase: watch::Receiver<Phase>,
 }
 
-impl Http {
+impl ServerContext {
     /// Creates the context, and the sender that advances its shutdown [`Phase`].
     pub(crate) fn new(
         service: Service,
         timeline: &'static Timeline,
-        settings: Settings,
-        door: Arc<Door>,
+        settings: ServerLimits,
+        auth: Arc<Auth>,
         workers: Workers,
     ) -> (Arc<Self>, watch::Sender<Phase>) {
-        let gate = GrabGate::default();
+        let admission = AdmissionControl::default();
         let phase = watch::Sender::new(Phase::Serving);
-        let places = Arc::new(Semaphore::new(settings.places()));
-        let metrics = Metrics::new(service.clone(), timeline, gate.clone(), places.clone());
+        let connection_permits = Arc::new(Semaphore::new(settings.connection_limit()));
+        let metrics = Metrics::new(
+            service.clone(),
+            timeline,
+            admission.clone(),
+            connection_permits.clone(),
+        );
         // No other process has the same number and began at the same moment.
         let origin = format!("{}-{}", service.node().node_id(), service.now().0);
-        let http = Arc::new(Http {
+        let context = Arc::new(ServerContext {
             service,
             timeline,
             metrics,
-            gate,
+            admission,
             settings,
-            door,
+            auth,
             connections: Connections::new(settings.header_timeout),
-            places,
+            connection_permits,
             workers,
-            news: watch::Sender::new(News::new(origin)),
+            event_feed: watch::Sender::new(EventFeed::new(origin)),
             phase: phase.subscribe(),
         });
-        (http, phase)
+        (context, phase)
     }
 
     /// Connections that are open now.
-    pub(crate) fn places_taken(&self) -> usize {
-        let free = self.places.available_permits();
-        self.settings.places().saturating_sub(free)
+    pub(crate) fn open_connections(&self) -> usize {
+        let free = self.connection_permits.available_permits();
+        self.settings.connection_limit().saturating_sub(free)
     }
 
     /// Where another node leads: its HTTP address, for callers who want the shortest way.
@@ -119,7 +124,7 @@ impl Http {
 }
 
 /// Ends when `phase` is past the given one.
-pub(crate) async fn past(phase: &mut watch::Receiver<Phase>, than: Phase) {
+pub(crate) async fn wait_past_phase(phase: &mut watch::Receiver<Phase>, than: Phase) {
     // The sender is dropped after the last phase.
     let _ = phase.wait_for(|now| *now > than).await;
 }

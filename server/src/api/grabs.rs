@@ -6,11 +6,11 @@ use qiang_engine::command::Granted;
 
 use super::reply::order_view::write_granted;
 use super::reply::response::{Media, Reply};
-use super::{Http, Problem};
-use crate::service::Permit;
+use super::{Problem, ServerContext};
+use crate::service::GrabPermit;
 
 /// What metrics count it as.
-pub(crate) fn word(granted: &Granted) -> &'static str {
+pub(crate) fn result_label(granted: &Granted) -> &'static str {
     if granted.replayed {
         "replayed"
     } else {
@@ -22,13 +22,14 @@ pub(crate) fn word(granted: &Granted) -> &'static str {
 ///
 /// # Errors
 /// 429 where there are too many.
-pub(crate) fn enter(http: &Http, grabs: usize) -> Result<Permit<'_>, Problem> {
+pub(crate) fn admit(context: &ServerContext, grabs: usize) -> Result<GrabPermit<'_>, Problem> {
     let detail =
         "as many grabs are in flight on this node as its configuration allows; nothing was done";
-    http.gate
-        .enter(grabs as u64, http.service.grabs_max())
+    context
+        .admission
+        .try_acquire(grabs as u64, context.service.grabs_max())
         .ok_or_else(|| {
-            let refusals = http.service.refusal_counter();
+            let refusals = context.service.refusal_counter();
             refusals.count(&Refusal::Overloaded, grabs);
             Problem::overloaded(detail)
         })
@@ -37,7 +38,7 @@ pub(crate) fn enter(http: &Http, grabs: usize) -> Result<Permit<'_>, Problem> {
 /// The answer to a grab, which is counted with it. Its body is appended to `body`, so that whoever
 /// answers many needs one buffer for all.
 pub(crate) fn reply_to_grab(
-    http: &Http,
+    context: &ServerContext,
     outcome: Result<Granted, Problem>,
     to_admin: impl FnOnce() -> bool,
     body: &mut Vec<u8>,
@@ -47,22 +48,22 @@ pub(crate) fn reply_to_grab(
             body.push(b'{');
             write_granted(&granted, body);
             Reply {
-                code: word(&granted),
+                code: result_label(&granted),
                 ..Reply::new(200, Media::Json, Bytes::new())
             }
         }
         Err(problem) => {
-            let problem = as_told(problem, to_admin());
+            let problem = redact(problem, to_admin());
             problem.write(body);
             problem.head()
         }
     };
-    http.metrics.on_grab(reply.code);
+    context.metrics.on_grab(reply.code);
     reply
 }
 
 /// Whose orders come from an ip only admins are told.
-pub(crate) fn as_told(problem: Problem, to_admin: bool) -> Problem {
+pub(crate) fn redact(problem: Problem, to_admin: bool) -> Problem {
     if to_admin {
         problem
     } else {

@@ -5,13 +5,13 @@ pub(crate) mod accept;
 mod authorization;
 pub(crate) mod connection;
 mod context;
+pub(crate) mod event_feed;
 pub(crate) mod grabs;
-pub(crate) mod news;
 pub(crate) mod orders;
 pub(crate) mod reply;
 pub(crate) mod request;
 
 pub use connection::workers::Workers;
-pub(crate) use context::{Http, Phase, Settings, past};
+pub(crate) use context::{Phase, ServerContext, ServerLimits, wait_past_phase};
 pub(crate) use reply::problem::Problem;
 pub(crate) use request::route::Route;

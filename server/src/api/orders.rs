@@ -4,14 +4,14 @@ use qiang_engine::command::{Code, Rejection};
 use qiang_engine::order::{Order, OrderState, ReturnReason};
 use serde::de::{Deserialize, Deserializer, Error, Unexpected};
 
-use super::reply::order_view::OrderShape;
-use super::reply::response::{Outcome, Reply};
+use super::reply::order_view::OrderJson;
+use super::reply::response::{ApiResult, Reply};
 
 /// The reasons that callers may give; `expired` is the engine's own.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Reason(pub(crate) ReturnReason);
+pub(crate) struct CancelReason(pub(crate) ReturnReason);
 
-impl Reason {
+impl CancelReason {
     /// The reason of this name.
     pub(crate) fn of(name: &str) -> Option<Self> {
         const KNOWN: [ReturnReason; 3] = [
@@ -20,14 +20,14 @@ impl Reason {
             ReturnReason::Downstream,
         ];
         let known = KNOWN.into_iter().find(|known| known.as_str() == name);
-        known.map(Reason)
+        known.map(CancelReason)
     }
 }
 
-impl<'de> Deserialize<'de> for Reason {
+impl<'de> Deserialize<'de> for CancelReason {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        Reason::of(&text).ok_or_else(|| {
+        CancelReason::of(&text).ok_or_else(|| {
             let expected = "one of \"user\", \"stock\", \"downstream\"";
             D::Error::invalid_value(Unexpected::Str(&text), &expected)
         })
@@ -38,9 +38,9 @@ impl<'de> Deserialize<'de> for Reason {
 ///
 /// # Errors
 /// 404 for one that an old log has left undecided.
-pub(crate) fn show(order: &Order) -> Outcome {
+pub(crate) fn order_reply(order: &Order) -> ApiResult {
     if order.state == OrderState::Tentative {
         return Err(Rejection::new(Code::OrderNotFound, None).into());
     }
-    Ok(Reply::json(200, &OrderShape::from(order)))
+    Ok(Reply::json(200, &OrderJson::from(order)))
 }

@@ -71,7 +71,7 @@ impl Certificate {
     ///
     /// # Errors
     /// Why not.
-    pub(super) fn check_after(
+    pub(super) fn check_replacement(
         &self,
         present: &Certificate,
         host: &str,

@@ -46,7 +46,7 @@ fn what_is_cut_short_is_no_certificate() {
 fn one_that_is_not_valid_follows_only_itself() {
     let follows = |years, now| {
         let present = certificate(&["a"], (2020, 2021));
-        certificate(&["a"], years).check_after(&present, "a", at(now))
+        certificate(&["a"], years).check_replacement(&present, "a", at(now))
     };
     assert_eq!(follows((2027, 2027), "2026-12-31T23:59:30Z"), Ok(()));
     let early = follows((2027, 2027), "2026-12-31T23:58:00Z").unwrap_err();
@@ -76,7 +76,7 @@ fn one_for_another_host_follows_none() {
     for (present, next, may) in cases {
         let present = certificate(present, (2026, 2027));
         let next = certificate(next, (2026, 2028));
-        let checked = next.check_after(&present, "10.0.0.1", at("2027-06-01T00:00:00Z"));
+        let checked = next.check_replacement(&present, "10.0.0.1", at("2027-06-01T00:00:00Z"));
         assert_eq!(checked.is_ok(), may, "{next:?} after {present:?}");
     }
 }

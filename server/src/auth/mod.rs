@@ -2,13 +2,13 @@
 
 mod caller;
 mod certificate;
-mod door;
+mod check;
 pub(crate) mod host;
 mod roles;
 pub(crate) mod tls;
 
 pub(crate) use caller::{Caller, SEC_FETCH_SITE};
-pub use door::{Door, DoorError};
+pub use check::{Auth, AuthError};
 pub(crate) use roles::Role;
 
 /// Why a request is not allowed.

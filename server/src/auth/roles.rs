@@ -22,18 +22,18 @@ type Padded = [u128; TOKEN_BYTES_MAX / size_of::<u128>()];
 
 /// The tokens that are known, each with its role.
 #[derive(Default)]
-pub(crate) struct Access(Vec<(Padded, Role)>);
+pub(crate) struct TokenTable(Vec<(Padded, Role)>);
 
-impl Access {
+impl TokenTable {
     /// Lets in whoever shows one of `tokens`, for what `role` may do.
     ///
     /// # Errors
     /// One of them is known already, with another role.
-    pub(crate) fn admit(&mut self, role: Role, tokens: &[String]) -> Result<(), OtherRole> {
+    pub(crate) fn add(&mut self, role: Role, tokens: &[String]) -> Result<(), RoleConflict> {
         for token in tokens {
             match self.role_of(token.as_bytes()) {
                 Some(known) if known == role => {}
-                Some(_) => return Err(OtherRole),
+                Some(_) => return Err(RoleConflict),
                 None => {
                     let token = padded(token.as_bytes());
                     let token = token.expect("a token that was checked is not too long");
@@ -48,12 +48,16 @@ impl Access {
     ///
     /// # Errors
     /// 401 where it shows no token that is known, 403 where that is not enough.
-    pub(crate) fn check(&self, needed: Option<Role>, shown: Option<&[u8]>) -> Result<(), Denied> {
+    pub(crate) fn check(
+        &self,
+        needed: Option<Role>,
+        presented: Option<&[u8]>,
+    ) -> Result<(), Denied> {
         let Some(needed) = needed else {
             return Ok(());
         };
-        let shown = shown.ok_or(Denied::NoToken)?;
-        match self.role_of(shown) {
+        let presented = presented.ok_or(Denied::NoToken)?;
+        match self.role_of(presented) {
             Some(role) if role >= needed => Ok(()),
             Some(_) => Err(Denied::Forbidden),
             None => Err(Denied::UnknownToken),
@@ -61,17 +65,17 @@ impl Access {
     }
 
     /// What the holder of a token may do, if it is known.
-    pub(crate) fn role_of(&self, shown: &[u8]) -> Option<Role> {
-        let shown = padded(shown)?;
+    pub(crate) fn role_of(&self, presented: &[u8]) -> Option<Role> {
+        let presented = padded(presented)?;
         let mut known = self.0.iter();
-        let (_, role) = known.find(|(token, _)| token.ct_eq(&shown).into())?;
+        let (_, role) = known.find(|(token, _)| token.ct_eq(&presented).into())?;
         Some(*role)
     }
 }
 
 /// A token is known with another role.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct OtherRole;
+pub(crate) struct RoleConflict;
 
 /// `None` if it is longer than any token. No two have the same: a header has no zeros.
 fn padded(token: &[u8]) -> Option<Padded> {
@@ -89,10 +93,10 @@ mod tests {
 
     #[test]
     fn a_token_has_one_role() {
-        let mut access = Access::default();
+        let mut token_table = TokenTable::default();
         let tokens = ["admin-0123456789abcdef0123456789ab".to_owned()];
-        access.admit(Role::Admin, &tokens).unwrap();
-        assert_eq!(access.admit(Role::Admin, &tokens), Ok(()));
-        assert_eq!(access.admit(Role::Client, &tokens), Err(OtherRole));
+        token_table.add(Role::Admin, &tokens).unwrap();
+        assert_eq!(token_table.add(Role::Admin, &tokens), Ok(()));
+        assert_eq!(token_table.add(Role::Client, &tokens), Err(RoleConflict));
     }
 }

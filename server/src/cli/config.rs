@@ -7,12 +7,12 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
 use super::output::Output;
-use super::values::{Ask, read_json};
-use crate::client::{Answer, Client};
+use super::values::{Prompt, read_json};
+use crate::client::{Client, ClientResponse};
 use crate::program::Failure;
-use crate::program::terminal::{cell, pairs, tell};
+use crate::program::terminal::{cell, pairs, print_stderr};
 use crate::serve;
-use crate::settings::node_config::{self, Effective};
+use crate::settings::node_config::{self, EffectiveConfig};
 
 /// What to do with configuration.
 #[derive(Debug, Subcommand)]
@@ -104,7 +104,7 @@ impl std::str::FromStr for SettingArg {
 /// Runs the command.
 pub(crate) async fn run(
     command: ConfigCommand,
-    ask: Ask,
+    prompt: Prompt,
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
@@ -113,7 +113,7 @@ pub(crate) async fn run(
         ConfigCommand::Set(args) => print(&set(args, client).await?, out),
         ConfigCommand::History => history(&client.get("/v1/config/history").await?, out),
         ConfigCommand::Rollback(args) => {
-            ask.confirm(&format!(
+            prompt.confirm(&format!(
                 "Put version {} of the configuration in force on every node?",
                 args.version
             ))?;
@@ -125,7 +125,7 @@ pub(crate) async fn run(
 }
 
 /// Reads the document, changes what is named and puts it back if nobody else changed it meanwhile.
-async fn set(args: SetArgs, client: &Client) -> Result<Answer, Failure> {
+async fn set(args: SetArgs, client: &Client) -> Result<ClientResponse, Failure> {
     let mut document = match &args.file {
         Some(file) => read_json(file)?,
         None => client.get("/v1/config").await?.json()?,
@@ -140,41 +140,40 @@ async fn set(args: SetArgs, client: &Client) -> Result<Answer, Failure> {
 }
 
 fn put(document: &mut Value, path: &[String], value: Value) -> Result<(), Failure> {
-    let mut place = document;
+    let mut target = document;
     for name in path {
-        if place.is_null() {
-            *place = Value::Object(Map::new());
+        if target.is_null() {
+            *target = Value::Object(Map::new());
         }
-        let Some(members) = place.as_object_mut() else {
+        let Some(fields) = target.as_object_mut() else {
             return Err(Failure::Usage(format!(
                 "{}: {name} is a member of what has no members",
                 path.join(".")
             )));
         };
-        place = members.entry(name.clone()).or_insert(Value::Null);
+        target = fields.entry(name.clone()).or_insert(Value::Null);
     }
-    *place = value;
+    *target = value;
     Ok(())
 }
 
-fn print(answer: &Answer, out: &mut Output) -> Result<(), Failure> {
+fn print(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     if out.is_json() {
-        return out.json(answer.text()?);
+        return out.json(response.text()?);
     }
-    out.members(&answer.json()?, &["version"])
+    out.members(&response.json()?, &["version"])
 }
 
-fn history(answer: &Answer, out: &mut Output) -> Result<(), Failure> {
+fn history(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     if out.is_json() {
-        return out.json(answer.text()?);
+        return out.json(response.text()?);
     }
-    let page = answer.json()?;
+    let page = response.json()?;
     let versions = page["versions"].as_array().or(page.as_array());
     let row = |version: &Value| {
         let mut rest = version.clone();
         for shown in ["version", "at"] {
-            rest.as_object_mut()
-                .and_then(|members| members.remove(shown));
+            rest.as_object_mut().and_then(|fields| fields.remove(shown));
         }
         vec![
             cell(&version["version"]),
@@ -188,10 +187,11 @@ fn history(answer: &Answer, out: &mut Output) -> Result<(), Failure> {
 
 /// Reads the file as a start would, without the environment: a file is right or wrong by itself.
 fn check(args: &CheckArgs, out: &mut Output) -> Result<(), Failure> {
-    let effective = Effective::load(Some(&args.file), [], &[]).map_err(|error| unusable(&error))?;
+    let effective =
+        EffectiveConfig::load(Some(&args.file), [], &[]).map_err(|error| unusable(&error))?;
     let warnings = serve::check_files(&effective.config);
     for warning in warnings.map_err(|error| Failure::Usage(error.to_string()))? {
-        tell(format_args!("warning: {warning}"));
+        print_stderr(format_args!("warning: {warning}"));
     }
     if out.is_json() {
         let report = json!({"file": args.file.display().to_string(), "ok": true, "config": effective.config});

@@ -71,11 +71,11 @@ pub(crate) async fn run(args: GrabArgs, client: &Client, out: &mut Output) -> Re
         "channel": args.channel.as_str(),
         "items": args.items.iter().map(ItemArg::to_json).collect::<Vec<_>>(),
     });
-    let answer = client.post("/v1/grabs", Some(&body)).await?;
+    let response = client.post("/v1/grabs", Some(&body)).await?;
     if out.is_json() {
-        return out.json(answer.text()?);
+        return out.json(response.text()?);
     }
-    let granted = answer.json()?;
+    let granted = response.json()?;
     let mut columns = vec![
         "ORDER",
         "OUTCOME",

@@ -25,15 +25,15 @@ use std::process::ExitCode;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use output::{Format, Output};
-use values::Ask;
+use values::Prompt;
 
 use self::generate::{completions, man_pages};
 use self::node::{demo, health, serve};
 use crate::client::Client;
 use crate::client::address::ServerAddress;
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr;
 use crate::program::{Failure, failure};
-use crate::settings::tokens::Given;
+use crate::settings::tokens::TokenSource;
 
 /// The top of the command line.
 #[derive(Debug, Parser)]
@@ -46,7 +46,7 @@ use crate::settings::tokens::Given;
 )]
 struct Cli {
     #[command(flatten)]
-    global: Global,
+    global: GlobalArgs,
     #[command(subcommand)]
     command: Command,
 }
@@ -54,7 +54,7 @@ struct Cli {
 /// What every command takes.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Common options")]
-struct Global {
+struct GlobalArgs {
     /// The node to ask, host:port or https://host:port; any node answers for all
     #[arg(
         long,
@@ -74,7 +74,7 @@ struct Global {
         hide_env_values = true,
         value_name = "TOKEN"
     )]
-    token: Option<Given>,
+    token: Option<TokenSource>,
     /// Certificates of the authorities to trust over https, a PEM file; without it
     /// those that this machine trusts
     #[arg(
@@ -157,14 +157,14 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     match dispatch(cli) {
         Ok(()) | Err(Failure::ReaderGone) => ExitCode::SUCCESS,
         Err(failure) => {
-            tell(format_args!("error: {failure}"));
+            print_stderr(format_args!("error: {failure}"));
             ExitCode::from(failure.exit_code())
         }
     }
 }
 
 fn dispatch(cli: Cli) -> Result<(), Failure> {
-    let Global {
+    let GlobalArgs {
         server,
         token,
         ca,
@@ -179,28 +179,28 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         let only = "-o csv is for `qiang promo list` and `qiang order list`";
         return Err(Failure::Usage(only.to_owned()));
     }
-    let ask = Ask { yes };
+    let prompt = Prompt { yes };
     let mut out = Output::stdout(output);
     let client = || Client::new(&server, token.as_ref(), ca.as_deref());
     match cli.command {
         Command::Serve(args) => serve::run(&args, &mut out),
-        Command::Demo(args) => wait(demo::run(args, &mut out)),
-        Command::Promo(command) => wait(promo::run(command, ask, &client()?, &mut out)),
-        Command::Grab(args) => wait(grab::run(args, &client()?, &mut out)),
-        Command::Order(command) => wait(order::run(command, &client()?, &mut out)),
-        Command::Config(command) => wait(config::run(command, ask, &client()?, &mut out)),
-        Command::Flows(command) => wait(flows::run(command, &client()?, &mut out)),
-        Command::Timeline(args) => wait(timeline::run(args, &client()?, &mut out)),
-        Command::Sink(args) => wait(sink::run(args, &client()?, &mut out)),
-        Command::Raft(command) => wait(raft::run(command, ask, &client()?, &mut out)),
-        Command::Health(args) => wait(health::run(&args, &client()?, &mut out)),
+        Command::Demo(args) => block_on(demo::run(args, &mut out)),
+        Command::Promo(command) => block_on(promo::run(command, prompt, &client()?, &mut out)),
+        Command::Grab(args) => block_on(grab::run(args, &client()?, &mut out)),
+        Command::Order(command) => block_on(order::run(command, &client()?, &mut out)),
+        Command::Config(command) => block_on(config::run(command, prompt, &client()?, &mut out)),
+        Command::Flows(command) => block_on(flows::run(command, &client()?, &mut out)),
+        Command::Timeline(args) => block_on(timeline::run(args, &client()?, &mut out)),
+        Command::Sink(args) => block_on(sink::run(args, &client()?, &mut out)),
+        Command::Raft(command) => block_on(raft::run(command, prompt, &client()?, &mut out)),
+        Command::Health(args) => block_on(health::run(&args, &client()?, &mut out)),
         Command::Completions(args) => completions::run(&args, &mut Cli::command(), &mut out),
         Command::ManPages(args) => man_pages::run(&args, Cli::command()),
     }
 }
 
 /// Drives a command to its end on this thread: a client needs no more than one.
-fn wait(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

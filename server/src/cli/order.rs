@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 
 use super::output::Output;
 use super::values::{KeptArg, TimeArg};
-use crate::client::url::{in_url, with_query};
-use crate::client::{Answer, Client};
+use crate::client::url::{url_encode, with_query};
+use crate::client::{Client, ClientResponse};
 use crate::program::Failure;
 use crate::program::terminal::cell;
 use crate::sheets::write::Table;
@@ -24,7 +24,7 @@ pub(crate) enum OrderCommand {
         qiang order list --promotion A -o csv > orders.csv\n  \
         qiang order list --promotion A --state held --pay-before +5m\n\n\
         Without --state, orders that are paid or given back follow in no particular sequence.")]
-    List(ListArgs),
+    List(ListOrdersArgs),
     /// Say that an order was paid
     #[command(after_help = "Example:\n  qiang order confirm o-1")]
     Confirm(OrderArgs),
@@ -34,7 +34,7 @@ pub(crate) enum OrderCommand {
         qiang order update o-1 --pay-by +10m\n  qiang order update o-1 --pin bob\n\n\
         All that is named is done at once, or nothing."
     )]
-    Update(UpdateArgs),
+    Update(UpdateOrderArgs),
     /// Give an order's units back
     #[command(
         after_help = "Example:\n  qiang order cancel o-1\n  qiang order cancel o-1 --refund --reason stock\n\n\
@@ -56,7 +56,7 @@ pub(crate) struct OrderArgs {
 
 /// Which orders.
 #[derive(Debug, Args)]
-pub(crate) struct ListArgs {
+pub(crate) struct ListOrdersArgs {
     /// Only orders with units of this promotion
     #[arg(long, value_name = "PROMOTION_ID")]
     promotion: Option<PromotionId>,
@@ -77,7 +77,7 @@ pub(crate) struct ListArgs {
 /// Which order, and how it is to be.
 #[derive(Debug, Args)]
 #[group(id = "change", multiple = true, required = true, args = ["keep", "pay_by", "pin"])]
-pub(crate) struct UpdateArgs {
+pub(crate) struct UpdateOrderArgs {
     #[command(flatten)]
     order: OrderArgs,
     /// Units that the order keeps of a promotion; the others are given back
@@ -133,7 +133,7 @@ pub(crate) async fn run(
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    let answer = match command {
+    let response = match command {
         OrderCommand::Get(order) => client.get(&order.path("")).await?,
         OrderCommand::List(args) => return list(&args, client, out).await,
         OrderCommand::Update(args) => client.patch(&args.order.path(""), &args.body()).await?,
@@ -158,14 +158,14 @@ pub(crate) async fn run(
                 .await?
         }
     };
-    print(&answer, out)
+    print(&response, out)
 }
 
 /// Orders in one page of a list, at most.
 const PAGE_MAX: usize = 1000;
 
 /// Page by page, into one list.
-async fn list(args: &ListArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
+async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
     let limit = args.limit.map_or(usize::MAX, |limit| limit as usize);
     let time = args.pay_before.map(TimeArg::to_json);
     let time = time.as_ref().and_then(Value::as_str).map(str::to_owned);
@@ -211,14 +211,14 @@ async fn list(args: &ListArgs, client: &Client, out: &mut Output) -> Result<(), 
         });
         let items = items.collect::<Vec<_>>().join(",");
         let [order_id, state, pin, pay_by] =
-            ["order_id", "state", "pin", "pay_by"].map(|member| cell(&order[member]));
+            ["order_id", "state", "pin", "pay_by"].map(|field| cell(&order[field]));
         vec![order_id, state, pin, items, pay_by]
     };
     let columns = ["ORDER", "STATE", "PIN", "ITEMS", "PAY BY"];
     out.table(&columns, &orders.iter().map(row).collect::<Vec<_>>())
 }
 
-impl UpdateArgs {
+impl UpdateOrderArgs {
     fn body(&self) -> Value {
         let mut body = Map::new();
         let mut set = |name: &str, value: Option<Value>| {
@@ -240,7 +240,7 @@ impl UpdateArgs {
 
 impl OrderArgs {
     fn path(&self, action: &str) -> String {
-        let path = format!("/v1/orders/{}{action}", in_url(self.order.as_str()));
+        let path = format!("/v1/orders/{}{action}", url_encode(self.order.as_str()));
         with_query(
             &path,
             &[(
@@ -251,11 +251,11 @@ impl OrderArgs {
     }
 }
 
-fn print(answer: &Answer, out: &mut Output) -> Result<(), Failure> {
+fn print(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     if out.is_json() {
-        return out.json(answer.text()?);
+        return out.json(response.text()?);
     }
-    let order = answer.json()?;
+    let order = response.json()?;
     let mut shown = order.clone();
     // Items as they are typed: A:1,B:2.
     if let Some(items) = order["items"].as_array() {

@@ -134,8 +134,8 @@ impl Output {
 /// objects are named `outer.inner`.
 fn flatten(name: &str, value: &Value, rows: &mut Vec<Vec<String>>) {
     match value {
-        Value::Object(members) if !members.is_empty() => {
-            for (inner, value) in members {
+        Value::Object(fields) if !fields.is_empty() => {
+            for (inner, value) in fields {
                 flatten(&format!("{name}.{inner}"), value, rows);
             }
         }

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use self::list::ListArgs;
 use self::terms::{CreateArgs, UpdateArgs, merged};
 use super::output::Output;
-use super::values::{Ask, TimeArg};
-use crate::client::url::in_url;
-use crate::client::{Answer, Client};
+use super::values::{Prompt as Ask, TimeArg};
+use crate::client::url::url_encode as in_url;
+use crate::client::{Client, ClientResponse as Answer};
 use crate::program::Failure;
 
 /// What to do with promotions.

@@ -12,7 +12,8 @@ use super::output::Output;
 use crate::client::Client;
 use crate::program::Failure;
 use crate::sink::{
-    self, Address, Begin, DatabaseOptions, Destination, FlowOptions, KafkaOptions, WebhookOptions,
+    self, DatabaseOptions, DatabaseUrl, Destination, FlowOptions, KafkaOptions, StartPosition,
+    WebhookOptions,
 };
 
 const EXAMPLE: &str = "Example:\n  export QIANG_DATABASE_PASSWORD=…\n  \
@@ -45,7 +46,7 @@ struct DatabaseArgs {
     /// The database, without a password: mysql://USER@HOST/DATABASE or
     /// postgres://USER@HOST/DATABASE
     #[arg(value_name = "DATABASE")]
-    address: Option<Address>,
+    address: Option<DatabaseUrl>,
     /// Make the tables that are not there
     #[arg(long)]
     create_tables: bool,
@@ -69,7 +70,7 @@ struct FlowArgs {
     /// Where to begin the first time: with the oldest flow, the next one, or the log entry of a
     /// cursor
     #[arg(long, value_name = "start|now|CURSOR", default_value = "start")]
-    from: Begin,
+    from: StartPosition,
     /// Only flows of these types. Orders and promotions have tables of their own, which all flows
     /// keep up to date
     #[arg(long, value_name = "TYPE,…", value_delimiter = ',')]

@@ -128,9 +128,9 @@ fn what_messages_and_pages_tell_people_to_run_exists() {
     let known = all();
     let mut count = 0;
     for (path, text) in &found {
-        for told in commands_in(text) {
+        for mention in commands_in(text) {
             let mut command = &known[0].1;
-            let mut words = told.split_whitespace().peekable();
+            let mut words = mention.split_whitespace().peekable();
             while let Some(inner) = words.peek().and_then(|word| command.find_subcommand(word)) {
                 (command, _) = (inner, words.next());
             }
@@ -139,11 +139,11 @@ fn what_messages_and_pages_tell_people_to_run_exists() {
             let is_whole = !command.has_subcommands()
                 || takes_words
                 || words.peek().is_none_or(|word| *word == "…");
-            assert!(is_whole, "{}: no command `qiang {told}`", path.display());
-            for flag in flags_in(&told) {
+            assert!(is_whole, "{}: no command `qiang {mention}`", path.display());
+            for flag in flags_in(&mention) {
                 assert!(
                     has_flag(command, flag),
-                    "{}: no {flag}: `qiang {told}`",
+                    "{}: no {flag}: `qiang {mention}`",
                     path.display()
                 );
             }

@@ -11,7 +11,7 @@ use super::values::TimeArg;
 use crate::client::Client;
 use crate::client::url::with_query;
 use crate::program::Failure;
-use crate::program::terminal::{cell, tell};
+use crate::program::terminal::{cell, print_stderr};
 
 /// What is counted beside refusals, in the order in which it is shown.
 const COUNTS: [&str; 6] = [
@@ -55,15 +55,15 @@ pub(crate) async fn run(
         ("to", args.to.map(|time| cell(&time.to_json()))),
         ("steps", Some(args.steps.to_string())),
     ];
-    let answer = client.get(&with_query("/v1/timeline", &parameters)).await?;
-    let timeline = answer.json()?;
+    let response = client.get(&with_query("/v1/timeline", &parameters)).await?;
+    let timeline = response.json()?;
     for node in timeline["missing_nodes"].as_array().into_iter().flatten() {
-        tell(format_args!(
+        print_stderr(format_args!(
             "node {node} did not answer: the refusals that it gave are not counted"
         ));
     }
     if out.is_json() {
-        return out.json(answer.text()?);
+        return out.json(response.text()?);
     }
     print_totals(&timeline, out)?;
     print_steps(&timeline, out)
@@ -92,9 +92,9 @@ fn print_steps(timeline: &Value, out: &mut Output) -> Result<(), Failure> {
     let counts = ["remaining"].into_iter().chain(COUNTS);
     let mut columns: Vec<_> = counts.map(|name| (name, &steps[name])).collect();
     columns.extend(refused.map(|(reason, counts)| (reason.as_str(), counts)));
-    let row = |(place, at): (usize, Timestamp)| {
+    let row = |(position, at): (usize, Timestamp)| {
         let mut row = vec![local(at, "%FT%T%:z")];
-        row.extend(columns.iter().map(|(_, counts)| cell(&counts[place])));
+        row.extend(columns.iter().map(|(_, counts)| cell(&counts[position])));
         row
     };
     let length = steps["remaining"].as_array().map_or(0, Vec::len);

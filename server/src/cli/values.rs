@@ -153,12 +153,12 @@ impl FromStr for LimitArg {
 
 /// Whether to ask before something that cannot be taken back.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ask {
+pub(crate) struct Prompt {
     /// `--yes`: the answer is given already.
     pub yes: bool,
 }
 
-impl Ask {
+impl Prompt {
     /// Whether somebody sits at a terminal and has not said `--yes`. A script reads or writes
     /// elsewhere.
     pub(crate) fn has_person(self) -> bool {
@@ -182,9 +182,9 @@ impl Ask {
         // Nobody may read stderr; then the answer is what is typed, or no.
         let _ = write!(stderr, "{question} [y/N] ");
         let _ = stderr.flush();
-        let mut answer = String::new();
-        std::io::stdin().lock().read_line(&mut answer)?;
-        match answer.trim() {
+        let mut response = String::new();
+        std::io::stdin().lock().read_line(&mut response)?;
+        match response.trim() {
             "y" | "Y" | "yes" => Ok(()),
             _ => Err(Failure::Usage(
                 "not done: the answer was not yes".to_owned(),

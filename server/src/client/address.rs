@@ -9,7 +9,7 @@ use std::str::FromStr;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ServerAddress {
     authority: String,
-    is_secured: bool,
+    uses_tls: bool,
 }
 
 impl FromStr for ServerAddress {
@@ -29,20 +29,20 @@ impl FromStr for ServerAddress {
         }
         Ok(Self {
             authority: bare.to_owned(),
-            is_secured: secured.is_some(),
+            uses_tls: secured.is_some(),
         })
     }
 }
 
 impl ServerAddress {
     /// Whether TLS is spoken there.
-    pub(crate) fn is_secured(&self) -> bool {
-        self.is_secured
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.uses_tls
     }
 
     /// What every path follows.
     pub(crate) fn url(&self) -> String {
-        let scheme = if self.is_secured { "https" } else { "http" };
+        let scheme = if self.uses_tls { "https" } else { "http" };
         format!("{scheme}://{}", self.authority)
     }
 }
@@ -51,14 +51,14 @@ impl From<SocketAddr> for ServerAddress {
     fn from(address: SocketAddr) -> Self {
         Self {
             authority: address.to_string(),
-            is_secured: false,
+            uses_tls: false,
         }
     }
 }
 
 impl fmt::Display for ServerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.is_secured { "https://" } else { "" };
+        let scheme = if self.uses_tls { "https://" } else { "" };
         write!(f, "{scheme}{}", self.authority)
     }
 }
@@ -71,7 +71,7 @@ mod tests {
     fn a_server_is_host_and_port_with_or_without_a_scheme() {
         let address = |text: &str| {
             let address = text.parse::<ServerAddress>();
-            address.map(|address| (address.to_string(), address.is_secured))
+            address.map(|address| (address.to_string(), address.uses_tls))
         };
         let plain = |text: &str| Ok((text.to_owned(), false));
         assert_eq!(address("127.0.0.1:7400"), plain("127.0.0.1:7400"));

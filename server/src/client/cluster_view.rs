@@ -75,7 +75,7 @@ pub(crate) struct ReplicaView {
 
 impl ClusterView {
     /// Asks a node; with `local`, only for what it knows itself.
-    pub(crate) async fn ask(client: &Client, local: bool) -> Result<Self, Failure> {
+    pub(crate) async fn fetch(client: &Client, local: bool) -> Result<Self, Failure> {
         let path = if local {
             "/v1/cluster?local=true"
         } else {
@@ -85,8 +85,8 @@ impl ClusterView {
     }
 
     /// Reads an answer.
-    pub(crate) fn parse(told: Value) -> Result<Self, Failure> {
-        serde_json::from_value(told).map_err(|error| {
+    pub(crate) fn parse(json: Value) -> Result<Self, Failure> {
+        serde_json::from_value(json).map_err(|error| {
             Failure::Server(format!(
                 "the node's answer to /v1/cluster is not understood: {error}"
             ))
@@ -101,7 +101,9 @@ impl ClusterView {
     }
 
     fn has_one_log(&self) -> bool {
-        self.shards.windows(2).all(|pair| pair[0].is_like(&pair[1]))
+        self.shards
+            .windows(2)
+            .all(|pair| pair[0].has_same_membership(&pair[1]))
     }
 
     /// What people call one of its [groups](Self::groups).
@@ -120,7 +122,7 @@ impl ClusterView {
 
     /// Why the node that told it knows nothing of how the cluster is, if so: others do not answer
     /// it, however well they are.
-    pub(crate) fn told_from_outside(&self) -> Option<String> {
+    pub(crate) fn outsider_warning(&self) -> Option<String> {
         let own = self.node(self.told_by)?;
         let why = match (own.state.as_str(), &own.duty) {
             ("fenced" | "removed", _) => "is out of the cluster",
@@ -140,7 +142,7 @@ impl ClusterView {
 
     /// What holds up a move of the shards to node `id`, if that is in no state to take them.
     pub(crate) fn absence_of_leader(&self, id: u64) -> Option<String> {
-        let node = self.node(id).filter(|node| node.is_away())?;
+        let node = self.node(id).filter(|node| node.is_absent())?;
         Some(format!(
             "node {id} is {}, and leads only once it is back",
             node.state
@@ -161,7 +163,7 @@ impl ClusterView {
 
 impl NodeView {
     /// Whether it takes no part in any group.
-    pub(crate) fn is_away(&self) -> bool {
+    pub(crate) fn is_absent(&self) -> bool {
         matches!(
             self.state.as_str(),
             "unreachable" | "faulted" | "fenced" | "removed"
@@ -171,7 +173,7 @@ impl NodeView {
 
 impl GroupView {
     /// Whether both have the same members and leader, and are to have.
-    fn is_like(&self, other: &Self) -> bool {
+    fn has_same_membership(&self, other: &Self) -> bool {
         (self.leader, self.planned_leader) == (other.leader, other.planned_leader)
             && (self.has_quorum, self.changing) == (other.has_quorum, other.changing)
             && (&self.voters, &self.learners) == (&other.voters, &other.learners)

@@ -15,7 +15,7 @@ const PAGE: u64 = 1000;
 
 /// Where a reader stands in one shard.
 #[derive(Debug, Clone)]
-pub(crate) struct Reader {
+pub(crate) struct FlowReader {
     client: Client,
     shard: u16,
     after: Option<u64>,
@@ -26,20 +26,20 @@ pub(crate) struct Reader {
 
 /// A page of lines, each a flow in JSON as the node wrote it.
 #[derive(Debug, Default)]
-pub(crate) struct Page {
+pub(crate) struct FlowPage {
     text: String,
     /// The log index of the last flow.
     reaches: Option<u64>,
 }
 
-impl Page {
+impl FlowPage {
     /// The lines.
     pub(crate) fn lines(&self) -> impl Iterator<Item = &str> {
         self.text.lines().filter(|line| !line.is_empty())
     }
 
     /// Whether it has all that was committed up to this log index. More may follow without an end.
-    pub(crate) fn is_last_to(&self, end: u64) -> bool {
+    pub(crate) fn covers(&self, end: u64) -> bool {
         // A page may end within an entry.
         self.is_empty() || self.reaches > Some(end)
     }
@@ -52,16 +52,16 @@ impl Page {
 
 /// The part of a flow that a reader needs. A cursor is a text of digits.
 #[derive(Deserialize)]
-struct Head {
+struct FlowPosition {
     cursor: String,
     index: Option<u64>,
 }
 
 /// Up to which log index each shard's flows are committed by now; of a shard whose leader is not
 /// known, or does not know that itself yet, as far as there are any.
-pub(crate) async fn ends(client: &Client) -> Result<Vec<u64>, Failure> {
-    let told = client.get("/v1/cluster").await?.json()?;
-    let shards = told["shards"].as_array().into_iter().flatten();
+pub(crate) async fn committed_indexes(client: &Client) -> Result<Vec<u64>, Failure> {
+    let cluster = client.get("/v1/cluster").await?.json()?;
+    let shards = cluster["shards"].as_array().into_iter().flatten();
     let ends = shards.map(|shard| {
         if shard["deciding"].as_bool()? {
             shard["committed_index"].as_u64()
@@ -78,7 +78,7 @@ pub(crate) async fn ends(client: &Client) -> Result<Vec<u64>, Failure> {
     })
 }
 
-impl Reader {
+impl FlowReader {
     /// A reader of `shard` after the cursor `after`.
     pub(crate) fn new(client: &Client, shard: u16, after: Option<u64>) -> Self {
         Self {
@@ -105,7 +105,7 @@ impl Reader {
 
     /// The next page; an empty one means that there is nothing more for
     /// now, after waiting for `wait`.
-    pub(crate) async fn next(&mut self, wait: Duration) -> Result<Page, Failure> {
+    pub(crate) async fn next(&mut self, wait: Duration) -> Result<FlowPage, Failure> {
         let parameters = [
             ("shard", Some(self.shard.to_string())),
             ("after", self.after.map(|cursor| cursor.to_string())),
@@ -118,17 +118,17 @@ impl Reader {
             ("promotion_id", self.promotion.clone()),
             ("order_id", self.order.clone()),
         ];
-        let answer = self
+        let response = self
             .client
             .get_waiting(&with_query("/v1/flows", &parameters), wait)
             .await?;
-        self.history.clone_from(&answer.history);
-        let mut page = Page {
-            text: answer.text()?.to_owned(),
+        self.history.clone_from(&response.history);
+        let mut page = FlowPage {
+            text: response.text()?.to_owned(),
             reaches: None,
         };
         if let Some(last) = page.lines().last() {
-            let (cursor, index) = self.place_of(last)?;
+            let (cursor, index) = self.position_of(last)?;
             self.after = Some(cursor);
             page.reaches = index;
         }
@@ -136,14 +136,15 @@ impl Reader {
     }
 
     /// The cursor and the log index of a line.
-    fn place_of(&self, line: &str) -> Result<(u64, Option<u64>), Failure> {
+    fn position_of(&self, line: &str) -> Result<(u64, Option<u64>), Failure> {
         let wrong = |why: String| {
             let (server, shard) = (self.client.server(), self.shard);
             Failure::Server(format!(
                 "{server} sent a flow of shard {shard} that cannot be read: {why}"
             ))
         };
-        let head: Head = serde_json::from_str(line).map_err(|error| wrong(error.to_string()))?;
+        let head: FlowPosition =
+            serde_json::from_str(line).map_err(|error| wrong(error.to_string()))?;
         let cursor = head
             .cursor
             .parse()

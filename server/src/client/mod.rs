@@ -29,7 +29,7 @@ use tokio_rustls::rustls::ClientConfig;
 use self::address::ServerAddress;
 use crate::api::reply::response::HISTORY;
 use crate::program::Failure;
-use crate::settings::tokens::Given;
+use crate::settings::tokens::TokenSource;
 
 pub(crate) use self::cluster_view::{ClusterView, GroupView, NodeView};
 
@@ -37,7 +37,7 @@ pub(crate) use self::cluster_view::{ClusterView, GroupView, NodeView};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long an answer may take, above what the request itself asks the node to wait.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client of one node.
 #[derive(Debug, Clone)]
@@ -53,7 +53,7 @@ pub(crate) struct Client {
 
 /// A successful answer.
 #[derive(Debug, Clone)]
-pub(crate) struct Answer {
+pub(crate) struct ClientResponse {
     /// The body as it came.
     pub body: Bytes,
     /// The history of the flows in it.
@@ -61,7 +61,7 @@ pub(crate) struct Answer {
     server: String,
 }
 
-impl Answer {
+impl ClientResponse {
     /// The body as JSON.
     pub(crate) fn json(&self) -> Result<Value, Failure> {
         serde_json::from_slice(&self.body).map_err(|error| {
@@ -91,24 +91,24 @@ impl Client {
     /// A file cannot be read, or what is in it cannot be used.
     pub(crate) fn new(
         server: &ServerAddress,
-        token: Option<&Given>,
+        token: Option<&TokenSource>,
         ca: Option<&Path>,
     ) -> Result<Self, Failure> {
-        let tls = if server.is_secured() {
-            trust::authorities(ca)?
+        let tls = if server.uses_tls() {
+            trust::with_roots(ca)?
         } else {
-            trust::nobody()
+            trust::no_roots()
         };
         let authorization = token.map(authorization).transpose()?;
-        Ok(Self::speaking(server, tls, authorization))
+        Ok(Self::with_tls(server, tls, authorization))
     }
 
     /// A client of the node that listens at `address` and asks nobody for a token.
     pub(crate) fn to(address: SocketAddr) -> Self {
-        Self::speaking(&address.into(), trust::nobody(), None)
+        Self::with_tls(&address.into(), trust::no_roots(), None)
     }
 
-    fn speaking(
+    fn with_tls(
         server: &ServerAddress,
         tls: ClientConfig,
         authorization: Option<HeaderValue>,
@@ -137,14 +137,14 @@ impl Client {
     }
 
     /// `GET`.
-    pub(crate) async fn get(&self, path: &str) -> Result<Answer, Failure> {
+    pub(crate) async fn get(&self, path: &str) -> Result<ClientResponse, Failure> {
         self.send(Method::GET, path, None, Duration::ZERO).await
     }
 
     /// The history that flows belong to now.
     pub(crate) async fn history(&self) -> Result<String, Failure> {
-        let answer = self.get("/v1/flows?shard=0&limit=1").await?;
-        answer.history.ok_or_else(|| {
+        let response = self.get("/v1/flows?shard=0&limit=1").await?;
+        response.history.ok_or_else(|| {
             Failure::Server(format!(
                 "{} does not say which history its flows belong to: it runs an older version",
                 self.server
@@ -156,24 +156,36 @@ impl Client {
     pub(crate) async fn refusal(&self, path: &str) -> Result<Option<Value>, Failure> {
         let request = self.request(Method::GET, path).body(Full::default());
         let request = request.map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
-        let exchanged = tokio::time::timeout(ANSWER_TIMEOUT, self.exchange(request)).await;
+        let exchanged = tokio::time::timeout(RESPONSE_TIMEOUT, self.exchange(request)).await;
         let (status, _, body) = exchanged
             .map_err(|_| Failure::Server(format!("{} did not answer in time", self.server)))??;
         Ok((!status.is_success()).then(|| serde_json::from_slice(&body).unwrap_or_default()))
     }
 
     /// `GET` of what the node may hold back for `wait`.
-    pub(crate) async fn get_waiting(&self, path: &str, wait: Duration) -> Result<Answer, Failure> {
+    pub(crate) async fn get_waiting(
+        &self,
+        path: &str,
+        wait: Duration,
+    ) -> Result<ClientResponse, Failure> {
         self.send(Method::GET, path, None, wait).await
     }
 
     /// `POST`, with or without a body.
-    pub(crate) async fn post(&self, path: &str, body: Option<&Value>) -> Result<Answer, Failure> {
+    pub(crate) async fn post(
+        &self,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<ClientResponse, Failure> {
         self.send(Method::POST, path, body, Duration::ZERO).await
     }
 
     /// `POST` of lines of JSON.
-    pub(crate) async fn post_lines(&self, path: &str, lines: Vec<u8>) -> Result<Answer, Failure> {
+    pub(crate) async fn post_lines(
+        &self,
+        path: &str,
+        lines: Vec<u8>,
+    ) -> Result<ClientResponse, Failure> {
         let body = Some(("application/x-ndjson", lines));
         self.send_bytes(Method::POST, path, body, Duration::ZERO)
             .await
@@ -185,18 +197,18 @@ impl Client {
         path: &str,
         body: &Value,
         wait: Duration,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ClientResponse, Failure> {
         self.send(Method::POST, path, Some(body), wait).await
     }
 
     /// `PATCH`.
-    pub(crate) async fn patch(&self, path: &str, body: &Value) -> Result<Answer, Failure> {
+    pub(crate) async fn patch(&self, path: &str, body: &Value) -> Result<ClientResponse, Failure> {
         self.send(Method::PATCH, path, Some(body), Duration::ZERO)
             .await
     }
 
     /// `PATCH` of what is merged member by member.
-    pub(crate) async fn merge(&self, path: &str, patch: &Value) -> Result<Answer, Failure> {
+    pub(crate) async fn merge(&self, path: &str, patch: &Value) -> Result<ClientResponse, Failure> {
         let body = Some((
             "application/merge-patch+json",
             patch.to_string().into_bytes(),
@@ -206,13 +218,13 @@ impl Client {
     }
 
     /// `PUT`.
-    pub(crate) async fn put(&self, path: &str, body: &Value) -> Result<Answer, Failure> {
+    pub(crate) async fn put(&self, path: &str, body: &Value) -> Result<ClientResponse, Failure> {
         self.send(Method::PUT, path, Some(body), Duration::ZERO)
             .await
     }
 
     /// `DELETE`.
-    pub(crate) async fn delete(&self, path: &str) -> Result<Answer, Failure> {
+    pub(crate) async fn delete(&self, path: &str) -> Result<ClientResponse, Failure> {
         self.send(Method::DELETE, path, None, Duration::ZERO).await
     }
 
@@ -227,24 +239,24 @@ impl Client {
             .request(Method::POST, path)
             .body(Full::new(Bytes::new()))
             .map_err(|error| Failure::Usage(format!("cannot ask for {path}: {error}")))?;
-        let within = ANSWER_TIMEOUT + wait;
-        let answered = tokio::time::timeout(within, self.http.request(request)).await;
-        let response = answered.map_err(|_| {
+        let within = RESPONSE_TIMEOUT + wait;
+        let sent = tokio::time::timeout(within, self.http.request(request)).await;
+        let response = sent.map_err(|_| {
             let (server, seconds) = (&self.server, within.as_secs());
             Failure::Server(format!("{server} did not answer within {seconds} s"))
         })?;
-        let response = response.map_err(|error| self.unsent(&error))?;
+        let response = response.map_err(|error| self.send_failure(&error))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response.into_body());
         }
         let body = response.into_body().collect().await;
-        let body = body.map_err(|error| self.broken_off(&error))?;
+        let body = body.map_err(|error| self.interrupted(&error))?;
         Err(Failure::from_problem(status.as_u16(), &body.to_bytes()))
     }
 
     /// An answer ended before its end.
-    pub(crate) fn broken_off(&self, error: &hyper::Error) -> Failure {
+    pub(crate) fn interrupted(&self, error: &hyper::Error) -> Failure {
         Failure::Server(format!("{} broke off its answer: {error}", self.server))
     }
 
@@ -264,7 +276,7 @@ impl Client {
         path: &str,
         body: Option<&Value>,
         wait: Duration,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ClientResponse, Failure> {
         let body = body.map(|body| ("application/json", body.to_string().into_bytes()));
         self.send_bytes(method, path, body, wait).await
     }
@@ -276,7 +288,7 @@ impl Client {
         path: &str,
         body: Option<(&str, Vec<u8>)>,
         wait: Duration,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ClientResponse, Failure> {
         let changes = method != Method::GET && !path.contains("dry_run=true");
         let mut request = self.request(method, path);
         if let Some((media, _)) = &body {
@@ -286,7 +298,7 @@ impl Client {
         let request = request
             .body(Full::new(Bytes::from(body)))
             .map_err(|error| Failure::Usage(format!("cannot ask for {path}: {error}")))?;
-        let within = ANSWER_TIMEOUT + wait;
+        let within = RESPONSE_TIMEOUT + wait;
         let exchanged = tokio::time::timeout(within, self.exchange(request)).await;
         let exchanged = exchanged.unwrap_or_else(|_| {
             let (server, seconds) = (&self.server, within.as_secs());
@@ -295,11 +307,11 @@ impl Client {
             )))
         });
         let (status, history, body) = match exchanged {
-            Err(failure) if changes => return Err(failure.of_change()),
+            Err(failure) if changes => return Err(failure.maybe_applied()),
             exchanged => exchanged?,
         };
         if status.is_success() {
-            Ok(Answer {
+            Ok(ClientResponse {
                 body,
                 history,
                 server: self.server.clone(),
@@ -312,7 +324,7 @@ impl Client {
                 problem.is_ok_and(|problem| problem["code"].is_string())
             };
             Err(if changes && status.is_server_error() && !is_of_a_node() {
-                failure.of_change()
+                failure.maybe_applied()
             } else {
                 failure
             })
@@ -327,21 +339,21 @@ impl Client {
             .http
             .request(request)
             .await
-            .map_err(|error| self.unsent(&error))?;
+            .map_err(|error| self.send_failure(&error))?;
         let status = response.status();
         let history = response.headers().get(HISTORY);
         let history = history.and_then(|history| Some(history.to_str().ok()?.to_owned()));
         let body = response.into_body().collect().await;
-        let body = body.map_err(|error| self.broken_off(&error))?;
+        let body = body.map_err(|error| self.interrupted(&error))?;
         Ok((status, history, body.to_bytes()))
     }
 
-    fn unsent(&self, error: &legacy::Error) -> Failure {
+    fn send_failure(&self, error: &legacy::Error) -> Failure {
         let server = &self.server;
-        let cause = innermost(error);
+        let cause = root_cause(error);
         if !error.is_connect() {
             Failure::Server(format!("{server} gave no answer: {cause}"))
-        } else if let Some(why) = trust::refused(error) {
+        } else if let Some(why) = trust::handshake_failure(error) {
             Failure::Connect(format!("no TLS with {server}: {why}"))
         } else {
             Failure::Connect(format!(
@@ -353,7 +365,7 @@ impl Client {
 }
 
 /// The header that shows a token, or the first in a file.
-fn authorization(token: &Given) -> Result<HeaderValue, Failure> {
+fn authorization(token: &TokenSource) -> Result<HeaderValue, Failure> {
     let tokens = token.read();
     let tokens = tokens.map_err(|error| Failure::Usage(error.to_string()))?;
     let token = tokens.first().map_or("", |token| token.trim());
@@ -366,7 +378,7 @@ fn authorization(token: &Given) -> Result<HeaderValue, Failure> {
 }
 
 /// The first cause of an error: hyper's own messages only say where it arose.
-fn innermost(error: &dyn std::error::Error) -> String {
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(deeper) = cause.source() {
         cause = deeper;

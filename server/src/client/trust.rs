@@ -18,10 +18,10 @@ use tokio_rustls::rustls::{
 use crate::program::Failure;
 
 /// Said of a server that answers in plain HTTP, or hangs up.
-const NOT_SPOKEN: &str = "it does not answer in TLS; perhaps it speaks http:// and not https://";
+const NOT_TLS: &str = "it does not answer in TLS; perhaps it speaks http:// and not https://";
 
 /// For a client that never speaks TLS.
-pub(crate) fn nobody() -> ClientConfig {
+pub(crate) fn no_roots() -> ClientConfig {
     let trusted = builder().with_root_certificates(RootCertStore::empty());
     trusted.with_no_client_auth()
 }
@@ -31,7 +31,7 @@ pub(crate) fn nobody() -> ClientConfig {
 ///
 /// # Errors
 /// There are none, or they cannot be read.
-pub(crate) fn authorities(file: Option<&Path>) -> Result<ClientConfig, Failure> {
+pub(crate) fn with_roots(file: Option<&Path>) -> Result<ClientConfig, Failure> {
     let trusted = match file {
         Some(file) => {
             let trusted = peer::authorities(file);
@@ -54,15 +54,15 @@ fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
 }
 
 /// Why TLS did not come about, if that is why nothing could be connected.
-pub(super) fn refused(error: &(dyn Error + 'static)) -> Option<String> {
+pub(super) fn handshake_failure(error: &(dyn Error + 'static)) -> Option<String> {
     let mut cause = Some(error);
     while let Some(error) = cause {
         if let Some(refused) = error.downcast_ref() {
-            return Some(told(refused));
+            return Some(describe(refused));
         }
         let io = error.downcast_ref::<io::Error>();
         if io.is_some_and(|error| error.kind() == io::ErrorKind::UnexpectedEof) {
-            return Some(NOT_SPOKEN.to_owned());
+            return Some(NOT_TLS.to_owned());
         }
         // An error of IO does not call what it holds its source.
         cause = match io.and_then(io::Error::get_ref) {
@@ -73,12 +73,12 @@ pub(super) fn refused(error: &(dyn Error + 'static)) -> Option<String> {
     None
 }
 
-fn told(refused: &rustls::Error) -> String {
+fn describe(refused: &rustls::Error) -> String {
     match refused {
         rustls::Error::InvalidCertificate(_) => format!(
             "{refused}; name a file with the authority that signed its certificate in --ca or QIANG_CA"
         ),
-        rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => NOT_SPOKEN.to_owned(),
+        rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => NOT_TLS.to_owned(),
         _ => refused.to_string(),
     }
 }
@@ -90,20 +90,21 @@ mod tests {
 
     #[test]
     fn an_error_of_tls_is_found_in_whatever_it_is_wrapped() {
-        let refused_by = |error: rustls::Error| refused(&io::Error::other(io::Error::other(error)));
+        let refused_by =
+            |error: rustls::Error| handshake_failure(&io::Error::other(io::Error::other(error)));
         let unknown = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
         assert!(refused_by(unknown).unwrap().contains("--ca"));
         let plain = rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType);
         assert!(refused_by(plain).unwrap().contains("http://"));
         let hung_up = io::Error::from(io::ErrorKind::UnexpectedEof);
-        assert!(refused(&hung_up).unwrap().contains("http://"));
-        assert_eq!(refused(&io::Error::other("no route")), None);
+        assert!(handshake_failure(&hung_up).unwrap().contains("http://"));
+        assert_eq!(handshake_failure(&io::Error::other("no route")), None);
     }
 
     #[test]
     fn a_file_without_an_authority_is_named() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let failure = authorities(Some(file.path())).unwrap_err();
+        let failure = with_roots(Some(file.path())).unwrap_err();
         assert_eq!(failure.exit_code(), 2);
         let named = file.path().display().to_string();
         assert!(failure.to_string().contains(&named));

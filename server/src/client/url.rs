@@ -1,7 +1,7 @@
 //! Percent-encoding of URL paths and query strings.
 
 /// A text as one segment or value of a URL.
-pub(crate) fn in_url(text: &str) -> String {
+pub(crate) fn url_encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b':' | b'-' | b'~') {
@@ -23,7 +23,7 @@ pub(crate) fn with_query(path: &str, parameters: &[(&str, Option<String>)]) -> S
             out.push(mark);
             out.push_str(name);
             out.push('=');
-            out.push_str(&in_url(value));
+            out.push_str(&url_encode(value));
             mark = '&';
         }
     }

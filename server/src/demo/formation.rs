@@ -10,18 +10,18 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::DemoOptions;
-use super::home::Home;
-use super::process::{Begins, Place, Process, check_free, free_port};
+use super::home::DemoDir;
+use super::process::{NodeProcess, NodeSpec, StartMode, check_free, free_port};
 use crate::client::{ClusterView, GroupView};
 use crate::program::Failure;
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr;
 
 /// How long the cluster may take until every group is as it should be. Nodes replay
 /// their logs first, if there are any.
-const FORMED_WITHIN: Duration = Duration::from_mins(2);
+const FORMATION_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Pause between two looks at a cluster that forms.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long nothing is said while the cluster forms.
 const QUIET_FOR: Duration = Duration::from_secs(5);
@@ -30,29 +30,29 @@ const QUIET_FOR: Duration = Duration::from_secs(5);
 /// tells them which cluster it is.
 pub(super) async fn begin(
     options: &DemoOptions,
-    nodes: &mut Vec<Process>,
-    home: &Home,
+    nodes: &mut Vec<NodeProcess>,
+    home: &DemoDir,
 ) -> Result<(), Failure> {
-    let place = |number| Place::of(number, options.nodes, options.base_port, home);
-    for place in (1..=options.nodes).map(place) {
-        check_free(place.http)?;
-        check_free(place.peer)?;
+    let spec = |number| NodeSpec::of(number, options.nodes, options.base_port, home);
+    for spec in (1..=options.nodes).map(spec) {
+        check_free(spec.http)?;
+        check_free(spec.peer)?;
     }
     // Any free port, so that a demo needs no ports but its nodes' to start beside a Redis or
     // another demo.
-    let first = Place {
+    let first = NodeSpec {
         redis: Some(free_port()?),
-        ..place(1)
+        ..spec(1)
     };
-    let join = Begins::With(first.peer);
-    nodes.push(Process::start(first, Begins::Alone)?);
+    let join = StartMode::Join(first.peer);
+    nodes.push(NodeProcess::start(first, StartMode::Bootstrap)?);
     let mut waited = false;
-    for place in (2..=options.nodes).map(place) {
-        if !waited && !place.data_dir.exists() {
+    for spec in (2..=options.nodes).map(spec) {
+        if !waited && !spec.data_dir.exists() {
             nodes[0].wait_alive().await?;
             waited = true;
         }
-        nodes.push(Process::start(place, join)?);
+        nodes.push(NodeProcess::start(spec, join)?);
     }
     for node in nodes {
         node.wait_alive().await?;
@@ -63,16 +63,16 @@ pub(super) async fn begin(
 /// Adds the nodes that are not part of the cluster yet, and waits until every group has
 /// the voters and the leader that it should have. Which of the nodes belongs to it: one
 /// that can be asked for everything.
-pub(super) async fn form(nodes: &mut [Process]) -> Result<usize, Failure> {
-    let deadline = Instant::now() + FORMED_WITHIN;
+pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
+    let deadline = Instant::now() + FORMATION_TIMEOUT;
     let mut quiet_until = Instant::now() + QUIET_FOR;
-    let mut added = Added::default();
-    let ids: Vec<u64> = nodes.iter().map(|node| node.place.id).collect();
+    let mut added = AddedNodes::default();
+    let ids: Vec<u64> = nodes.iter().map(|node| node.spec.id).collect();
     loop {
         for node in nodes.iter_mut() {
             node.check_alive()?;
         }
-        let seen = look(nodes).await;
+        let seen = fetch_cluster_view(nodes).await;
         let state = match &seen {
             Some((serving, view)) => {
                 added.add_missing(nodes, *serving, view).await?;
@@ -91,26 +91,26 @@ pub(super) async fn form(nodes: &mut [Process]) -> Result<usize, Failure> {
         let now = Instant::now();
         if now >= deadline {
             return Err(Failure::Server(format!(
-                "the cluster is not formed after {FORMED_WITHIN:?}: {state}{}",
+                "the cluster is not formed after {FORMATION_TIMEOUT:?}: {state}{}",
                 nodes[0].last_log()
             )));
         }
         if now >= quiet_until {
             quiet_until = now + QUIET_FOR;
-            tell(format_args!("forming the cluster: {state}"));
+            print_stderr(format_args!("forming the cluster: {state}"));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The cluster as the first node sees it that reaches the leader of the meta group.
-async fn look(nodes: &[Process]) -> Option<(usize, ClusterView)> {
-    for (place, node) in nodes.iter().enumerate() {
-        if let Ok(view) = ClusterView::ask(&node.client, false).await
+async fn fetch_cluster_view(nodes: &[NodeProcess]) -> Option<(usize, ClusterView)> {
+    for (spec, node) in nodes.iter().enumerate() {
+        if let Ok(view) = ClusterView::fetch(&node.client, false).await
             && view.meta.has_quorum == Some(true)
             && view.revision > 0
         {
-            return Some((place, view));
+            return Some((spec, view));
         }
     }
     None
@@ -118,37 +118,37 @@ async fn look(nodes: &[Process]) -> Option<(usize, ClusterView)> {
 
 /// The nodes that this demo has added.
 #[derive(Default)]
-struct Added {
-    surely: BTreeSet<u64>,
+struct AddedNodes {
+    confirmed: BTreeSet<u64>,
     /// The answer was lost: a refusal may mean that it was done.
-    perhaps: BTreeSet<u64>,
+    unconfirmed: BTreeSet<u64>,
 }
 
-impl Added {
+impl AddedNodes {
     async fn add_missing(
         &mut self,
-        nodes: &[Process],
+        nodes: &[NodeProcess],
         serving: usize,
         view: &ClusterView,
     ) -> Result<(), Failure> {
         let client = &nodes[serving].client;
-        for place in nodes.iter().map(|node| &node.place) {
-            let id = place.id;
+        for spec in nodes.iter().map(|node| &node.spec) {
+            let id = spec.id;
             // A node that is asked may not have heard yet of what it has answered.
             let is_known = view.node(id).is_some() || view.removed.contains(&id);
-            if is_known || self.surely.contains(&id) {
+            if is_known || self.confirmed.contains(&id) {
                 continue;
             }
-            let body = json!({"node_id": id, "address": place.peer.to_string(), "dc": place.dc});
+            let body = json!({"node_id": id, "address": spec.peer.to_string(), "dc": spec.dc});
             match client.post("/v1/cluster/nodes", Some(&body)).await {
                 Ok(_) => {
-                    self.surely.insert(id);
+                    self.confirmed.insert(id);
                 }
                 Err(Failure::Server(_)) => {
-                    self.perhaps.insert(id);
+                    self.unconfirmed.insert(id);
                 }
-                Err(Failure::Refused(_)) if self.perhaps.contains(&id) => {
-                    self.surely.insert(id);
+                Err(Failure::Refused(_)) if self.unconfirmed.contains(&id) => {
+                    self.confirmed.insert(id);
                 }
                 Err(failure) => return Err(failure),
             }
@@ -178,7 +178,7 @@ fn is_formed(nodes: &[u64], view: &ClusterView) -> bool {
 fn report_left_behind(nodes: &[u64], view: &ClusterView) {
     for id in nodes {
         if view.removed.contains(id) {
-            tell(format_args!(
+            print_stderr(format_args!(
                 "node {id} was removed from this cluster before and stays out of it"
             ));
         }
@@ -196,37 +196,55 @@ mod tests {
     }
 
     /// A cluster of nodes 1 and 2 with one shard.
-    fn told(shard: Value, second: &str) -> ClusterView {
+    fn cluster_view(shard: Value, second: &str) -> ClusterView {
         let node = |id: u64, state: &str| {
             json!({"id": id, "name": "n", "dc": "a", "state": state, "duty": "serves", "voter": true, "leads": 0,
                    "replicas": 1, "http_address": "n:1", "commit_index": 0, "lag": 0, "fault": null, "fenced": null})
         };
         let mut shard = shard;
         shard["shard"] = json!(0);
-        let told = json!({
+        let cluster = json!({
             "revision": 3, "preferred_dc": "a", "told_by": 1, "removed": [4],
             "nodes": [node(1, "ready"), node(2, second)], "shards": [shard], "meta": group(None, 1)
         });
-        ClusterView::parse(told).expect("understood")
+        ClusterView::parse(cluster).expect("understood")
     }
 
     #[test]
     fn a_cluster_is_formed_when_its_nodes_are_up_and_lead_as_planned() {
-        assert!(is_formed(&[1, 2], &told(group(Some(2), 2), "ready")));
-        assert!(!is_formed(&[1, 2], &told(group(Some(2), 1), "ready")));
-        assert!(!is_formed(&[1, 2], &told(group(Some(2), 2), "joining")));
-        assert!(!is_formed(&[1, 2, 3], &told(group(Some(2), 2), "ready")));
+        assert!(is_formed(
+            &[1, 2],
+            &cluster_view(group(Some(2), 2), "ready")
+        ));
+        assert!(!is_formed(
+            &[1, 2],
+            &cluster_view(group(Some(2), 1), "ready")
+        ));
+        assert!(!is_formed(
+            &[1, 2],
+            &cluster_view(group(Some(2), 2), "joining")
+        ));
+        assert!(!is_formed(
+            &[1, 2, 3],
+            &cluster_view(group(Some(2), 2), "ready")
+        ));
         let mut lost = group(Some(2), 2);
         lost["has_quorum"] = json!(false);
-        assert!(!is_formed(&[1, 2], &told(lost, "ready")));
+        assert!(!is_formed(&[1, 2], &cluster_view(lost, "ready")));
         let mut changing = group(Some(2), 2);
         changing["changing"] = json!(true);
-        assert!(!is_formed(&[1, 2], &told(changing, "ready")));
+        assert!(!is_formed(&[1, 2], &cluster_view(changing, "ready")));
     }
 
     #[test]
     fn nodes_that_were_removed_or_added_by_others_are_not_waited_for() {
-        assert!(is_formed(&[1, 2, 4], &told(group(Some(2), 2), "ready")));
-        assert!(is_formed(&[1, 2], &told(group(Some(5), 1), "ready")));
+        assert!(is_formed(
+            &[1, 2, 4],
+            &cluster_view(group(Some(2), 2), "ready")
+        ));
+        assert!(is_formed(
+            &[1, 2],
+            &cluster_view(group(Some(5), 1), "ready")
+        ));
     }
 }

@@ -9,22 +9,22 @@ use std::path::{Path, PathBuf};
 use crate::program::Failure;
 
 /// Beside the nodes' data: how many nodes the demo was begun with, and its first port.
-const BEGUN: &str = "demo-nodes";
+const LAYOUT_FILE: &str = "demo-nodes";
 
 /// What is written there.
-struct Begun {
+struct DemoLayout {
     nodes: u16,
     /// Unknown of older data.
     base_port: Option<u16>,
 }
 
-pub(super) struct Home {
+pub(super) struct DemoDir {
     path: PathBuf,
     /// Removed when dropped.
     temporary: Option<tempfile::TempDir>,
 }
 
-impl Home {
+impl DemoDir {
     /// The directory given, or a temporary one.
     pub(super) fn open(given: Option<&Path>, nodes: u16, base_port: u16) -> Result<Self, Failure> {
         let cannot =
@@ -41,23 +41,28 @@ impl Home {
             path: std::path::absolute(path).map_err(cannot)?,
             temporary: None,
         };
-        match home.begun_with()? {
-            Some(Begun { nodes: begun, .. }) if begun != nodes => Err(Failure::Usage(format!(
-                "{} holds a demo of {begun} nodes: start it with --nodes {begun}, or name another directory",
-                home.path.display()
-            ))),
-            Some(Begun {
-                base_port: Some(begun),
+        match home.stored_layout()? {
+            Some(DemoLayout { nodes: layout, .. }) if layout != nodes => {
+                Err(Failure::Usage(format!(
+                    "{} holds a demo of {layout} nodes: start it with --nodes {layout}, or name another directory",
+                    home.path.display()
+                )))
+            }
+            Some(DemoLayout {
+                base_port: Some(layout),
                 ..
-            }) if begun != base_port => Err(Failure::Usage(format!(
-                "{} holds a demo whose nodes know each other by ports from {begun} on: start it with --base-port {begun}, or name another directory",
+            }) if layout != base_port => Err(Failure::Usage(format!(
+                "{} holds a demo whose nodes know each other by ports from {layout} on: start it with --base-port {layout}, or name another directory",
                 home.path.display()
             ))),
             _ => {
                 // Before the first node starts: a demo that is stopped while it forms
                 // goes on forming the next time.
-                std::fs::write(home.path.join(BEGUN), format!("{nodes} {base_port}\n"))
-                    .map_err(cannot)?;
+                std::fs::write(
+                    home.path.join(LAYOUT_FILE),
+                    format!("{nodes} {base_port}\n"),
+                )
+                .map_err(cannot)?;
                 Ok(home)
             }
         }
@@ -83,11 +88,11 @@ impl Home {
     }
 
     /// What the data that there is was begun with, if there is any.
-    fn begun_with(&self) -> Result<Option<Begun>, Failure> {
+    fn stored_layout(&self) -> Result<Option<DemoLayout>, Failure> {
         if !self.data_dir(1).exists() {
             return Ok(None);
         }
-        let file = self.path.join(BEGUN);
+        let file = self.path.join(LAYOUT_FILE);
         let text = match std::fs::read_to_string(&file) {
             Ok(text) => text,
             // Before clusters came there were demos of one node, without the note.
@@ -102,7 +107,7 @@ impl Home {
             )));
         };
         let base_port = numbers.next().and_then(Result::ok);
-        Ok(Some(Begun { nodes, base_port }))
+        Ok(Some(DemoLayout { nodes, base_port }))
     }
 }
 
@@ -113,7 +118,7 @@ mod tests {
     #[test]
     fn data_of_so_many_nodes_is_started_with_as_many_only() {
         let folder = tempfile::tempdir().unwrap();
-        let open_at = |nodes, port| Home::open(Some(folder.path()), nodes, port);
+        let open_at = |nodes, port| DemoDir::open(Some(folder.path()), nodes, port);
         let open = |nodes| open_at(nodes, 7400);
         // Nothing was begun yet: the number may still change.
         assert!(open(2).is_ok());
@@ -128,7 +133,7 @@ mod tests {
             refused.to_string().contains("--base-port 7400"),
             "{refused}"
         );
-        std::fs::write(folder.path().join(BEGUN), "many").unwrap();
+        std::fs::write(folder.path().join(LAYOUT_FILE), "many").unwrap();
         assert_eq!(open(4).err().expect("a refusal").exit_code(), 5);
     }
 
@@ -136,7 +141,7 @@ mod tests {
     fn a_demo_of_the_time_before_clusters_has_one_node() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("node-1")).unwrap();
-        let open = |nodes| Home::open(Some(folder.path()), nodes, 7400);
+        let open = |nodes| DemoDir::open(Some(folder.path()), nodes, 7400);
         assert!(open(1).is_ok());
         assert_eq!(open(4).err().expect("a refusal").exit_code(), 2);
     }

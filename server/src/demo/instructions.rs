@@ -3,59 +3,60 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
-use super::home::Home;
-use super::process::{Place, Process};
+use super::home::DemoDir;
+use super::process::{NodeProcess, NodeSpec};
 
 /// The shell that the demo was started from.
 pub(super) struct Shell {
     /// How this program is called there.
     program: String,
     /// The node that commands there ask without being told.
-    asked: String,
+    default_server: String,
 }
 
 impl Shell {
     pub(super) fn here() -> Self {
         Shell {
             program: program(),
-            asked: std::env::var("QIANG_SERVER").unwrap_or_else(|_| "127.0.0.1:7400".to_owned()),
+            default_server: std::env::var("QIANG_SERVER")
+                .unwrap_or_else(|_| "127.0.0.1:7400".to_owned()),
         }
     }
 
     /// The flag that makes a command ask the node at `server`.
-    fn at(&self, server: &Place) -> String {
+    fn at(&self, server: &NodeSpec) -> String {
         let server = server.http.to_string();
-        if server == self.asked {
+        if server == self.default_server {
             String::new()
         } else {
             format!(" --server {server}")
         }
     }
 
-    fn grab(&self, server: &Place, order: &str, pin: &str, items: &str) -> String {
+    fn grab(&self, server: &NodeSpec, order: &str, pin: &str, items: &str) -> String {
         let (program, at) = (&self.program, self.at(server));
         format!("{program} grab{at} --order {order} --pin {pin} --ip 203.0.113.9 {items}")
     }
 
     /// The command that starts a node again.
-    fn restart(&self, node: &Place) -> String {
+    fn restart(&self, node: &NodeSpec) -> String {
         let arguments: Vec<String> = node.arguments().iter().map(|word| quoted(word)).collect();
         format!("{} {}", self.program, arguments.join(" "))
     }
 }
 
 /// What is printed when everything is ready.
-pub(super) fn whole(nodes: &[Process], home: &Home, shell: &Shell) -> String {
+pub(super) fn render(nodes: &[NodeProcess], home: &DemoDir, shell: &Shell) -> String {
     let mut lines = Vec::new();
     for node in nodes {
-        let place = &node.place;
+        let spec = &node.spec;
         lines.push(format!(
             "node {}   http://{}   pid {}   dc {}   log {}",
-            place.id,
-            place.http,
+            spec.id,
+            spec.http,
             node.pid(),
-            place.dc,
-            place.log.display()
+            spec.dc,
+            spec.log.display()
         ));
     }
     lines.push(if home.is_temporary() {
@@ -66,8 +67,8 @@ pub(super) fn whole(nodes: &[Process], home: &Home, shell: &Shell) -> String {
     } else {
         format!("data in {}", home.path().display())
     });
-    let places: Vec<(&Place, u32)> = nodes.iter().map(|node| (&node.place, node.pid())).collect();
-    for (title, commands) in to_try(&places, shell) {
+    let specs: Vec<(&NodeSpec, u32)> = nodes.iter().map(|node| (&node.spec, node.pid())).collect();
+    for (title, commands) in to_try(&specs, shell) {
         lines.push(String::new());
         lines.push(format!("{title}:"));
         lines.extend(commands.into_iter().map(|command| format!("  {command}")));
@@ -78,17 +79,17 @@ pub(super) fn whole(nodes: &[Process], home: &Home, shell: &Shell) -> String {
 }
 
 /// What is said when a node ends while others go on.
-pub(super) fn of_a_death(node: &Process, status: ExitStatus, shell: &Shell) -> String {
+pub(super) fn exit_notice(node: &NodeProcess, status: ExitStatus, shell: &Shell) -> String {
     format!(
         "node {} (pid {}) ended ({status}); the others go on. To start it again, in another terminal:\n  {}",
-        node.place.id,
+        node.spec.id,
         node.pid(),
-        shell.restart(&node.place)
+        shell.restart(&node.spec)
     )
 }
 
 /// Titles with the commands below them.
-fn to_try(nodes: &[(&Place, u32)], shell: &Shell) -> Vec<(&'static str, Vec<String>)> {
+fn to_try(nodes: &[(&NodeSpec, u32)], shell: &Shell) -> Vec<(&'static str, Vec<String>)> {
     let mut shown = vec![("Try in another terminal", first_steps(nodes[0].0, shell))];
     if nodes.len() >= 3 {
         shown.push((
@@ -96,7 +97,7 @@ fn to_try(nodes: &[(&Place, u32)], shell: &Shell) -> Vec<(&'static str, Vec<Stri
             failover(nodes, shell),
         ));
     }
-    let (lost, left): (Vec<_>, Vec<_>) = nodes.iter().partition(|(place, _)| place.dc == "a");
+    let (lost, left): (Vec<_>, Vec<_>) = nodes.iter().partition(|(spec, _)| spec.dc == "a");
     if lost.len() > 1 && left.len() > 1 {
         shown.push((
             "Lose data centre a for good, and go on in b",
@@ -106,7 +107,7 @@ fn to_try(nodes: &[(&Place, u32)], shell: &Shell) -> Vec<(&'static str, Vec<Stri
     shown
 }
 
-fn first_steps(first: &Place, shell: &Shell) -> Vec<String> {
+fn first_steps(first: &NodeSpec, shell: &Shell) -> Vec<String> {
     let (program, at, server) = (&shell.program, shell.at(first), first.http);
     let redis = first.redis.map(|redis| {
         let port = redis.port();
@@ -130,7 +131,7 @@ fn first_steps(first: &Place, shell: &Shell) -> Vec<String> {
     steps.into_iter().chain(redis).collect()
 }
 
-fn failover(nodes: &[(&Place, u32)], shell: &Shell) -> Vec<String> {
+fn failover(nodes: &[(&NodeSpec, u32)], shell: &Shell) -> Vec<String> {
     let ((first, pid), (other, _)) = (nodes[0], nodes[1]);
     vec![
         format!("kill -9 {pid}"),
@@ -140,7 +141,7 @@ fn failover(nodes: &[(&Place, u32)], shell: &Shell) -> Vec<String> {
     ]
 }
 
-fn recovery(lost: &[&(&Place, u32)], survivor: &Place, shell: &Shell) -> Vec<String> {
+fn recovery(lost: &[&(&NodeSpec, u32)], survivor: &NodeSpec, shell: &Shell) -> Vec<String> {
     let pids: Vec<String> = lost.iter().map(|(_, pid)| pid.to_string()).collect();
     let (program, at) = (&shell.program, shell.at(survivor));
     vec![
@@ -189,12 +190,12 @@ mod tests {
     use super::*;
     use std::path::Path;
 
-    fn places(nodes: u16, base_port: u16) -> Vec<Place> {
-        let home = Home::open(None, nodes, base_port).expect("a temporary directory");
+    fn specs(nodes: u16, base_port: u16) -> Vec<NodeSpec> {
+        let home = DemoDir::open(None, nodes, base_port).expect("a temporary directory");
         (1..=nodes)
-            .map(|number| Place {
+            .map(|number| NodeSpec {
                 data_dir: Path::new("/data of mine").join(format!("node-{number}")),
-                ..Place::of(number, nodes, base_port, &home)
+                ..NodeSpec::of(number, nodes, base_port, &home)
             })
             .collect()
     }
@@ -202,29 +203,29 @@ mod tests {
     fn shell(program: &str) -> Shell {
         Shell {
             program: program.to_owned(),
-            asked: "127.0.0.1:7400".to_owned(),
+            default_server: "127.0.0.1:7400".to_owned(),
         }
     }
 
-    fn told(nodes: u16, base_port: u16, program: &str) -> Vec<(&'static str, Vec<String>)> {
-        let places = places(nodes, base_port);
-        let places: Vec<(&Place, u32)> = places.iter().zip(101..).collect();
-        to_try(&places, &shell(program))
+    fn sections(nodes: u16, base_port: u16, program: &str) -> Vec<(&'static str, Vec<String>)> {
+        let specs = specs(nodes, base_port);
+        let specs: Vec<(&NodeSpec, u32)> = specs.iter().zip(101..).collect();
+        to_try(&specs, &shell(program))
     }
 
     #[test]
     fn what_is_printed_names_the_node_unless_it_is_asked_anyway() {
         let grab = "--order o-1 --pin alice --ip 203.0.113.9 open:1";
-        let first = &told(1, 7400, "qiang")[0].1;
+        let first = &sections(1, 7400, "qiang")[0].1;
         assert!(first.contains(&format!("qiang grab {grab}")), "{first:?}");
-        let first = &told(1, 8400, "./qiang")[0].1;
+        let first = &sections(1, 8400, "./qiang")[0].1;
         let named = format!("./qiang grab --server 127.0.0.1:8400 {grab}");
         assert!(first.contains(&named), "{first:?}");
     }
 
     #[test]
     fn a_failover_and_the_loss_of_a_data_centre_can_be_typed_as_printed() {
-        let shown = told(4, 7400, "qiang");
+        let shown = sections(4, 7400, "qiang");
         let [_, (_, failover), (_, recovery)] = &shown[..] else {
             panic!("three parts: {shown:?}");
         };
@@ -247,13 +248,13 @@ mod tests {
 
     #[test]
     fn a_demo_of_one_node_has_no_failover_to_try() {
-        assert_eq!(told(1, 7400, "qiang").len(), 1);
-        assert_eq!(told(3, 7400, "qiang").len(), 2);
+        assert_eq!(sections(1, 7400, "qiang").len(), 1);
+        assert_eq!(sections(3, 7400, "qiang").len(), 2);
     }
 
     #[test]
     fn the_first_half_of_the_nodes_stands_in_a_and_the_rest_in_b() {
-        let dcs = |nodes| -> String { places(nodes, 7400).iter().map(|place| place.dc).collect() };
+        let dcs = |nodes| -> String { specs(nodes, 7400).iter().map(|spec| spec.dc).collect() };
         assert_eq!(
             [1, 2, 3, 4, 5].map(dcs),
             ["a", "ab", "aab", "aabb", "aaabb"]

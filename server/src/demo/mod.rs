@@ -16,10 +16,10 @@ use std::time::Duration;
 use serde::Serialize;
 
 use self::formation::{begin, form};
-use self::home::Home;
-use self::process::{Process, Told};
+use self::home::DemoDir;
+use self::process::{DemoNodeJson, NodeProcess};
 use self::samples::create_samples;
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr;
 use crate::program::{Failure, StopSignals};
 
 /// Nodes of a demo at most: each is a process with threads and memory
@@ -35,7 +35,7 @@ const _: () = assert!(
 );
 
 /// Pause between two looks at the nodes of a demo that runs.
-const WATCH_EVERY: Duration = Duration::from_millis(100);
+const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What to start, and where.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub(crate) struct DemoOptions {
 /// What `-o json` prints when everything is ready.
 #[derive(Serialize)]
 pub(crate) struct Ready {
-    nodes: Vec<Told>,
+    nodes: Vec<DemoNodeJson>,
     /// What is printed without `-o json`.
     #[serde(skip)]
     pub(crate) instructions: String,
@@ -64,7 +64,7 @@ pub(crate) async fn run(
     check(options)?;
     // Before the first child, so that no signal finds the demo without its hands free.
     let mut stop = StopSignals::listen()?;
-    let home = Home::open(
+    let home = DemoDir::open(
         options.data_dir.as_deref(),
         options.nodes,
         options.base_port,
@@ -75,9 +75,9 @@ pub(crate) async fn run(
         () = stop.received() => Ok(()),
     };
     if outcome.is_ok() {
-        tell("stopping");
+        print_stderr("stopping");
     }
-    Process::stop_all(&mut nodes).await;
+    NodeProcess::stop_all(&mut nodes).await;
     outcome
 }
 
@@ -105,26 +105,26 @@ fn check(options: &DemoOptions) -> Result<(), Failure> {
 
 async fn show_and_watch(
     options: &DemoOptions,
-    nodes: &mut Vec<Process>,
-    home: &Home,
+    nodes: &mut Vec<NodeProcess>,
+    home: &DemoDir,
     on_ready: impl FnOnce(Ready) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     begin(options, nodes, home).await?;
     let serving = form(nodes).await?;
     create_samples(&nodes[serving].client).await?;
     on_ready(Ready {
-        nodes: nodes.iter().map(Process::told).collect(),
-        instructions: instructions::whole(nodes, home, &instructions::Shell::here()),
+        nodes: nodes.iter().map(NodeProcess::to_json).collect(),
+        instructions: instructions::render(nodes, home, &instructions::Shell::here()),
     })?;
     watch(nodes).await
 }
 
 /// Ends when no node is left; says so of each that goes.
-async fn watch(nodes: &mut [Process]) -> Result<(), Failure> {
+async fn watch(nodes: &mut [NodeProcess]) -> Result<(), Failure> {
     if let [only] = nodes {
         loop {
             only.check_alive()?;
-            tokio::time::sleep(WATCH_EVERY).await;
+            tokio::time::sleep(WATCH_INTERVAL).await;
         }
     }
     let mut gone = vec![false; nodes.len()];
@@ -135,7 +135,7 @@ async fn watch(nodes: &mut [Process]) -> Result<(), Failure> {
             }
             if let Some(status) = node.exited()? {
                 *gone = true;
-                tell(instructions::of_a_death(
+                print_stderr(instructions::exit_notice(
                     node,
                     status,
                     &instructions::Shell::here(),
@@ -147,7 +147,7 @@ async fn watch(nodes: &mut [Process]) -> Result<(), Failure> {
                 "no node that the demo started is left".to_owned(),
             ));
         }
-        tokio::time::sleep(WATCH_EVERY).await;
+        tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
 

@@ -13,26 +13,26 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 
 use super::PEER_PORT_OFFSET;
-use super::home::Home;
+use super::home::DemoDir;
 use crate::client::Client;
 use crate::program::Failure;
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr;
 
 /// How long a node may take to stop; then it is killed. More than its default drain.
-const STOP_WITHIN: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a node may take until it answers.
-const ALIVE_WITHIN: Duration = Duration::from_mins(1);
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Pause between two looks at a node that starts or stops.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The variable that a node's number of threads comes from.
-const THREADS: &str = "QIANG_RUNTIME__THREADS";
+const THREADS_VARIABLE: &str = "QIANG_RUNTIME__THREADS";
 
 /// Variables that say who is let into a node, and where: a demo is for everybody on this machine,
 /// and only its first node has a port for Redis clients.
-const DOOR: [&str; 5] = [
+const AUTH_VARIABLES: [&str; 5] = [
     "QIANG_REDIS__LISTEN",
     "QIANG_HTTP__CLIENT_TOKENS",
     "QIANG_HTTP__ADMIN_TOKENS",
@@ -45,7 +45,7 @@ const LOG_LINES_SHOWN: usize = 20;
 
 /// A node, as it is told.
 #[derive(Serialize)]
-pub(super) struct Told {
+pub(super) struct DemoNodeJson {
     id: u64,
     dc: String,
     http: SocketAddr,
@@ -58,16 +58,16 @@ pub(super) struct Told {
 
 /// How a node without data begins.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Begins {
+pub(super) enum StartMode {
     /// A new cluster.
-    Alone,
+    Bootstrap,
     /// In the cluster of the node that listens there for its peers.
-    With(SocketAddr),
+    Join(SocketAddr),
 }
 
 /// Who a node is and where.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct NodeSpec {
     pub(super) id: u64,
     pub(super) dc: &'static str,
     pub(super) http: SocketAddr,
@@ -80,13 +80,13 @@ pub(super) struct Place {
     pub(super) threads: usize,
 }
 
-impl Place {
+impl NodeSpec {
     /// The `number`th node of `nodes`, from 1: the first half in data centre a, the rest in b.
-    pub(super) fn of(number: u16, nodes: u16, base_port: u16, home: &Home) -> Self {
+    pub(super) fn of(number: u16, nodes: u16, base_port: u16, home: &DemoDir) -> Self {
         let port = base_port + number - 1;
         let id = u64::from(number);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Place {
+        NodeSpec {
             id,
             dc: if number <= nodes.div_ceil(2) {
                 "a"
@@ -123,29 +123,29 @@ impl Place {
 }
 
 /// A running node.
-pub(super) struct Process {
-    pub(super) place: Place,
+pub(super) struct NodeProcess {
+    pub(super) spec: NodeSpec,
     pub(super) client: Client,
     child: Child,
 }
 
-impl Process {
-    pub(super) fn start(place: Place, begins: Begins) -> Result<Self, Failure> {
-        let id = place.id;
+impl NodeProcess {
+    pub(super) fn start(spec: NodeSpec, mode: StartMode) -> Result<Self, Failure> {
+        let id = spec.id;
         let cannot =
             |error: std::io::Error| Failure::Server(format!("cannot start node {id}: {error}"));
-        let out = File::create(&place.log).map_err(cannot)?;
+        let out = File::create(&spec.log).map_err(cannot)?;
         let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
-        command.args(place.arguments());
-        match begins {
-            Begins::Alone => command.arg("--bootstrap"),
-            Begins::With(peer) => command.args(["--join", &peer.to_string()]),
+        command.args(spec.arguments());
+        match mode {
+            StartMode::Bootstrap => command.arg("--bootstrap"),
+            StartMode::Join(peer) => command.args(["--join", &peer.to_string()]),
         };
         // Nodes that each took all cores would only be in each other's way.
-        if std::env::var_os(THREADS).is_none() {
-            command.env(THREADS, place.threads.to_string());
+        if std::env::var_os(THREADS_VARIABLE).is_none() {
+            command.env(THREADS_VARIABLE, spec.threads.to_string());
         }
-        for variable in DOOR {
+        for variable in AUTH_VARIABLES {
             command.env_remove(variable);
         }
         command
@@ -156,23 +156,23 @@ impl Process {
             // Ctrl-C on the terminal is the demo's to handle, which then asks its nodes to stop.
             .process_group(0);
         let child = command.spawn().map_err(cannot)?;
-        let client = Client::to(place.http);
+        let client = Client::to(spec.http);
         Ok(Self {
-            place,
+            spec,
             client,
             child,
         })
     }
 
-    pub(super) fn told(&self) -> Told {
-        Told {
-            id: self.place.id,
-            dc: self.place.dc.to_owned(),
-            http: self.place.http,
-            peer: self.place.peer,
-            redis: self.place.redis,
+    pub(super) fn to_json(&self) -> DemoNodeJson {
+        DemoNodeJson {
+            id: self.spec.id,
+            dc: self.spec.dc.to_owned(),
+            http: self.spec.http,
+            peer: self.spec.peer,
+            redis: self.spec.redis,
             pid: self.pid(),
-            data_dir: self.place.data_dir.display().to_string(),
+            data_dir: self.spec.data_dir.display().to_string(),
         }
     }
 
@@ -182,7 +182,7 @@ impl Process {
 
     /// Waits until the process answers, ready or not.
     pub(super) async fn wait_alive(&mut self) -> Result<(), Failure> {
-        let deadline = Instant::now() + ALIVE_WITHIN;
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
             self.check_alive()?;
             let Err(failure) = self.client.get("/livez").await else {
@@ -190,12 +190,12 @@ impl Process {
             };
             if Instant::now() >= deadline {
                 return Err(Failure::Server(format!(
-                    "node {} does not answer after {ALIVE_WITHIN:?}: {failure}{}",
-                    self.place.id,
+                    "node {} does not answer after {START_TIMEOUT:?}: {failure}{}",
+                    self.spec.id,
                     self.last_log()
                 )));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -204,14 +204,14 @@ impl Process {
             None => Ok(()),
             Some(status) => Err(Failure::Server(format!(
                 "node {} ended by itself ({status}){}",
-                self.place.id,
+                self.spec.id,
                 self.last_log()
             ))),
         }
     }
 
     pub(super) fn exited(&mut self) -> Result<Option<ExitStatus>, Failure> {
-        let id = self.place.id;
+        let id = self.spec.id;
         self.child
             .try_wait()
             .map_err(|error| Failure::Server(format!("cannot look after node {id}: {error}")))
@@ -219,7 +219,7 @@ impl Process {
 
     /// The end of the node's log, as the end of a sentence about it.
     pub(super) fn last_log(&self) -> String {
-        let log = std::fs::read(&self.place.log).unwrap_or_default();
+        let log = std::fs::read(&self.spec.log).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         let lines: Vec<&str> = log.lines().collect();
         let shown = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];
@@ -232,27 +232,27 @@ impl Process {
 
     /// Asks all nodes to stop, and waits for them. One that does not stop
     /// is killed: the log is durable.
-    pub(super) async fn stop_all(nodes: &mut [Process]) {
+    pub(super) async fn stop_all(nodes: &mut [NodeProcess]) {
         for node in nodes.iter_mut() {
-            node.ask_to_stop();
+            node.request_stop();
         }
-        let deadline = Instant::now() + STOP_WITHIN;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         for node in nodes {
             while matches!(node.child.try_wait(), Ok(None)) {
                 if Instant::now() >= deadline {
-                    tell(format_args!(
-                        "node {} did not stop within {STOP_WITHIN:?} and is killed",
-                        node.place.id
+                    print_stderr(format_args!(
+                        "node {} did not stop within {STOP_TIMEOUT:?} and is killed",
+                        node.spec.id
                     ));
                     node.kill();
                     break;
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
 
-    fn ask_to_stop(&mut self) {
+    fn request_stop(&mut self) {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         if let (Ok(None), Some(pid)) = (self.child.try_wait(), pid) {
             // It may end in between: then there is nothing to ask.
@@ -267,7 +267,7 @@ impl Process {
 }
 
 /// However the demo ends: what it started ends too.
-impl Drop for Process {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
             self.kill();

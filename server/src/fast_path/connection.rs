@@ -10,6 +10,7 @@
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mio::Token;
@@ -17,146 +18,150 @@ use mio::net::TcpStream;
 use qiang_engine::Refusal;
 use qiang_engine::command::{Grab, Granted};
 
-use super::http::{self, Present};
-use super::inbox::{Address, Asker, Newcomer};
-use super::protocol::{Found, Shape};
-use super::redis::{Conversation, Step};
-use super::round::Round;
-use super::stream::Stream;
-use crate::api::connection::client::Client;
-use crate::api::connection::idle::{Ended, UnderWay};
-use crate::api::{Http, Phase, Problem};
-use crate::redis::answer_grab;
-use crate::service::Permit;
+use super::http::{self, HeaderCache};
+use super::inbox::{Inbox, NewConnection, ReplyTo};
+use super::protocol::{Parsed, ReplyFormat};
+use super::read_batch::ReadBatch;
+use super::redis::{RedisState, RedisStep};
+use super::stream::ClientStream;
+use crate::api::connection::client::ClientInfo;
+use crate::api::connection::idle::{ConnectionEnd, InFlightRequest};
+use crate::api::{Phase, Problem, ServerContext};
+use crate::redis::write_grab_reply;
+use crate::service::GrabPermit;
 
 /// Grabs of one connection that may wait for their answers; more are read when some have theirs.
-const WAITING_MAX: usize = 256;
+const PENDING_GRABS_MAX: usize = 256;
 
 /// Bytes of answers that may wait for a client who does not read; no more is read until it does.
-const ANSWERS_BYTES_MAX: usize = 64 << 10;
+const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// Room for answers that a connection keeps while none waits.
-const ANSWERS_BYTES_KEPT: usize = 8 << 10;
+const WRITE_BUFFER_BYTES_KEPT: usize = 8 << 10;
 
 /// How long an HTTP request may stay half sent here. Then hyper's path waits for the rest.
-const PART_PATIENCE: Duration = Duration::from_millis(200);
+const PARTIAL_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How long after its time an answer may still come. Whoever repeats a grab until then says what is
 /// known of it; if nobody has said anything by this, nobody will.
-const LAST_WORD: Duration = Duration::from_millis(100);
+const RESPONSE_GRACE: Duration = Duration::from_millis(100);
 
 /// How long a client is given to hear the last answer.
-const PARTING: Duration = Duration::from_secs(1);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is to become of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
-    Stays,
+pub(super) enum NextAction {
+    Wait,
     /// It stays, and there is more to do for it at once.
-    GoesOn,
-    Closes,
+    Continue,
+    Close,
     /// What comes next is for hyper.
-    Leaves,
+    HandOverToHyper,
 }
 
 /// What a connection is at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Course {
+enum ConnectionState {
     /// It reads grabs.
-    Grabs,
+    ReadingGrabs,
     /// What comes next is no grab.
-    Other,
+    OtherRequest,
     /// It begins nothing more, and ends when all is answered.
-    Ends,
+    Closing,
     /// It has sent its end, and throws away what still comes: closing on bytes that were not read
     /// would reset the connection, and the reset would overtake the last answer.
-    Parts { since: Instant },
+    Lingering { since: Instant },
     /// It is closed at once.
     Broken,
 }
 
 /// What the socket has to be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Input {
-    Nothing,
-    Some,
+enum ReadState {
+    Empty,
+    Readable,
     /// Some, and after that the end.
-    Last,
+    ReadableThenEof,
     /// The client sends no more.
-    Ended,
+    Eof,
 }
 
 pub(super) struct Connection<'a> {
-    http: &'a Http,
+    context: &'a ServerContext,
     token: Token,
-    stream: Stream,
-    client: Client,
+    stream: ClientStream,
+    client: ClientInfo,
     /// Present where Redis's protocol is spoken; otherwise it is HTTP.
-    redis: Option<Conversation<'a>>,
-    course: Course,
-    input: Input,
+    redis: Option<RedisState<'a>>,
+    state: ConnectionState,
+    input: ReadState,
     /// What was read and is still to be answered.
-    read: Vec<u8>,
+    read_buffer: Vec<u8>,
     /// When the request began that is there in part.
-    part_since: Option<Instant>,
-    waiting: VecDeque<Waiting<'a>>,
+    partial_since: Option<Instant>,
+    pending: VecDeque<PendingGrab<'a>>,
     /// The number of the first that waits; they are counted from 0.
-    first: u64,
-    answers: Vec<u8>,
+    first_sequence: u64,
+    write_buffer: Vec<u8>,
     /// How many bytes of the answers the client has taken.
     sent: usize,
     /// Since when it has taken nothing, though something waits for it.
-    unread_since: Option<Instant>,
+    write_blocked_since: Option<Instant>,
     /// Its thread knows that there is something to do for it.
     pub(super) is_ready: bool,
 }
 
 /// A grab, from its request to its answer.
-struct Waiting<'a> {
-    began: Instant,
-    shape: Shape,
-    state: GrabState<'a>,
+struct PendingGrab<'a> {
+    started_at: Instant,
+    format: ReplyFormat,
+    progress: GrabProgress<'a>,
 }
 
-enum GrabState<'a> {
-    UnderWay {
-        _permit: Permit<'a>,
-        _under_way: UnderWay,
+enum GrabProgress<'a> {
+    InFlight {
+        _permit: GrabPermit<'a>,
+        _in_flight: InFlightRequest,
     },
     /// What it came to. That the client may not read the answer holds up nobody else.
-    Over(Result<Granted, Problem>),
+    Done(Result<Granted, Problem>),
 }
 
-impl Waiting<'_> {
-    fn is_over(&self) -> bool {
-        matches!(self.state, GrabState::Over(_))
+impl PendingGrab<'_> {
+    fn is_done(&self) -> bool {
+        matches!(self.progress, GrabProgress::Done(_))
     }
 
     /// It came to this, unless it was over before.
-    fn end(&mut self, outcome: Result<Granted, Problem>) {
-        if !self.is_over() {
-            self.state = GrabState::Over(outcome);
+    fn complete(&mut self, outcome: Result<Granted, Problem>) {
+        if !self.is_done() {
+            self.progress = GrabProgress::Done(outcome);
         }
     }
 }
 
 impl<'a> Connection<'a> {
-    pub(super) fn new(http: &'a Http, token: Token, newcomer: Newcomer) -> Self {
+    pub(super) fn new(
+        context: &'a ServerContext,
+        token: Token,
+        new_connection: NewConnection,
+    ) -> Self {
         Connection {
-            http,
+            context,
             token,
-            stream: newcomer.stream,
-            client: newcomer.client,
-            redis: newcomer.session.map(Conversation::new),
-            course: Course::Grabs,
-            input: Input::Some,
-            read: Vec::new(),
-            part_since: None,
-            waiting: VecDeque::new(),
-            first: 0,
-            answers: Vec::new(),
+            stream: new_connection.stream,
+            client: new_connection.client,
+            redis: new_connection.session.map(RedisState::new),
+            state: ConnectionState::ReadingGrabs,
+            input: ReadState::Readable,
+            read_buffer: Vec::new(),
+            partial_since: None,
+            pending: VecDeque::new(),
+            first_sequence: 0,
+            write_buffer: Vec::new(),
             sent: 0,
-            unread_since: None,
+            write_blocked_since: None,
             is_ready: false,
         }
     }
@@ -166,300 +171,339 @@ impl<'a> Connection<'a> {
     }
 
     /// There is something to read, `is_last` if the client has ended.
-    pub(super) fn note_readable(&mut self, is_last: bool) {
+    pub(super) fn on_readable(&mut self, is_last: bool) {
         self.input = match self.input {
-            Input::Nothing | Input::Some if is_last => Input::Last,
-            Input::Nothing => Input::Some,
+            ReadState::Empty | ReadState::Readable if is_last => ReadState::ReadableThenEof,
+            ReadState::Empty => ReadState::Readable,
             known => known,
         };
     }
 
     /// Takes the answer to the grab of this number.
-    pub(super) fn take(&mut self, number: u64, outcome: Result<Granted, Refusal>) {
+    pub(super) fn on_result(&mut self, sequence: u64, outcome: Result<Granted, Refusal>) {
         // It may have waited for too long and be gone.
-        let at = number.checked_sub(self.first);
+        let at = sequence.checked_sub(self.first_sequence);
         let at = at.and_then(|at| usize::try_from(at).ok());
-        if let Some(waiting) = at.and_then(|at| self.waiting.get_mut(at)) {
-            waiting.end(outcome.map_err(Problem::from));
+        if let Some(pending) = at.and_then(|at| self.pending.get_mut(at)) {
+            pending.complete(outcome.map_err(Problem::from));
         }
     }
 
     /// Takes what has come, and adds the grabs in it to the round.
-    pub(super) fn hear(&mut self, round: &mut Round<'a>, buffer: &mut [u8]) {
-        if matches!(self.course, Course::Parts { .. }) {
+    pub(super) fn read_requests(&mut self, batch: &mut ReadBatch<'a>, buffer: &mut [u8]) {
+        if matches!(self.state, ConnectionState::Lingering { .. }) {
             self.receive(buffer);
             return;
         }
-        let mut read = std::mem::take(&mut self.read);
+        let mut read_buffer = std::mem::take(&mut self.read_buffer);
         // What had to wait for room comes first.
-        let mut used = self.ask_all(round, &read);
-        while self.may_ask()
-            && let Some(came) = self.receive(buffer)
+        let mut used = self.parse_grabs(batch, &read_buffer);
+        while self.can_read_grabs()
+            && let Some(received) = self.receive(buffer)
         {
             // Mostly whole requests come, which need no copy.
-            if used == read.len() {
-                read.clear();
-                used = self.ask_all(round, came);
-                read.extend_from_slice(&came[used..]);
+            if used == read_buffer.len() {
+                read_buffer.clear();
+                used = self.parse_grabs(batch, received);
+                read_buffer.extend_from_slice(&received[used..]);
                 used = 0;
             } else {
-                read.drain(..used);
-                read.extend_from_slice(came);
-                used = self.ask_all(round, &read);
+                read_buffer.drain(..used);
+                read_buffer.extend_from_slice(received);
+                used = self.parse_grabs(batch, &read_buffer);
             }
         }
-        read.drain(..used);
-        if !read.is_empty() {
-            self.read = read;
+        read_buffer.drain(..used);
+        if !read_buffer.is_empty() {
+            self.read_buffer = read_buffer;
         }
     }
 
     fn is_readable(&self) -> bool {
-        matches!(self.input, Input::Some | Input::Last)
+        matches!(self.input, ReadState::Readable | ReadState::ReadableThenEof)
     }
 
     /// Reads the next bytes, if there are some.
     fn receive<'b>(&mut self, buffer: &'b mut [u8]) -> Option<&'b [u8]> {
         while self.is_readable() {
             match self.stream.read(buffer) {
-                Ok(0) => self.input = Input::Ended,
+                Ok(0) => self.input = ReadState::Eof,
                 Ok(length) => {
                     // Where there is room left the socket is empty: what comes later is told.
-                    if length < buffer.len() && self.stream.reads_all() && self.input == Input::Some
+                    if length < buffer.len()
+                        && self.stream.short_read_drains()
+                        && self.input == ReadState::Readable
                     {
-                        self.input = Input::Nothing;
+                        self.input = ReadState::Empty;
                     }
                     return Some(&buffer[..length]);
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.input = Input::Nothing,
-                Err(_) => (self.input, self.course) = (Input::Ended, Course::Broken),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    self.input = ReadState::Empty;
+                }
+                Err(_) => (self.input, self.state) = (ReadState::Eof, ConnectionState::Broken),
             }
         }
         None
     }
 
     /// Whether further grabs are read.
-    fn may_ask(&self) -> bool {
-        self.course == Course::Grabs
-            && self.waiting.len() < WAITING_MAX
-            && self.answers.len() < ANSWERS_BYTES_MAX
+    fn can_read_grabs(&self) -> bool {
+        self.state == ConnectionState::ReadingGrabs
+            && self.pending.len() < PENDING_GRABS_MAX
+            && self.write_buffer.len() < WRITE_BUFFER_BYTES_MAX
     }
 
     /// Asks for the grabs that `input` begins with; how many bytes they are.
-    fn ask_all(&mut self, round: &mut Round<'a>, input: &[u8]) -> usize {
+    fn parse_grabs(&mut self, batch: &mut ReadBatch<'a>, input: &[u8]) -> usize {
         let mut used = 0;
-        while used < input.len() && self.may_ask() {
-            let found = match &self.redis {
-                Some(conversation) => conversation.find(self.http, &input[used..]),
-                None => http::find(self.http, &input[used..]),
+        while used < input.len() && self.can_read_grabs() {
+            let parsed = match &self.redis {
+                Some(redis) => redis.parse(self.context, &input[used..]),
+                None => http::parse(self.context, &input[used..]),
             };
-            match found {
-                Found::Grab {
+            match parsed {
+                Parsed::Grab {
                     length,
                     grab,
-                    shape,
+                    format,
                 } => {
                     used += length;
-                    self.ask(round, grab, shape);
+                    self.enqueue_grab(batch, grab, format);
                 }
-                Found::Part => {
-                    self.part_since.get_or_insert(round.began);
+                Parsed::Incomplete => {
+                    self.partial_since.get_or_insert(batch.started_at);
                     break;
                 }
-                Found::Other => self.course = Course::Other,
+                Parsed::Other => self.state = ConnectionState::OtherRequest,
             }
-            self.part_since = None;
+            self.partial_since = None;
         }
         used
     }
 
-    fn ask(&mut self, round: &mut Round<'a>, grab: Result<Grab, Problem>, shape: Shape) {
-        self.client.has_asked = true;
-        let under_way = self.client.line.begin();
-        let asker = Asker {
+    fn enqueue_grab(
+        &mut self,
+        batch: &mut ReadBatch<'a>,
+        grab: Result<Grab, Problem>,
+        format: ReplyFormat,
+    ) {
+        self.client.has_sent_request = true;
+        let in_flight = self.client.tracker.begin();
+        let reply_to = ReplyTo {
             connection: self.token,
-            number: self.first + self.waiting.len() as u64,
+            sequence: self.first_sequence + self.pending.len() as u64,
         };
-        let state = match grab.and_then(|grab| round.add(grab, asker)) {
-            Ok(permit) => GrabState::UnderWay {
+        let progress = match grab.and_then(|grab| batch.add(grab, reply_to)) {
+            Ok(permit) => GrabProgress::InFlight {
                 _permit: permit,
-                _under_way: under_way,
+                _in_flight: in_flight,
             },
-            Err(problem) => GrabState::Over(Err(problem)),
+            Err(problem) => GrabProgress::Done(Err(problem)),
         };
-        self.waiting.push_back(Waiting {
-            began: round.began,
-            shape,
-            state,
+        self.pending.push_back(PendingGrab {
+            started_at: batch.started_at,
+            format,
+            progress,
         });
     }
 
     /// Sends the answers that there are by `now`, as far as the client takes them; what is to
     /// become of the connection then.
-    pub(super) fn answer(
+    pub(super) fn write_responses(
         &mut self,
         now: Instant,
-        present: &mut Present,
-        address: &Address,
-    ) -> Fate {
-        let could_ask = self.may_ask();
-        while self.course != Course::Broken {
-            self.gather(now, present);
-            self.converse(address);
+        headers: &mut HeaderCache,
+        inbox: &Arc<Inbox>,
+    ) -> NextAction {
+        let could_read_grabs = self.can_read_grabs();
+        while self.state != ConnectionState::Broken {
+            self.encode_responses(now, headers);
+            self.run_redis_commands(inbox);
             if !self.send(now) {
                 break;
             }
         }
         let is_http = self.redis.is_none();
-        match self.course {
-            Course::Broken => Fate::Closes,
-            Course::Grabs if !could_ask && self.may_ask() => Fate::GoesOn,
-            _ if !self.is_quiet() => Fate::Stays,
-            Course::Other if is_http => Fate::Leaves,
-            Course::Ends => {
-                self.stream.end();
-                self.course = Course::Parts { since: now };
-                Fate::GoesOn
+        match self.state {
+            ConnectionState::Broken => NextAction::Close,
+            ConnectionState::ReadingGrabs if !could_read_grabs && self.can_read_grabs() => {
+                NextAction::Continue
             }
-            Course::Parts { .. } if self.is_readable() => Fate::GoesOn,
-            _ if self.input != Input::Ended => Fate::Stays,
+            _ if !self.is_idle() => NextAction::Wait,
+            ConnectionState::OtherRequest if is_http => NextAction::HandOverToHyper,
+            ConnectionState::Closing => {
+                self.stream.end();
+                self.state = ConnectionState::Lingering { since: now };
+                NextAction::Continue
+            }
+            ConnectionState::Lingering { .. } if self.is_readable() => NextAction::Continue,
+            _ if self.input != ReadState::Eof => NextAction::Wait,
             // What is to be said to half a request hyper says.
-            _ if is_http && !self.read.is_empty() => Fate::Leaves,
-            _ => Fate::Closes,
+            _ if is_http && !self.read_buffer.is_empty() => NextAction::HandOverToHyper,
+            _ => NextAction::Close,
         }
     }
 
     /// Whether all that was begun is answered, and the client has it.
-    fn is_quiet(&self) -> bool {
-        let is_busy = self.redis.as_ref().is_some_and(Conversation::is_busy);
-        self.waiting.is_empty() && self.unread_since.is_none() && !is_busy
+    fn is_idle(&self) -> bool {
+        let is_busy = self.redis.as_ref().is_some_and(RedisState::is_busy);
+        self.pending.is_empty() && self.write_blocked_since.is_none() && !is_busy
     }
 
     /// Writes the answers whose turn it is to where they wait for the client.
-    fn gather(&mut self, now: Instant, present: &mut Present) {
-        if self.sent == self.answers.len() {
+    fn encode_responses(&mut self, now: Instant, headers: &mut HeaderCache) {
+        if self.sent == self.write_buffer.len() {
             self.sent = 0;
-            self.answers.clear();
-            self.answers.shrink_to(ANSWERS_BYTES_KEPT);
+            self.write_buffer.clear();
+            self.write_buffer.shrink_to(WRITE_BUFFER_BYTES_KEPT);
         }
-        while self.answers.len() < ANSWERS_BYTES_MAX
-            && let Some(waiting) = self.waiting.pop_front_if(|first| first.is_over())
-            && let GrabState::Over(outcome) = waiting.state
+        while self.write_buffer.len() < WRITE_BUFFER_BYTES_MAX
+            && let Some(pending) = self.pending.pop_front_if(|head| head.is_done())
+            && let GrabProgress::Done(outcome) = pending.progress
         {
-            self.first += 1;
-            let took = now.saturating_duration_since(waiting.began);
-            match waiting.shape {
-                Shape::Redis(shape) => {
-                    answer_grab(self.http, &outcome, shape, took, &mut self.answers);
+            self.first_sequence += 1;
+            let took = now.saturating_duration_since(pending.started_at);
+            match pending.format {
+                ReplyFormat::Redis(format) => {
+                    write_grab_reply(self.context, &outcome, format, took, &mut self.write_buffer);
                 }
-                Shape::Http { to_admin } => {
+                ReplyFormat::Http { to_admin } => {
                     // The client is to go elsewhere before this node hangs up, which hyper does.
-                    let is_last = self.waiting.is_empty() && self.read.is_empty();
-                    let closes = is_last && self.http.service.draining();
+                    let is_last = self.pending.is_empty() && self.read_buffer.is_empty();
+                    let closes = is_last && self.context.service.draining();
                     if closes {
-                        self.course = Course::Other;
+                        self.state = ConnectionState::OtherRequest;
                     }
-                    let answer = http::Answer {
+                    let out = &mut self.write_buffer;
+                    http::write_response(
+                        self.context,
                         outcome,
                         to_admin,
                         closes,
                         took,
-                    };
-                    answer.write(self.http, present, &mut self.answers);
+                        headers,
+                        out,
+                    );
                 }
             }
         }
     }
 
     /// Carries out the Redis commands whose turn it is, up to the next grab.
-    fn converse(&mut self, address: &Address) {
-        let is_their_turn = self.course == Course::Other && self.waiting.is_empty();
-        let Some(conversation) = self.redis.as_mut().filter(|_| is_their_turn) else {
+    fn run_redis_commands(&mut self, inbox: &Arc<Inbox>) {
+        let can_run = self.state == ConnectionState::OtherRequest && self.pending.is_empty();
+        let Some(redis) = self.redis.as_mut().filter(|_| can_run) else {
             return;
         };
-        let (waker, mut used) = (address.waker(), 0);
-        while self.course == Course::Other && self.answers.len() < ANSWERS_BYTES_MAX {
-            match conversation.step(self.http, &self.read[used..], &waker, &mut self.answers) {
-                Step::Went(length) => used += length,
-                Step::Waits => break,
-                Step::Grabs => self.course = Course::Grabs,
-                Step::Ends => self.course = Course::Ends,
+        let (waker, mut used) = (inbox.waker(self.token), 0);
+        while self.state == ConnectionState::OtherRequest
+            && self.write_buffer.len() < WRITE_BUFFER_BYTES_MAX
+        {
+            match redis.step(
+                self.context,
+                &self.read_buffer[used..],
+                &waker,
+                &mut self.write_buffer,
+            ) {
+                RedisStep::Consumed(length) => used += length,
+                RedisStep::Pending => break,
+                RedisStep::ReadGrabs => self.state = ConnectionState::ReadingGrabs,
+                RedisStep::Close => self.state = ConnectionState::Closing,
             }
         }
-        self.read.drain(..used);
+        self.read_buffer.drain(..used);
     }
 
     /// Sends answers once; whether that may have made room for more.
     fn send(&mut self, now: Instant) -> bool {
-        let rest = &self.answers[self.sent..];
+        let rest = &self.write_buffer[self.sent..];
         let has_some = !rest.is_empty();
         match self.stream.send(rest) {
             Ok(taken) => {
-                (self.sent, self.unread_since) = (self.sent + taken, None);
+                (self.sent, self.write_blocked_since) = (self.sent + taken, None);
                 if has_some {
-                    self.client.line.note_taken();
+                    self.client.tracker.on_bytes_written();
                 }
             }
             Err(error) if error.kind() == ErrorKind::Interrupted => return true,
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                self.unread_since.get_or_insert(now);
+                self.write_blocked_since.get_or_insert(now);
                 return false;
             }
             // As with Redis, what was read is carried out though its client is gone.
             Err(_) if self.redis.is_some() => {
-                (self.sent, self.unread_since) = (self.answers.len(), None);
-                self.input = Input::Ended;
+                (self.sent, self.write_blocked_since) = (self.write_buffer.len(), None);
+                self.input = ReadState::Eof;
             }
-            Err(_) => self.course = Course::Broken,
+            Err(_) => self.state = ConnectionState::Broken,
         }
         has_some
     }
 
     /// Looks whether something has taken too long, or the node is stopping; whether there is
     /// something to do then.
-    pub(super) fn look(&mut self, now: Instant) -> bool {
-        let before = self.course;
+    pub(super) fn check_timeouts(&mut self, now: Instant) -> bool {
+        let before = self.state;
         // Nobody is late with what is not being read.
-        if !self.may_ask() {
-            self.part_since = None;
+        if !self.can_read_grabs() {
+            self.partial_since = None;
         }
-        let has_passed = |since: Option<Instant>, time| {
+        let has_elapsed = |since: Option<Instant>, time| {
             since.is_some_and(|since| now.saturating_duration_since(since) > time)
         };
-        if let Some(conversation) = &self.redis {
-            let stranger_since = conversation.stranger_since(self.http);
-            let owed_since = [self.part_since, self.unread_since, stranger_since];
-            let owed_since = owed_since.into_iter().flatten().min();
-            let may_stop = *self.http.phase.borrow() > Phase::Serving && self.part_since.is_none();
-            self.course = match self.course {
-                Course::Parts { since } if has_passed(Some(since), PARTING) => Course::Broken,
-                _ if has_passed(owed_since, self.http.settings.header_timeout) => Course::Broken,
-                Course::Grabs if may_stop && self.is_quiet() => Course::Broken,
-                Course::Grabs | Course::Other if may_stop && !conversation.is_busy() => {
-                    Course::Ends
+        if let Some(redis) = &self.redis {
+            let unauthenticated_since = redis.unauthenticated_since(self.context);
+            let stalled_since = [
+                self.partial_since,
+                self.write_blocked_since,
+                unauthenticated_since,
+            ];
+            let stalled_since = stalled_since.into_iter().flatten().min();
+            let is_stopping =
+                *self.context.phase.borrow() > Phase::Serving && self.partial_since.is_none();
+            self.state = match self.state {
+                ConnectionState::Lingering { since }
+                    if has_elapsed(Some(since), LINGER_TIMEOUT) =>
+                {
+                    ConnectionState::Broken
                 }
-                course => course,
+                _ if has_elapsed(stalled_since, self.context.settings.header_timeout) => {
+                    ConnectionState::Broken
+                }
+                ConnectionState::ReadingGrabs if is_stopping && self.is_idle() => {
+                    ConnectionState::Broken
+                }
+                ConnectionState::ReadingGrabs | ConnectionState::OtherRequest
+                    if is_stopping && !redis.is_busy() =>
+                {
+                    ConnectionState::Closing
+                }
+                state => state,
             };
         } else {
-            self.course = match self.client.line.called() {
-                Some(Ended::Late) => Course::Broken,
-                Some(_) => Course::Other,
-                None if has_passed(self.part_since, PART_PATIENCE) => Course::Other,
-                None => self.course,
+            self.state = match self.client.tracker.wake_reason() {
+                Some(ConnectionEnd::TimedOut) => ConnectionState::Broken,
+                Some(_) => ConnectionState::OtherRequest,
+                None if has_elapsed(self.partial_since, PARTIAL_REQUEST_TIMEOUT) => {
+                    ConnectionState::OtherRequest
+                }
+                None => self.state,
             };
         }
-        let patience = self.http.service.request_timeout() + LAST_WORD;
-        let waiting = self.waiting.iter_mut();
-        for waiting in waiting.take_while(|waiting| has_passed(Some(waiting.began), patience)) {
-            waiting.end(Err(Problem::outcome_unknown()));
+        let timeout = self.context.service.request_timeout() + RESPONSE_GRACE;
+        let pending = self.pending.iter_mut();
+        for pending in pending.take_while(|pending| has_elapsed(Some(pending.started_at), timeout))
+        {
+            pending.complete(Err(Problem::outcome_unknown()));
         }
-        self.course != before || self.waiting.front().is_some_and(Waiting::is_over)
+        self.state != before || self.pending.front().is_some_and(PendingGrab::is_done)
     }
 
     /// The connection as it goes on elsewhere.
-    pub(super) fn leave(mut self) -> (TcpStream, Client) {
-        self.client.read = self.read.into();
+    pub(super) fn into_parts(mut self) -> (TcpStream, ClientInfo) {
+        self.client.read = self.read_buffer.into();
         (self.stream.socket, self.client)
     }
 }

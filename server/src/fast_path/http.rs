@@ -11,14 +11,14 @@ use jiff::fmt::rfc2822::DateTimePrinter;
 use qiang_engine::command::Granted;
 
 use super::http_request;
-use super::protocol::{Found, Shape};
+use super::protocol::{Parsed, ReplyFormat};
 use crate::api::grabs::reply_to_grab;
 use crate::api::request::grab_body::parse_grab;
-use crate::api::{Http, Problem, Route};
+use crate::api::{Problem, Route, ServerContext};
 
 /// What the answers of one round say whatever they answer: the time, and who leads.
 #[derive(Debug, Default)]
-pub(super) struct Present {
+pub(super) struct HeaderCache {
     /// The value of `Date`.
     date: String,
     second: i64,
@@ -28,9 +28,9 @@ pub(super) struct Present {
     body: Vec<u8>,
 }
 
-impl Present {
-    pub(super) fn renew(&mut self, http: &Http) {
-        self.leader = http.leader_elsewhere();
+impl HeaderCache {
+    pub(super) fn refresh(&mut self, context: &ServerContext) {
+        self.leader = context.leader_elsewhere();
         let now = Timestamp::now();
         if now.as_second() != self.second {
             self.second = now.as_second();
@@ -41,45 +41,44 @@ impl Present {
 }
 
 /// Looks at `input`, which is not empty.
-pub(super) fn find(http: &Http, input: &[u8]) -> Found {
+pub(super) fn parse(context: &ServerContext, input: &[u8]) -> Parsed {
     // Whoever is to go elsewhere is told so by hyper's path.
-    if http.service.draining() {
-        return Found::Other;
+    if context.service.draining() {
+        return Parsed::Other;
     }
-    let request = match http_request::find(input) {
-        http_request::Found::Grab(request) => request,
-        http_request::Found::Part => return Found::Part,
-        http_request::Found::Other => return Found::Other,
+    let request = match http_request::parse(input) {
+        http_request::HttpParse::Grab(request) => request,
+        http_request::HttpParse::Incomplete => return Parsed::Incomplete,
+        http_request::HttpParse::Other => return Parsed::Other,
     };
     let caller = &request.caller;
-    let admitted = http.authorize(Route::Grabs, &Method::POST, caller);
-    let to_admin = http.door.is_admin(caller);
-    Found::Grab {
+    let admitted = context.authorize(Route::Grabs, &Method::POST, caller);
+    let to_admin = context.auth.is_admin(caller);
+    Parsed::Grab {
         length: request.length,
         grab: admitted.and_then(|()| parse_grab(request.body)),
-        shape: Shape::Http { to_admin },
+        format: ReplyFormat::Http { to_admin },
     }
 }
 
-/// The answer to a grab.
-pub(super) struct Answer {
-    pub(super) outcome: Result<Granted, Problem>,
-    pub(super) to_admin: bool,
-    /// It tells the client to go elsewhere.
-    pub(super) closes: bool,
-    pub(super) took: Duration,
-}
-
-impl Answer {
-    /// Appends it, and counts it.
-    pub(super) fn write(self, http: &Http, present: &mut Present, out: &mut Vec<u8>) {
-        present.body.clear();
-        let mut reply = reply_to_grab(http, self.outcome, || self.to_admin, &mut present.body);
-        reply.leader.clone_from(&present.leader);
-        reply.close |= self.closes;
-        let route = Route::Grabs.name();
-        http.metrics
-            .on_request(route, reply.status, reply.code, self.took);
-        reply.write(&present.date, &present.body, out);
-    }
+/// Appends the response to a grab to `out` and counts it in the metrics. With `closes`, the
+/// response has `Connection: close`.
+pub(super) fn write_response(
+    context: &ServerContext,
+    outcome: Result<Granted, Problem>,
+    to_admin: bool,
+    closes: bool,
+    took: Duration,
+    headers: &mut HeaderCache,
+    out: &mut Vec<u8>,
+) {
+    headers.body.clear();
+    let mut reply = reply_to_grab(context, outcome, || to_admin, &mut headers.body);
+    reply.leader.clone_from(&headers.leader);
+    reply.close |= closes;
+    let route = Route::Grabs.name();
+    context
+        .metrics
+        .on_request(route, reply.status, reply.code, took);
+    reply.write(&headers.date, &headers.body, out);
 }

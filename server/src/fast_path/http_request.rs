@@ -6,7 +6,7 @@
 use crate::auth::{Caller, SEC_FETCH_SITE, host};
 
 /// How a single grab begins.
-const START: &[u8] = b"POST /v1/grabs HTTP/1.1\r\n";
+const REQUEST_LINE: &[u8] = b"POST /v1/grabs HTTP/1.1\r\n";
 
 /// Headers that a request may have here: more than clients and gateways send.
 const HEADERS_MAX: usize = 32;
@@ -17,18 +17,18 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// What the bytes of a connection begin with.
 #[derive(Debug)]
-pub(super) enum Found<'a> {
+pub(super) enum HttpParse<'a> {
     /// A whole grab.
-    Grab(Request<'a>),
+    Grab(GrabRequest<'a>),
     /// What may become one.
-    Part,
+    Incomplete,
     /// Something else.
     Other,
 }
 
 /// The request of a grab.
 #[derive(Debug)]
-pub(super) struct Request<'a> {
+pub(super) struct GrabRequest<'a> {
     pub(super) caller: Caller<'a>,
     pub(super) body: &'a [u8],
     /// All its bytes, head and body.
@@ -36,23 +36,23 @@ pub(super) struct Request<'a> {
 }
 
 /// Looks at `input`, which is not empty.
-pub(super) fn find(input: &[u8]) -> Found<'_> {
+pub(super) fn parse(input: &[u8]) -> HttpParse<'_> {
     match read(input) {
-        Some(Found::Part) if input.len() < REQUEST_BYTES_MAX => Found::Part,
-        Some(Found::Grab(request)) => Found::Grab(request),
-        _ => Found::Other,
+        Some(HttpParse::Incomplete) if input.len() < REQUEST_BYTES_MAX => HttpParse::Incomplete,
+        Some(HttpParse::Grab(request)) => HttpParse::Grab(request),
+        _ => HttpParse::Other,
     }
 }
 
-fn read(input: &[u8]) -> Option<Found<'_>> {
-    let common = START.len().min(input.len());
-    if input[..common] != START[..common] {
+fn read(input: &[u8]) -> Option<HttpParse<'_>> {
+    let common = REQUEST_LINE.len().min(input.len());
+    if input[..common] != REQUEST_LINE[..common] {
         return None;
     }
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
     let httparse::Status::Complete(head) = request.parse(input).ok()? else {
-        return Some(Found::Part);
+        return Some(HttpParse::Incomplete);
     };
     let mut caller = Caller::default();
     let mut length = None;
@@ -60,7 +60,7 @@ fn read(input: &[u8]) -> Option<Found<'_>> {
         let is = |name: &str| header.name.eq_ignore_ascii_case(name);
         let value = header.value;
         if is("content-length") {
-            let before = length.replace(whole_number(value)?);
+            let before = length.replace(parse_decimal(value)?);
             if before.is_some() {
                 return None;
             }
@@ -87,16 +87,16 @@ fn read(input: &[u8]) -> Option<Found<'_>> {
         return None;
     }
     Some(match input.get(head..end) {
-        Some(body) => Found::Grab(Request {
+        Some(body) => HttpParse::Grab(GrabRequest {
             caller,
             body,
             length: end,
         }),
-        None => Found::Part,
+        None => HttpParse::Incomplete,
     })
 }
 
-fn whole_number(text: &[u8]) -> Option<usize> {
+fn parse_decimal(text: &[u8]) -> Option<usize> {
     let is_plain = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
     std::str::from_utf8(text)
         .ok()
@@ -111,9 +111,9 @@ mod tests {
 
     const HEAD: &str = "POST /v1/grabs HTTP/1.1\r\nhost: test\r\n";
 
-    fn found(rest: &str) -> String {
-        match find(format!("{HEAD}{rest}").as_bytes()) {
-            Found::Grab(request) => String::from_utf8_lossy(request.body).into_owned(),
+    fn parsed(rest: &str) -> String {
+        match parse(format!("{HEAD}{rest}").as_bytes()) {
+            HttpParse::Grab(request) => String::from_utf8_lossy(request.body).into_owned(),
             other => format!("{other:?}"),
         }
     }
@@ -121,17 +121,20 @@ mod tests {
     #[test]
     fn a_grab_in_its_usual_form_is_read_here() {
         let rest = "Content-Length: 2\r\nconnection: Keep-Alive\r\nauthorization: a\r\naccept: */*\r\n\r\n{}POST";
-        assert_eq!(found(rest), "{}");
+        assert_eq!(parsed(rest), "{}");
         let whole = format!("{HEAD}{rest}");
-        let Found::Grab(request) = find(whole.as_bytes()) else {
+        let HttpParse::Grab(request) = parse(whole.as_bytes()) else {
             panic!("it is a grab");
         };
         assert_eq!(request.length, whole.len() - "POST".len());
         assert_eq!(request.caller.host, Some(&b"test"[..]));
         assert_eq!(request.caller.authorization, Some(&b"a"[..]));
         for cut in 1..request.length {
-            let part = find(&whole.as_bytes()[..cut]);
-            assert!(matches!(part, Found::Part), "{cut} bytes: {part:?}");
+            let part = parse(&whole.as_bytes()[..cut]);
+            assert!(
+                matches!(part, HttpParse::Incomplete),
+                "{cut} bytes: {part:?}"
+            );
         }
     }
 
@@ -153,7 +156,7 @@ mod tests {
             "host: test\r\ncontent-length: 2\r\n\r\n{}",
             "bad header\r\n\r\n",
         ] {
-            assert_eq!(found(rest), "Other", "{rest:?}");
+            assert_eq!(parsed(rest), "Other", "{rest:?}");
         }
         for other in [
             "GET /livez HTTP/1.1\r\n",
@@ -161,9 +164,12 @@ mod tests {
             "POST /v1/grabs?a=b HTTP/1.1\r\n",
             "\r\n",
         ] {
-            assert!(matches!(find(other.as_bytes()), Found::Other), "{other:?}");
+            assert!(
+                matches!(parse(other.as_bytes()), HttpParse::Other),
+                "{other:?}"
+            );
         }
         let endless = format!("{HEAD}x: {}", "y".repeat(REQUEST_BYTES_MAX));
-        assert!(matches!(find(endless.as_bytes()), Found::Other));
+        assert!(matches!(parse(endless.as_bytes()), HttpParse::Other));
     }
 }

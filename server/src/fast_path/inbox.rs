@@ -11,74 +11,79 @@ use std::task::{self, Wake};
 use crossbeam::queue::SegQueue;
 use mio::{Registry, Token, Waker};
 
-use super::stream::Stream;
-use crate::api::connection::client::Client;
+use super::stream::ClientStream;
+use crate::api::connection::client::ClientInfo;
 use crate::redis::Session;
-use crate::service::Outcomes;
+use crate::service::GrabResults;
 
 /// What is in an inbox.
-pub(super) enum Letter {
-    Connection(Box<Newcomer>),
+pub(super) enum Message {
+    Connection(Box<NewConnection>),
     /// What the grabs of a round came to, and whose each is.
-    Answers(Vec<Asker>, Outcomes),
+    Results(Vec<ReplyTo>, GrabResults),
     /// A command of this connection can go on.
     Woken(Token),
 }
 
 /// A new connection.
-pub(super) struct Newcomer {
-    pub(super) stream: Stream,
-    pub(super) client: Client,
+pub(super) struct NewConnection {
+    pub(super) stream: ClientStream,
+    pub(super) client: ClientInfo,
     /// Present where Redis's protocol is spoken; otherwise it is HTTP.
     pub(super) session: Option<Session>,
 }
 
 /// Whose a grab is.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asker {
+pub(super) struct ReplyTo {
     pub(super) connection: Token,
     /// Which of its grabs it is.
-    pub(super) number: u64,
+    pub(super) sequence: u64,
 }
 
 pub(super) struct Inbox {
-    letters: SegQueue<Letter>,
+    messages: SegQueue<Message>,
     waker: Waker,
-    is_called: AtomicBool,
+    is_notified: AtomicBool,
     /// Connections that the thread has or is about to have.
     pub(super) connections: AtomicUsize,
     /// Connections that there have been.
-    begun: AtomicUsize,
+    tokens_issued: AtomicUsize,
     /// The thread is to end.
-    pub(super) is_over: AtomicBool,
+    pub(super) is_stopped: AtomicBool,
 }
 
 impl Inbox {
     /// The inbox of the thread that waits for `registry`, which finds `token` when it is called.
     pub(super) fn new(registry: &Registry, token: Token) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Inbox {
-            letters: SegQueue::new(),
+            messages: SegQueue::new(),
             waker: Waker::new(registry, token)?,
-            is_called: AtomicBool::new(false),
+            is_notified: AtomicBool::new(false),
             connections: AtomicUsize::new(0),
-            begun: AtomicUsize::new(0),
-            is_over: AtomicBool::new(false),
+            tokens_issued: AtomicUsize::new(0),
+            is_stopped: AtomicBool::new(false),
         }))
     }
 
     /// The token of a new connection. None is used twice, so that a late answer finds nobody else.
     pub(super) fn next_token(&self) -> Token {
-        Token(self.begun.fetch_add(1, Ordering::Relaxed))
+        Token(self.tokens_issued.fetch_add(1, Ordering::Relaxed))
     }
 
-    pub(super) fn put(&self, letter: Letter) {
-        self.letters.push(letter);
-        self.call();
+    pub(super) fn push(&self, message: Message) {
+        self.messages.push(message);
+        self.notify();
+    }
+
+    /// A waker that makes the thread continue with this connection.
+    pub(super) fn waker(self: &Arc<Self>, connection: Token) -> task::Waker {
+        Arc::new(ConnectionWaker(self.clone(), connection)).into()
     }
 
     /// Has the thread look.
-    pub(super) fn call(&self) {
-        if !self.is_called.swap(true, Ordering::AcqRel)
+    pub(super) fn notify(&self) {
+        if !self.is_notified.swap(true, Ordering::AcqRel)
             && let Err(error) = self.waker.wake()
         {
             // It looks now and then anyway.
@@ -87,29 +92,16 @@ impl Inbox {
     }
 
     /// Takes all that is there, and what comes meanwhile.
-    pub(super) fn open(&self) -> impl Iterator<Item = Letter> {
-        self.is_called.swap(false, Ordering::AcqRel);
-        std::iter::from_fn(|| self.letters.pop())
+    pub(super) fn drain(&self) -> impl Iterator<Item = Message> {
+        self.is_notified.swap(false, Ordering::AcqRel);
+        std::iter::from_fn(|| self.messages.pop())
     }
 }
 
-/// Where a connection is found.
-pub(super) struct Address<'a> {
-    pub(super) inbox: &'a Arc<Inbox>,
-    pub(super) connection: Token,
-}
+struct ConnectionWaker(Arc<Inbox>, Token);
 
-impl Address<'_> {
-    /// What has its thread go on with it.
-    pub(super) fn waker(&self) -> task::Waker {
-        Arc::new(Bell(self.inbox.clone(), self.connection)).into()
-    }
-}
-
-struct Bell(Arc<Inbox>, Token);
-
-impl Wake for Bell {
+impl Wake for ConnectionWaker {
     fn wake(self: Arc<Self>) {
-        self.0.put(Letter::Woken(self.1));
+        self.0.push(Message::Woken(self.1));
     }
 }

@@ -6,24 +6,24 @@ use crate::api::Problem;
 use crate::redis;
 
 /// What the bytes of a connection begin with.
-pub(super) enum Found {
+pub(super) enum Parsed {
     /// A whole grab.
     Grab {
         /// Its bytes.
         length: usize,
         /// What it asks for, or why it may not.
         grab: Result<Grab, Problem>,
-        shape: Shape,
+        format: ReplyFormat,
     },
     /// The beginning of something.
-    Part,
+    Incomplete,
     /// Something else.
     Other,
 }
 
 /// How a grab is answered.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Shape {
+pub(super) enum ReplyFormat {
     Http { to_admin: bool },
-    Redis(redis::Shape),
+    Redis(redis::GrabReplyFormat),
 }

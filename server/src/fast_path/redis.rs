@@ -8,37 +8,37 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-use super::protocol::{Found, Shape};
-use crate::api::Http;
-use crate::redis::{After, Replies, Session, grab_of, read_command, run};
+use super::protocol::{Parsed, ReplyFormat};
+use crate::api::ServerContext;
+use crate::redis::{AfterCommand, Replies, Session, parse_as_grab, read_command, run};
 
 /// A client of Redis's protocol, and the command that is being carried out for it.
-pub(super) struct Conversation<'a> {
+pub(super) struct RedisState<'a> {
     /// Absent while the command has it.
     session: Option<Session>,
-    command: Option<Pin<Box<dyn Future<Output = Done> + 'a>>>,
+    command: Option<Pin<Box<dyn Future<Output = CommandOutput> + 'a>>>,
     opened_at: Instant,
 }
 
 /// What a command gives back.
-type Done = (Session, Replies, After);
+type CommandOutput = (Session, Replies, AfterCommand);
 
 /// How far a conversation has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum RedisStep {
     /// A command of so many bytes was begun or, without any, has ended.
-    Went(usize),
+    Consumed(usize),
     /// The command waits; its waker is called when it can go on.
-    Waits,
+    Pending,
     /// What comes next is a grab, or not there yet.
-    Grabs,
+    ReadGrabs,
     /// The last answer was given.
-    Ends,
+    Close,
 }
 
-impl<'a> Conversation<'a> {
+impl<'a> RedisState<'a> {
     pub(super) fn new(session: Session) -> Self {
-        Conversation {
+        RedisState {
             session: Some(session),
             command: None,
             opened_at: Instant::now(),
@@ -46,9 +46,9 @@ impl<'a> Conversation<'a> {
     }
 
     /// Since when the client has owed a token, if it does.
-    pub(super) fn stranger_since(&self, http: &Http) -> Option<Instant> {
+    pub(super) fn unauthenticated_since(&self, context: &ServerContext) -> Option<Instant> {
         let session = self.session.as_ref()?;
-        session.is_stranger(http).then_some(self.opened_at)
+        session.needs_auth(context).then_some(self.opened_at)
     }
 
     /// Whether a command was begun and has not ended.
@@ -57,19 +57,19 @@ impl<'a> Conversation<'a> {
     }
 
     /// Looks at `input`.
-    pub(super) fn find(&self, http: &Http, input: &[u8]) -> Found {
+    pub(super) fn parse(&self, context: &ServerContext, input: &[u8]) -> Parsed {
         let (read, session) = match (read_command(input), &self.session) {
             (Ok(Some(read)), Some(session)) => (read, session),
-            (Ok(None), _) => return Found::Part,
-            _ => return Found::Other,
+            (Ok(None), _) => return Parsed::Incomplete,
+            _ => return Parsed::Other,
         };
-        match grab_of(&read.words, session, http) {
-            Some((grab, shape)) => Found::Grab {
+        match parse_as_grab(&read.args, session, context) {
+            Some((grab, format)) => Parsed::Grab {
                 length: read.bytes,
                 grab,
-                shape: Shape::Redis(shape),
+                format: ReplyFormat::Redis(format),
             },
-            None => Found::Other,
+            None => Parsed::Other,
         }
     }
 
@@ -77,44 +77,44 @@ impl<'a> Conversation<'a> {
     /// answer is appended to `out`.
     pub(super) fn step(
         &mut self,
-        http: &'a Http,
+        context: &'a ServerContext,
         input: &[u8],
         waker: &Waker,
         out: &mut Vec<u8>,
-    ) -> Step {
+    ) -> RedisStep {
         let Some(command) = &mut self.command else {
-            return self.begin(http, input, out);
+            return self.begin(context, input, out);
         };
         let polled = command.as_mut().poll(&mut Context::from_waker(waker));
         let Poll::Ready((session, replies, after)) = polled else {
-            return Step::Waits;
+            return RedisStep::Pending;
         };
         (self.session, self.command) = (Some(session), None);
         out.extend_from_slice(&replies.bytes);
         match after {
-            After::GoOn => Step::Went(0),
-            After::Close => Step::Ends,
+            AfterCommand::Continue => RedisStep::Consumed(0),
+            AfterCommand::Close => RedisStep::Close,
         }
     }
 
-    fn begin(&mut self, http: &'a Http, input: &[u8], out: &mut Vec<u8>) -> Step {
+    fn begin(&mut self, context: &'a ServerContext, input: &[u8], out: &mut Vec<u8>) -> RedisStep {
         let read = match read_command(input) {
-            Ok(Some(read)) if matches!(self.find(http, input), Found::Other) => read,
-            Ok(_) => return Step::Grabs,
+            Ok(Some(read)) if matches!(self.parse(context, input), Parsed::Other) => read,
+            Ok(_) => return RedisStep::ReadGrabs,
             Err(error) => {
                 Replies::append(out, |replies| replies.error("ERR", &error.to_string()));
-                return Step::Ends;
+                return RedisStep::Close;
             }
         };
-        if let Some(mut session) = self.session.take_if(|_| !read.words.is_empty()) {
-            let words: Vec<Vec<u8>> = read.words.iter().map(|word| word.to_vec()).collect();
+        if let Some(mut session) = self.session.take_if(|_| !read.args.is_empty()) {
+            let args: Vec<Vec<u8>> = read.args.iter().map(|arg| arg.to_vec()).collect();
             self.command = Some(Box::pin(async move {
-                let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+                let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
                 let mut replies = Replies::new(session.protocol);
-                let after = run(&words, &mut session, http, &mut replies).await;
+                let after = run(&args, &mut session, context, &mut replies).await;
                 (session, replies, after)
             }));
         }
-        Step::Went(read.bytes)
+        RedisStep::Consumed(read.bytes)
     }
 }

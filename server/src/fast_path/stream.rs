@@ -8,24 +8,24 @@ use std::net::Shutdown;
 use mio::net::TcpStream;
 use tokio_rustls::rustls::ServerConnection;
 
-pub(super) struct Stream {
+pub(super) struct ClientStream {
     pub(super) socket: TcpStream,
     /// TLS whose handshake is done.
     tls: Option<Box<ServerConnection>>,
 }
 
-impl Stream {
+impl ClientStream {
     pub(super) fn new(socket: std::net::TcpStream, tls: Option<Box<ServerConnection>>) -> Self {
         // An answer must not wait for the acknowledgement of the one before it.
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "cannot set TCP_NODELAY");
         }
         let socket = TcpStream::from_std(socket);
-        Stream { socket, tls }
+        ClientStream { socket, tls }
     }
 
     /// Whether a read that leaves room in its buffer has taken all there is.
-    pub(super) fn reads_all(&self) -> bool {
+    pub(super) fn short_read_drains(&self) -> bool {
         self.tls.is_none()
     }
 

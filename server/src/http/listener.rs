@@ -24,17 +24,17 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::router::{answer, check_method};
+use super::router::{check_method, dispatch};
 use super::routes::events;
 use super::socket::Socket;
 use crate::api::accept::{accept, bind_to_thread};
-use crate::api::connection::client::Client;
-use crate::api::connection::idle::{Answering, Ended, OpenConnection};
+use crate::api::connection::client::ClientInfo;
+use crate::api::connection::idle::{ConnectionEnd, OpenConnection, TrackedBody};
 use crate::api::reply::streamed::ReplyBody;
-use crate::api::request::Asked;
+use crate::api::request::ApiRequest;
 use crate::api::request::body::{discard, read_body};
-use crate::api::{Http, Phase, Problem, Route, past};
-use crate::auth::{Caller, Door, host, tls};
+use crate::api::{Phase, Problem, Route, ServerContext, wait_past_phase};
+use crate::auth::{Auth, Caller, host, tls};
 
 /// Bytes of a request's head, and of what is read ahead of a body.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -44,45 +44,48 @@ const BUFFER_BYTES: usize = 64 << 10;
 const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(250);
 
 /// Serves HTTP until `shutdown` ends; then finishes what is in flight on all connections, of other
-/// interfaces too, at most for the drain timeout. Connections without TLS are given to `front`.
+/// interfaces too, at most for the drain timeout. Connections without TLS are given to `fast_path`.
 ///
 /// # Errors
 /// The listener's address is not of this machine alone, and the door asks nobody for a token.
 pub(crate) async fn serve(
     listener: TcpListener,
-    http: Arc<Http>,
+    context: Arc<ServerContext>,
     phase: watch::Sender<Phase>,
-    front: impl Fn(std::net::TcpStream, Client),
+    fast_path: impl Fn(std::net::TcpStream, ClientInfo),
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
-    check_reach(&listener, &http.door)?;
-    let looks = events::run_looks(http.clone());
+    check_exposure(&listener, &context.auth)?;
+    let scanner = events::run_scanner(context.clone());
     // On a thread of its own: to look at many promotions takes milliseconds.
-    spawn_blocking(move || Handle::current().block_on(looks));
-    let mut look = interval(http.connections.look_interval());
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    spawn_blocking(move || Handle::current().block_on(scanner));
+    let mut check_idle = interval(context.connections.check_interval());
+    check_idle.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tokio::pin!(shutdown);
     loop {
         tokio::select! {
-            (stream, client) = accept(&listener, &http) => {
-                match http.door.tls() {
+            (stream, client) = accept(&listener, &context) => {
+                match context.auth.tls() {
                     // Its worker watches over it from here on.
-                    Some(tls) => http.workers.spawn(run_secured(stream, tls, http.clone(), client)),
-                    None => front(stream, client),
+                    Some(tls) => context.workers.spawn(serve_tls(stream, tls, context.clone(), client)),
+                    None => fast_path(stream, client),
                 }
             }
-            _ = look.tick() => http.connections.look(),
+            _ = check_idle.tick() => context.connections.check_idle(),
             () = &mut shutdown => break,
         }
     }
     drop(listener);
     phase.send_replace(Phase::Draining);
-    http.connections.drain();
-    let all = u32::try_from(http.settings.places()).unwrap_or(u32::MAX);
-    let drained = timeout(http.settings.drain_timeout, http.places.acquire_many(all));
+    context.connections.drain();
+    let all = u32::try_from(context.settings.connection_limit()).unwrap_or(u32::MAX);
+    let drained = timeout(
+        context.settings.drain_timeout,
+        context.connection_permits.acquire_many(all),
+    );
     if drained.await.is_err() {
         tracing::warn!(
-            connections = http.places_taken(),
+            connections = context.open_connections(),
             "the drain timeout has passed: closing connections with requests in flight"
         );
         phase.send_replace(Phase::Closing);
@@ -94,9 +97,9 @@ pub(crate) async fn serve(
 ///
 /// # Errors
 /// The address is not of this machine alone, and the door asks nobody for a token.
-fn check_reach(listener: &TcpListener, door: &Door) -> io::Result<()> {
+fn check_exposure(listener: &TcpListener, auth: &Auth) -> io::Result<()> {
     let address = listener.local_addr()?;
-    if address.ip().is_loopback() || door.needs_tokens() {
+    if address.ip().is_loopback() || auth.needs_tokens() {
         return Ok(());
     }
     let message = format!(
@@ -105,21 +108,21 @@ fn check_reach(listener: &TcpListener, door: &Door) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::PermissionDenied, message))
 }
 
-async fn run_secured(
+async fn serve_tls(
     stream: std::net::TcpStream,
     tls: TlsAcceptor,
-    http: Arc<Http>,
-    client: Client,
+    context: Arc<ServerContext>,
+    client: ClientInfo,
 ) {
     let Some(stream) = bind_to_thread(stream) else {
         return;
     };
-    let mut secured = None;
+    let mut tls_stream = None;
     // Who takes its time to begin TLS has no more of that than for its first request.
-    let handshake = async { secured = tls::accept(&tls, stream, tls_required_response).await };
-    client.line.drive(handshake).await;
-    if let Some(stream) = secured {
-        run_requests(stream, &http, client).await;
+    let handshake = async { tls_stream = tls::accept(&tls, stream, tls_required_response).await };
+    client.tracker.drive(handshake).await;
+    if let Some(stream) = tls_stream {
+        serve_requests(stream, &context, client).await;
     }
 }
 
@@ -135,43 +138,51 @@ fn tls_required_response() -> Vec<u8> {
 }
 
 /// Serves a connection that asks for what the front does not answer.
-pub(crate) fn serve_by_hyper(http: &Arc<Http>, stream: std::net::TcpStream, client: Client) {
-    let own = http.clone();
-    http.workers.spawn(async move {
+pub(crate) fn serve_by_hyper(
+    context: &Arc<ServerContext>,
+    stream: std::net::TcpStream,
+    client: ClientInfo,
+) {
+    let own = context.clone();
+    context.workers.spawn(async move {
         if let Some(stream) = bind_to_thread(stream) {
-            run_requests(stream, &own, client).await;
+            serve_requests(stream, &own, client).await;
         }
     });
 }
 
-async fn run_requests(stream: impl AsyncRead + AsyncWrite + Unpin, http: &Http, client: Client) {
-    let Client {
-        line,
+async fn serve_requests(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    context: &ServerContext,
+    client: ClientInfo,
+) {
+    let ClientInfo {
+        tracker,
         permit,
-        has_asked,
+        has_sent_request,
         read,
     } = client;
-    let asked = AtomicBool::new(has_asked);
-    let socket = Socket::new(stream, read, line.clone());
-    let (socket, line) = (&socket, &line);
+    let has_request = AtomicBool::new(has_sent_request);
+    let socket = Socket::new(stream, read, tracker.clone());
+    let (socket, tracker) = (&socket, &tracker);
     let respond = service_fn(|request: Request<Incoming>| {
-        asked.store(true, Ordering::Relaxed);
-        let under_way = line.begin();
+        has_request.store(true, Ordering::Relaxed);
+        let in_flight = tracker.begin();
         async move {
             let may_wait = Route::of(request.uri().path()) == Route::Flows;
             let mut response = tokio::select! {
                 biased;
-                response = respond(http, request, line) => response,
+                response = respond(context, request, tracker) => response,
                 never = socket.probe(), if may_wait => match never {},
             };
-            if http.service.draining() {
+            if context.service.draining() {
                 // The client is to go elsewhere before this node hangs up.
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);
             }
-            Ok::<_, Infallible>(response.map(|body| Answering {
+            Ok::<_, Infallible>(response.map(|body| TrackedBody {
                 body,
-                _under_way: under_way,
+                _in_flight: in_flight,
             }))
         }
     });
@@ -187,31 +198,31 @@ async fn run_requests(stream: impl AsyncRead + AsyncWrite + Unpin, http: &Http, 
         .serve_connection(TokioIo::new(socket), respond);
     tokio::pin!(connection);
     // How a connection ends is the client's affair: what matters of it was answered and counted.
-    match line.drive(socket.drive(connection.as_mut())).await {
-        Ended::Itself | Ended::Late => return drop(permit),
+    match tracker.drive(socket.drive(connection.as_mut())).await {
+        ConnectionEnd::Finished | ConnectionEnd::TimedOut => return drop(permit),
         // One that has not asked yet may be about to, and would be closed at once.
-        Ended::Draining if !asked.load(Ordering::Relaxed) => {}
-        Ended::Draining => connection.as_mut().graceful_shutdown(),
+        ConnectionEnd::Draining if !has_request.load(Ordering::Relaxed) => {}
+        ConnectionEnd::Draining => connection.as_mut().graceful_shutdown(),
     }
-    let mut phase = http.phase.clone();
-    let unasked = async {
+    let mut phase = context.phase.clone();
+    let no_first_request = async {
         sleep(FIRST_REQUEST_GRACE).await;
-        if asked.load(Ordering::Relaxed) {
+        if has_request.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
     };
     tokio::select! {
         () = socket.drive(connection.as_mut()) => {}
-        () = unasked => {}
-        () = past(&mut phase, Phase::Draining) => {}
+        () = no_first_request => {}
+        () = wait_past_phase(&mut phase, Phase::Draining) => {}
     }
     drop(permit);
 }
 
 async fn respond(
-    http: &Http,
+    context: &ServerContext,
     request: Request<Incoming>,
-    line: &OpenConnection,
+    tracker: &OpenConnection,
 ) -> Response<ReplyBody> {
     let started = Instant::now();
     let (head, body) = request.into_parts();
@@ -221,14 +232,14 @@ async fn respond(
     let admitted = host::check(head.version, &head.headers)
         .map_err(|why| Problem::invalid("Host", why))
         .and_then(|()| check_method(route, &head.method, path))
-        .and_then(|()| http.authorize(route, &head.method, &caller));
+        .and_then(|()| context.authorize(route, &head.method, &caller));
     let body = match admitted {
         // No read has a body, and whoever may read without a token is a stranger.
         Ok(()) if matches!(head.method, Method::GET | Method::HEAD) => {
             discard(body);
             Ok(Bytes::new())
         }
-        Ok(()) => read_body(body, http.settings.body_timeout).await,
+        Ok(()) => read_body(body, context.settings.body_timeout).await,
         Err(problem) => {
             discard(body);
             Err(problem)
@@ -236,21 +247,22 @@ async fn respond(
     };
     let outcome = match body {
         Ok(body) => {
-            let asked = Asked {
+            let request = ApiRequest {
                 method: &head.method,
                 path,
                 query: head.uri.query(),
                 headers: &head.headers,
                 body: &body,
-                line,
+                tracker,
             };
-            answer(http, route, asked).await
+            dispatch(context, route, request).await
         }
         Err(problem) => Err(problem),
     };
     let mut reply = outcome.unwrap_or_else(Problem::into_reply);
-    reply.leader = http.leader_elsewhere();
-    http.metrics
+    reply.leader = context.leader_elsewhere();
+    context
+        .metrics
         .on_request(route.name(), reply.status, reply.code, started.elapsed());
     reply.into_response()
 }

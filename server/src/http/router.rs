@@ -9,59 +9,67 @@ use super::routes::promotions::{self, import, sheets};
 use super::routes::{
     cluster, config, console, downloads, events, flows, grabs, health, openapi, orders, timeline,
 };
-use crate::api::reply::response::Outcome;
-use crate::api::request::Asked;
+use crate::api::reply::response::ApiResult;
+use crate::api::request::ApiRequest;
 use crate::api::request::route::IMPORT;
-use crate::api::{Http, Problem, Route};
+use crate::api::{Problem, Route, ServerContext};
 
 /// Answers a request whose route has its method.
-pub(super) async fn answer(http: &Http, route: Route<'_>, asked: Asked<'_>) -> Outcome {
-    let Asked {
+pub(super) async fn dispatch(
+    context: &ServerContext,
+    route: Route<'_>,
+    request: ApiRequest<'_>,
+) -> ApiResult {
+    let ApiRequest {
         method,
         query,
         body,
         ..
-    } = asked;
+    } = request;
     match route {
-        Route::Grabs => grabs::grab(http, asked).await,
-        Route::GrabsBatch => grabs::grab_batch(http, asked).await,
-        Route::Orders => orders::list(http, query).await,
-        Route::Order(id) if method == Method::PATCH => orders::change(http, id, query, body).await,
-        Route::Order(id) => orders::get(http, id, query).await,
-        Route::OrderConfirm(id) => orders::confirm(http, id, query, body).await,
-        Route::OrderCancel(id) => orders::cancel(http, id, query, body).await,
-        Route::OrdersCsv => downloads::orders(http, query).await,
-        Route::PromotionsCsv => downloads::promotions(http, query).await,
-        Route::SheetPreview => sheets::preview(http, query, body).await,
-        Route::Promotions if method == Method::POST => promotions::create(http, query, body).await,
-        Route::Promotions => promotions::list(http, query).await,
+        Route::Grabs => grabs::grab(context, request).await,
+        Route::GrabsBatch => grabs::grab_batch(context, request).await,
+        Route::Orders => orders::list(context, query).await,
+        Route::Order(id) if method == Method::PATCH => {
+            orders::change(context, id, query, body).await
+        }
+        Route::Order(id) => orders::get(context, id, query).await,
+        Route::OrderConfirm(id) => orders::confirm(context, id, query, body).await,
+        Route::OrderCancel(id) => orders::cancel(context, id, query, body).await,
+        Route::OrdersCsv => downloads::orders(context, query).await,
+        Route::PromotionsCsv => downloads::promotions(context, query).await,
+        Route::SheetPreview => sheets::preview(context, query, body).await,
+        Route::Promotions if method == Method::POST => {
+            promotions::create(context, query, body).await
+        }
+        Route::Promotions => promotions::list(context, query).await,
         Route::Promotion(IMPORT) if method == Method::POST => {
-            import::import(http, query, body).await
+            import::import(context, query, body).await
         }
         Route::Promotion(id) if method == Method::PATCH => {
-            promotions::change(http, id, asked).await
+            promotions::change(context, id, request).await
         }
         Route::Promotion(id) if method == Method::DELETE => {
-            promotions::delete(http, id, query, body).await
+            promotions::delete(context, id, query, body).await
         }
-        Route::Promotion(id) => promotions::get(http, id, query).await,
-        Route::PromotionStop(id) => promotions::stop(http, id, true, query, body).await,
-        Route::PromotionResume(id) => promotions::stop(http, id, false, query, body).await,
-        Route::PromotionCallOff(id) => promotions::call_off(http, id, query, body).await,
-        Route::Flows => flows::read(http, query).await,
-        Route::Events => events::listen(http, asked),
-        Route::Timeline => timeline::read(http, query).await,
-        Route::Config if method == Method::PUT => config::put(http, query, body).await,
-        Route::Config => config::get(http, query),
-        Route::ConfigHistory => config::history(http, query),
-        Route::ConfigRollback => config::rollback(http, query, body).await,
-        Route::Cluster(route) => cluster::answer(http, route, asked).await,
-        Route::Console(route) => Ok(console::answer(route)),
+        Route::Promotion(id) => promotions::get(context, id, query).await,
+        Route::PromotionStop(id) => promotions::stop(context, id, true, query, body).await,
+        Route::PromotionResume(id) => promotions::stop(context, id, false, query, body).await,
+        Route::PromotionCallOff(id) => promotions::call_off(context, id, query, body).await,
+        Route::Flows => flows::read(context, query).await,
+        Route::Events => events::listen(context, request),
+        Route::Timeline => timeline::read(context, query).await,
+        Route::Config if method == Method::PUT => config::put(context, query, body).await,
+        Route::Config => config::get(context, query),
+        Route::ConfigHistory => config::history(context, query),
+        Route::ConfigRollback => config::rollback(context, query, body).await,
+        Route::Cluster(route) => cluster::dispatch(context, route, request).await,
+        Route::Console(route) => Ok(console::dispatch(route)),
         Route::Livez => Ok(health::livez()),
-        Route::Readyz => health::readyz(http),
-        Route::Metrics => Ok(health::metrics(http)),
+        Route::Readyz => health::readyz(context),
+        Route::Metrics => Ok(health::metrics(context)),
         Route::OpenApi => Ok(openapi::document()),
-        Route::Unknown => Err(Problem::no_route(asked.path)),
+        Route::Unknown => Err(Problem::no_route(request.path)),
     }
 }
 

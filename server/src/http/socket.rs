@@ -5,7 +5,7 @@
 //! anything follows the request, be it a stray line's end, and however many there are.
 //!
 //! Invariant: when the connection has been polled nothing waits here, unless the stream takes no
-//! more; and never do more than [`GATHERED_BYTES_MAX`] wait.
+//! more; and never do more than [`WRITE_BUFFER_BYTES_MAX`] wait.
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
@@ -20,45 +20,45 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::api::connection::idle::OpenConnection;
 
 /// Bytes that wait for the stream at most. More at once goes to it directly.
-const GATHERED_BYTES_MAX: usize = 64 << 10;
+const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// Room that a connection keeps while nothing waits: enough for a few answers.
-const GATHERED_BYTES_KEPT: usize = 4 << 10;
+const WRITE_BUFFER_BYTES_KEPT: usize = 4 << 10;
 
 /// Bytes that are read behind a request that waits, to find the end of what its client sends.
-const AHEAD_BYTES_MAX: usize = 16 << 10;
+const READ_AHEAD_BYTES_MAX: usize = 16 << 10;
 
 /// What every answer begins with, whatever it will be.
-const ANSWER_START: &[u8] = b"HTTP/1.";
+const RESPONSE_PREFIX: &[u8] = b"HTTP/1.";
 
 /// A stream, shared by hyper and by whoever drives the connection, in one task.
-pub(crate) struct Socket<S>(Mutex<Gathering<S>>);
+pub(crate) struct Socket<S>(Mutex<BufferedStream<S>>);
 
-struct Gathering<S> {
+struct BufferedStream<S> {
     stream: S,
     /// What was read of the stream before, and is still to be read here.
     read: Bytes,
-    line: Arc<OpenConnection>,
-    gathered: Vec<u8>,
+    tracker: Arc<OpenConnection>,
+    write_buffer: Vec<u8>,
     /// How many of the gathered bytes the stream has taken.
     sent: usize,
     /// hyper holds nothing back of the answers so far.
     is_flushed: bool,
     /// How many bytes of the next answer were sent before it was there.
-    begun: usize,
+    prefix_sent: usize,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// `read` is what was read of the stream before.
-    pub(crate) fn new(stream: S, read: Bytes, line: Arc<OpenConnection>) -> Self {
-        Socket(Mutex::new(Gathering {
+    pub(crate) fn new(stream: S, read: Bytes, tracker: Arc<OpenConnection>) -> Self {
+        Socket(Mutex::new(BufferedStream {
             stream,
             read,
-            line,
-            gathered: Vec::new(),
+            tracker,
+            write_buffer: Vec::new(),
             sent: 0,
             is_flushed: true,
-            begun: 0,
+            prefix_sent: 0,
         }))
     }
 
@@ -70,10 +70,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         poll_fn(|context| {
             has_ended = has_ended || connection.as_mut().poll(context).is_ready();
             let mut gathering = self.lock();
-            let Gathering {
-                stream, read, line, ..
+            let BufferedStream {
+                stream,
+                read,
+                tracker,
+                ..
             } = &mut *gathering;
-            line.look_for_end(|| poll_end(stream, read, context).is_ready());
+            tracker.check_eof(|| poll_end(stream, read, context).is_ready());
             match gathering.poll_send(context) {
                 Poll::Ready(Ok(())) if !has_ended => Poll::Pending,
                 sent => sent.map(drop),
@@ -86,22 +89,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// left. The probes are the first bytes of that answer, so one that still reads gets nothing
     /// else than it would have.
     pub(crate) async fn probe(&self) -> Infallible {
-        let mut probes = self.lock().line.probes();
-        for _ in ANSWER_START {
+        let mut probes = self.lock().tracker.probes();
+        for _ in RESPONSE_PREFIX {
             probes.next().await;
             let mut gathering = self.lock();
             // Otherwise an earlier answer is still being sent, which tells as much.
             if gathering.is_flushed
-                && let Some(byte) = ANSWER_START.get(gathering.begun)
+                && let Some(byte) = RESPONSE_PREFIX.get(gathering.prefix_sent)
             {
-                gathering.gathered.push(*byte);
-                gathering.begun += 1;
+                gathering.write_buffer.push(*byte);
+                gathering.prefix_sent += 1;
             }
         }
         pending().await
     }
 
-    fn lock(&self) -> MutexGuard<'_, Gathering<S>> {
+    fn lock(&self) -> MutexGuard<'_, BufferedStream<S>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -114,7 +117,7 @@ fn poll_end(
     context: &mut Context<'_>,
 ) -> Poll<()> {
     let mut buffer = [0; 1 << 10];
-    while read.len() < AHEAD_BYTES_MAX {
+    while read.len() < READ_AHEAD_BYTES_MAX {
         let mut came = ReadBuf::new(&mut buffer);
         let outcome = ready!(Pin::new(&mut *stream).poll_read(context, &mut came));
         if outcome.is_err() || came.filled().is_empty() {
@@ -127,20 +130,20 @@ fn poll_end(
     Poll::Pending
 }
 
-impl<S: AsyncWrite + Unpin> Gathering<S> {
+impl<S: AsyncWrite + Unpin> BufferedStream<S> {
     /// Sends all that waits.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.sent < self.gathered.len() {
-            let waiting = &self.gathered[self.sent..];
+        while self.sent < self.write_buffer.len() {
+            let waiting = &self.write_buffer[self.sent..];
             match ready!(Pin::new(&mut self.stream).poll_write(context, waiting))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 taken => self.sent += taken,
             }
-            self.line.note_taken();
+            self.tracker.on_bytes_written();
         }
         self.sent = 0;
-        self.gathered.clear();
-        self.gathered.shrink_to(GATHERED_BYTES_KEPT);
+        self.write_buffer.clear();
+        self.write_buffer.shrink_to(WRITE_BUFFER_BYTES_KEPT);
         Pin::new(&mut self.stream).poll_flush(context)
     }
 }
@@ -169,20 +172,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for &Socket<S> {
     ) -> Poll<io::Result<usize>> {
         let mut gathering = self.lock();
         gathering.is_flushed = false;
-        if gathering.begun > 0 {
-            let known = gathering.begun.min(bytes.len());
-            gathering.begun -= known;
+        if gathering.prefix_sent > 0 {
+            let known = gathering.prefix_sent.min(bytes.len());
+            gathering.prefix_sent -= known;
             return Poll::Ready(Ok(known));
         }
-        if gathering.gathered.len() + bytes.len() > GATHERED_BYTES_MAX {
+        if gathering.write_buffer.len() + bytes.len() > WRITE_BUFFER_BYTES_MAX {
             ready!(gathering.poll_send(context))?;
-            if bytes.len() > GATHERED_BYTES_MAX {
+            if bytes.len() > WRITE_BUFFER_BYTES_MAX {
                 let taken = ready!(Pin::new(&mut gathering.stream).poll_write(context, bytes));
-                gathering.line.note_taken();
+                gathering.tracker.on_bytes_written();
                 return Poll::Ready(taken);
             }
         }
-        gathering.gathered.extend_from_slice(bytes);
+        gathering.write_buffer.extend_from_slice(bytes);
         Poll::Ready(Ok(bytes.len()))
     }
 
@@ -211,8 +214,8 @@ mod tests {
     use crate::api::connection::idle::Connections;
 
     fn socket<S: AsyncRead + AsyncWrite + Unpin>(stream: S) -> Socket<S> {
-        let line = Connections::new(Duration::from_secs(10)).open();
-        Socket::new(stream, Bytes::new(), line)
+        let tracker = Connections::new(Duration::from_secs(10)).open();
+        Socket::new(stream, Bytes::new(), tracker)
     }
 
     #[tokio::test]
@@ -237,7 +240,7 @@ mod tests {
     async fn all_is_sent_before_a_connection_has_ended() {
         let (near, mut far) = duplex(100);
         let socket = socket(near);
-        let sent = vec![7; 3 * GATHERED_BYTES_MAX];
+        let sent = vec![7; 3 * WRITE_BUFFER_BYTES_MAX];
         let write = socket.drive(async { (&socket).write_all(&sent).await.unwrap() });
         let mut read = vec![0; sent.len()];
         let ((), all) = tokio::join!(write, far.read_exact(&mut read));
@@ -259,6 +262,6 @@ mod tests {
         let waits = timeout(Duration::from_millis(50), connection).await;
         assert!(waits.is_err());
         let taken = taken.load(Ordering::Relaxed);
-        assert!(taken <= GATHERED_BYTES_MAX + 100, "{taken}");
+        assert!(taken <= WRITE_BUFFER_BYTES_MAX + 100, "{taken}");
     }
 }

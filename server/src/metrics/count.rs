@@ -16,7 +16,7 @@ pub(super) struct Count(Arc<Striped<AtomicU64>>);
 impl Count {
     /// One more.
     pub(super) fn add_one(&self) {
-        self.0.own().fetch_add(1, Ordering::Relaxed);
+        self.0.local().fetch_add(1, Ordering::Relaxed);
     }
 
     /// How many there are.

@@ -35,8 +35,8 @@ impl<L: Clone + Hash + Eq, M: Clone + Default> Labelled<L, M> {
     /// Does something to the metric of these labels.
     pub(super) fn with(&self, labels: &L, act: impl FnOnce(&M)) {
         let metric = || self.family.get_or_create_owned(labels);
-        for place in &self.listed {
-            let (known, metric) = place.get_or_init(|| (labels.clone(), metric()));
+        for slot in &self.listed {
+            let (known, metric) = slot.get_or_init(|| (labels.clone(), metric()));
             if known == labels {
                 return act(metric);
             }

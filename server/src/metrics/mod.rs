@@ -25,7 +25,7 @@ use tokio::sync::Semaphore;
 use self::count::Count;
 use self::labelled::Labelled;
 use self::node::NodeCollector;
-use crate::service::{GrabGate, Service};
+use crate::service::{AdmissionControl, Service};
 use crate::striped::Striped;
 use crate::timeline::Timeline;
 
@@ -67,7 +67,7 @@ impl Metrics {
     pub(crate) fn new(
         service: Service,
         timeline: &'static Timeline,
-        gate: GrabGate,
+        admission: AdmissionControl,
         connections: Arc<Semaphore>,
     ) -> Self {
         let mut registry = Registry::with_prefix("qiang");
@@ -110,13 +110,13 @@ impl Metrics {
             "The running binary",
             Info::new([("version", env!("CARGO_PKG_VERSION"))]),
         );
-        let most = connections.available_permits();
+        let connections_max = connections.available_permits();
         registry.register_collector(Box::new(NodeCollector {
             service,
             timeline,
-            gate,
+            admission,
             connections,
-            most,
+            connections_max,
         }));
         Metrics {
             registry,
@@ -156,7 +156,7 @@ impl Metrics {
     }
 
     /// The page as `OpenMetrics` text.
-    pub(crate) fn page(&self) -> String {
+    pub(crate) fn render(&self) -> String {
         let mut page = String::new();
         encode(&mut page, &self.registry).expect("a text takes every line");
         page
@@ -177,7 +177,7 @@ impl Durations {
     fn observe(&self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = DURATION_BOUNDS_US.partition_point(|bound| *bound < us);
-        let own = self.0.own();
+        let own = self.0.local();
         own.counts[bucket].fetch_add(1, Ordering::Relaxed);
         own.sum_us.fetch_add(us, Ordering::Relaxed);
     }

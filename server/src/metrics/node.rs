@@ -14,18 +14,18 @@ use qiang_raft::GroupStatus;
 use tokio::sync::Semaphore;
 
 use super::encode_histogram;
-use crate::service::{GrabGate, Service};
+use crate::service::{AdmissionControl, Service};
 use crate::timeline::Timeline;
 
 /// Reads the node's own numbers at each scrape.
 pub(super) struct NodeCollector {
     pub(super) service: Service,
     pub(super) timeline: &'static Timeline,
-    pub(super) gate: GrabGate,
+    pub(super) admission: AdmissionControl,
     /// One permit for each further connection.
     pub(super) connections: Arc<Semaphore>,
     /// Connections at a time, at most.
-    pub(super) most: usize,
+    pub(super) connections_max: usize,
 }
 
 impl fmt::Debug for NodeCollector {
@@ -39,7 +39,7 @@ impl Collector for NodeCollector {
         super::promotions::encode(&self.service, self.timeline, &mut encoder)?;
         self.encode_interface(&mut encoder)?;
         self.encode_shards(&mut encoder)?;
-        self.encode_kept(&mut encoder)?;
+        self.encode_retained(&mut encoder)?;
         self.encode_clocks(&mut encoder)?;
         self.encode_storage(&mut encoder)
     }
@@ -48,15 +48,19 @@ impl Collector for NodeCollector {
 impl NodeCollector {
     fn encode_interface(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let config = self.service.config();
-        let open = self.most - self.connections.available_permits().min(self.most);
+        let open = self.connections_max
+            - self
+                .connections
+                .available_permits()
+                .min(self.connections_max);
         gauge(encoder, "connections", "Connections open now", open as u64)?;
         gauge(
             encoder,
             "grabs_in_flight",
             "Grabs let in and not yet answered",
-            self.gate.in_flight(),
+            self.admission.in_flight(),
         )?;
-        let bound = config.document.grab_concurrency_in_force();
+        let bound = config.document.effective_grab_concurrency();
         gauge(
             encoder,
             "grab_concurrency",
@@ -156,7 +160,7 @@ impl NodeCollector {
         )
     }
 
-    fn encode_kept(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn encode_retained(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let node = self.service.node();
         gauge(
             encoder,

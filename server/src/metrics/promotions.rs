@@ -13,9 +13,9 @@ use qiang_engine::promotion::{CloseReason, Counters};
 use crate::service::Service;
 use crate::timeline::Timeline;
 
-type Read = fn(&Counters) -> u64;
+type ReadCounter = fn(&Counters) -> u64;
 
-const UNITS: [(&str, &str, MetricType, Read); 5] = [
+const UNITS: [(&str, &str, MetricType, ReadCounter); 5] = [
     (
         "promotion_remaining",
         "Units still to be grabbed",
@@ -54,14 +54,15 @@ pub(super) fn encode(
     encoder: &mut DescriptorEncoder<'_>,
 ) -> fmt::Result {
     let busiest = timeline.busiest();
-    let shown = busiest
+    let promotions = busiest
         .iter()
         .filter_map(|(id, _)| service.read_view().get(id));
-    let shown = shown.filter(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))));
-    let shown: Vec<_> = shown.collect();
+    let promotions =
+        promotions.filter(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))));
+    let promotions: Vec<_> = promotions.collect();
     for (name, help, kind, read) in UNITS {
         let mut family = encoder.encode_descriptor(name, help, None, kind)?;
-        for promotion in &shown {
+        for promotion in &promotions {
             let labels = [("promotion", promotion.id.as_str())];
             let (metric, units) = (family.encode_family(&labels)?, read(&promotion.counters));
             match kind {

@@ -12,7 +12,7 @@ pub(crate) const USAGE: u8 = 2;
 pub(crate) const SERVER: u8 = 5;
 
 /// What to do where a change may have been made.
-const TO_LEARN_IT: &str = "; repeat the same command to learn it, but look at `added` with \
+const UNKNOWN_OUTCOME_ADVICE: &str = "; repeat the same command to learn it, but look at `added` with \
     `promo get` before a second `promo update --add-quantity`, which counts twice";
 
 /// Why a command did not do what it was asked.
@@ -56,11 +56,11 @@ impl Failure {
     }
 
     /// The same of a change that was sent and not answered.
-    pub(crate) fn of_change(self) -> Self {
+    pub(crate) fn maybe_applied(self) -> Self {
         match self {
-            Failure::Server(told) => {
-                Failure::Server(format!("{told}; it may have been done{TO_LEARN_IT}"))
-            }
+            Failure::Server(reason) => Failure::Server(format!(
+                "{reason}; it may have been done{UNKNOWN_OUTCOME_ADVICE}"
+            )),
             failure => failure,
         }
     }
@@ -69,17 +69,17 @@ impl Failure {
     /// with the stable `code` behind it.
     pub(crate) fn from_problem(status: u16, body: &[u8]) -> Self {
         let problem: Option<Value> = serde_json::from_slice(body).ok();
-        let text = |member: &str| {
-            let value = problem.as_ref()?.get(member)?;
+        let text = |field: &str| {
+            let value = problem.as_ref()?.get(field)?;
             value.as_str().map(printable)
         };
         let code = text("code").unwrap_or_else(|| format!("status {status}"));
-        let told = text("detail").or_else(|| text("title"));
-        let told = told.unwrap_or_else(|| "the server gave no reason".to_owned());
+        let reason = text("detail").or_else(|| text("title"));
+        let reason = reason.unwrap_or_else(|| "the server gave no reason".to_owned());
         let orders = problem.as_ref().and_then(orders_in).unwrap_or_default();
-        let mut message = format!("{told}{orders} ({code})");
+        let mut message = format!("{reason}{orders} ({code})");
         if code == "outcome_unknown" {
-            message.push_str(TO_LEARN_IT);
+            message.push_str(UNKNOWN_OUTCOME_ADVICE);
         }
         if status == 401 {
             message.push_str("; give one with --token or QIANG_TOKEN");
@@ -167,14 +167,14 @@ mod tests {
 
     #[test]
     fn a_refusal_names_the_orders_that_it_rests_on() {
-        let told = |body: &str| Failure::from_problem(409, body.as_bytes()).to_string();
+        let reason = |body: &str| Failure::from_problem(409, body.as_bytes()).to_string();
         assert_eq!(
-            told(r#"{"code":"pin_limit","detail":"no","orders":["o-1","o-2"]}"#),
+            reason(r#"{"code":"pin_limit","detail":"no","orders":["o-1","o-2"]}"#),
             "no; held by o-1, o-2 (pin_limit)"
         );
         let order = r#"{"pin":"bob","items":[{"promotion_id":"A","quantity":2}]}"#;
         assert_eq!(
-            told(&format!(r#"{{"code":"c","detail":"no","order":{order}}}"#)),
+            reason(&format!(r#"{{"code":"c","detail":"no","order":{order}}}"#)),
             "no; it is A:2 for bob (c)"
         );
     }

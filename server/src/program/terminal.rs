@@ -10,7 +10,7 @@ const NONE: &str = "-";
 
 /// Says something on stderr. Where nobody reads that any more, as behind `2>&1 | head`, `eprintln!`
 /// would panic, and the exit code would be that of the panic.
-pub(crate) fn tell(text: impl Display) {
+pub(crate) fn print_stderr(text: impl Display) {
     let _ = writeln!(io::stderr(), "{text}");
 }
 
@@ -29,9 +29,9 @@ pub(crate) fn cell(value: &Value) -> String {
 
 /// The members of an object on one line: `name=value`, with spaces between.
 pub(crate) fn pairs(object: &Value) -> String {
-    let members = object.as_object().into_iter().flatten();
-    let members = members.map(|(name, value)| format!("{}={}", printable(name), cell(value)));
-    members.collect::<Vec<_>>().join(" ")
+    let fields = object.as_object().into_iter().flatten();
+    let fields = fields.map(|(name, value)| format!("{}={}", printable(name), cell(value)));
+    fields.collect::<Vec<_>>().join(" ")
 }
 
 /// A text with every control character replaced: titles and ids come from others, and a

@@ -3,16 +3,16 @@
 //! Invariant: a command is either a grab, which the front asks for together with those around it,
 //! or it is answered here.
 
-use super::grabs::{self, Asked};
+use super::grabs::{self, ParsedGrab};
 use super::reply::Replies;
 use super::script::{self, Script};
 use super::session::{self, Session};
 use super::{counters, orders};
-use crate::api::Http;
+use crate::api::ServerContext;
 
 /// A command, by its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Name {
+enum CommandName {
     Grab,
     EvalSha,
     Eval,
@@ -37,8 +37,8 @@ enum Name {
 
 /// What `COMMAND` tells of one.
 struct CommandInfo {
-    name: Name,
-    word: &'static str,
+    name: CommandName,
+    arg: &'static str,
     /// Words with the name itself; negative where there may be more.
     arity: i8,
     flag: &'static str,
@@ -47,15 +47,15 @@ struct CommandInfo {
 }
 
 const fn known(
-    name: Name,
-    word: &'static str,
+    name: CommandName,
+    arg: &'static str,
     arity: i8,
     flag: &'static str,
     key: i8,
 ) -> CommandInfo {
     CommandInfo {
         name,
-        word,
+        arg,
         arity,
         flag,
         key,
@@ -64,106 +64,112 @@ const fn known(
 
 /// All of them, the most frequent first.
 static ALL: [CommandInfo; 20] = [
-    known(Name::EvalSha, "evalsha", -3, "write", 0),
-    known(Name::Grab, "grab", -7, "write", 0),
-    known(Name::GrabOrder, "grab.order", -2, "readonly", 0),
-    known(Name::GrabConfirm, "grab.confirm", -2, "write", 0),
-    known(Name::GrabCancel, "grab.cancel", -3, "write", 0),
-    known(Name::HGetAll, "hgetall", 2, "readonly", 1),
-    known(Name::HGet, "hget", 3, "readonly", 1),
-    known(Name::HMGet, "hmget", -3, "readonly", 1),
-    known(Name::Eval, "eval", -3, "write", 0),
-    known(Name::Script, "script", -2, "fast", 0),
-    known(Name::Ping, "ping", -1, "fast", 0),
-    known(Name::Echo, "echo", 2, "fast", 0),
-    known(Name::Hello, "hello", -1, "fast", 0),
-    known(Name::Auth, "auth", -2, "fast", 0),
-    known(Name::Quit, "quit", -1, "fast", 0),
-    known(Name::Select, "select", 2, "fast", 0),
-    known(Name::Info, "info", -1, "fast", 0),
-    known(Name::Command, "command", -1, "fast", 0),
-    known(Name::Client, "client", -2, "fast", 0),
-    known(Name::Config, "config", -2, "fast", 0),
+    known(CommandName::EvalSha, "evalsha", -3, "write", 0),
+    known(CommandName::Grab, "grab", -7, "write", 0),
+    known(CommandName::GrabOrder, "grab.order", -2, "readonly", 0),
+    known(CommandName::GrabConfirm, "grab.confirm", -2, "write", 0),
+    known(CommandName::GrabCancel, "grab.cancel", -3, "write", 0),
+    known(CommandName::HGetAll, "hgetall", 2, "readonly", 1),
+    known(CommandName::HGet, "hget", 3, "readonly", 1),
+    known(CommandName::HMGet, "hmget", -3, "readonly", 1),
+    known(CommandName::Eval, "eval", -3, "write", 0),
+    known(CommandName::Script, "script", -2, "fast", 0),
+    known(CommandName::Ping, "ping", -1, "fast", 0),
+    known(CommandName::Echo, "echo", 2, "fast", 0),
+    known(CommandName::Hello, "hello", -1, "fast", 0),
+    known(CommandName::Auth, "auth", -2, "fast", 0),
+    known(CommandName::Quit, "quit", -1, "fast", 0),
+    known(CommandName::Select, "select", 2, "fast", 0),
+    known(CommandName::Info, "info", -1, "fast", 0),
+    known(CommandName::Command, "command", -1, "fast", 0),
+    known(CommandName::Client, "client", -2, "fast", 0),
+    known(CommandName::Config, "config", -2, "fast", 0),
 ];
 
 /// Whether the connection goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum After {
-    GoOn,
+pub(crate) enum AfterCommand {
+    Continue,
     Close,
 }
 
 /// The grab that a command is, if it is one.
-pub(crate) fn grab_of(words: &[&[u8]], session: &Session, http: &Http) -> Option<Asked> {
-    let known = find(words.first()?).filter(|known| known.takes(words.len()))?;
-    if known.name == Name::Grab {
-        return Some(grabs::grab(words, session, http));
+pub(crate) fn parse_as_grab(
+    args: &[&[u8]],
+    session: &Session,
+    context: &ServerContext,
+) -> Option<ParsedGrab> {
+    let known = find(args.first()?).filter(|known| known.takes(args.len()))?;
+    if known.name == CommandName::Grab {
+        return Some(grabs::grab(args, session, context));
     }
-    let is_call = script_of(known.name, words) == Some(Script::Grab);
-    is_call.then(|| grabs::call(words, session, http))
+    let is_call = script_of(known.name, args) == Some(Script::Grab);
+    is_call.then(|| grabs::call(args, session, context))
 }
 
 /// The published script that a command calls, if it does.
-fn script_of(name: Name, words: &[&[u8]]) -> Option<Script> {
+fn script_of(name: CommandName, args: &[&[u8]]) -> Option<Script> {
     match name {
-        Name::EvalSha => Script::of_sha(words[1]),
-        Name::Eval => Script::of_text(words[1]),
+        CommandName::EvalSha => Script::of_sha(args[1]),
+        CommandName::Eval => Script::of_text(args[1]),
         _ => None,
     }
 }
 
-/// Answers a command that has words and is no [grab](grab_of).
+/// Answers a command that has words and is no [grab](parse_as_grab).
 pub(crate) async fn run(
-    words: &[&[u8]],
+    args: &[&[u8]],
     session: &mut Session,
-    http: &Http,
+    context: &ServerContext,
     replies: &mut Replies,
-) -> After {
-    let found = find(words[0]).filter(|known| known.takes(words.len()));
+) -> AfterCommand {
+    let found = find(args[0]).filter(|known| known.takes(args.len()));
     let Some(known) = found else {
-        refuse(words[0], replies);
-        return After::GoOn;
+        refuse(args[0], replies);
+        return AfterCommand::Continue;
     };
     match known.name {
-        Name::Grab => unreachable!("the front asks for grabs"),
-        Name::EvalSha | Name::Eval if script_of(known.name, words) == Some(Script::Rollback) => {
-            script::roll_back(words, session, http, replies).await;
+        CommandName::Grab => unreachable!("the front asks for grabs"),
+        CommandName::EvalSha | CommandName::Eval
+            if script_of(known.name, args) == Some(Script::Rollback) =>
+        {
+            script::roll_back(args, session, context, replies).await;
         }
-        Name::EvalSha => script::refuse_sha(replies),
-        Name::Eval => script::refuse_text(replies),
-        Name::Script => script::script(words, replies),
-        Name::GrabOrder => orders::read(words, session, http, replies).await,
-        Name::GrabConfirm => orders::confirm(words, session, http, replies).await,
-        Name::GrabCancel => orders::cancel(words, session, http, replies).await,
-        Name::HGetAll => counters::all(words, session, http, replies).await,
-        Name::HGet => counters::one(words, session, http, replies).await,
-        Name::HMGet => counters::some(words, session, http, replies).await,
-        Name::Hello => session.hello(words, http, replies),
-        Name::Auth => session.auth(words, http, replies),
-        Name::Ping => session::ping(words, replies),
-        Name::Echo => replies.bulk(words[1]),
-        Name::Select => session::select(words, replies),
-        Name::Info => session::info(http, replies),
-        Name::Command => tell(words, replies),
-        Name::Client => session.client(words, replies),
-        Name::Config => session::config(words, replies),
-        Name::Quit => {
+        CommandName::EvalSha => script::refuse_sha(replies),
+        CommandName::Eval => script::refuse_text(replies),
+        CommandName::Script => script::script(args, replies),
+        CommandName::GrabOrder => orders::read(args, session, context, replies).await,
+        CommandName::GrabConfirm => orders::confirm(args, session, context, replies).await,
+        CommandName::GrabCancel => orders::cancel(args, session, context, replies).await,
+        CommandName::HGetAll => counters::hgetall(args, session, context, replies).await,
+        CommandName::HGet => counters::hget(args, session, context, replies).await,
+        CommandName::HMGet => counters::hmget(args, session, context, replies).await,
+        CommandName::Hello => session.hello(args, context, replies),
+        CommandName::Auth => session.auth(args, context, replies),
+        CommandName::Ping => session::ping(args, replies),
+        CommandName::Echo => replies.bulk(args[1]),
+        CommandName::Select => session::select(args, replies),
+        CommandName::Info => session::info(context, replies),
+        CommandName::Command => command_reply(args, replies),
+        CommandName::Client => session.client(args, replies),
+        CommandName::Config => session::config(args, replies),
+        CommandName::Quit => {
             replies.ok();
-            return After::Close;
+            return AfterCommand::Close;
         }
     }
-    After::GoOn
+    AfterCommand::Continue
 }
 
 impl CommandInfo {
-    fn takes(&self, words: usize) -> bool {
+    fn takes(&self, args: usize) -> bool {
         let arity = usize::from(self.arity.unsigned_abs());
-        words == arity || self.arity < 0 && words > arity
+        args == arity || self.arity < 0 && args > arity
     }
 
     fn write(&self, replies: &mut Replies) {
         replies.array(6);
-        replies.bulk(self.word.as_bytes());
+        replies.bulk(self.arg.as_bytes());
         replies.number(self.arity.into());
         replies.array(1);
         replies.simple(self.flag);
@@ -173,18 +179,18 @@ impl CommandInfo {
     }
 }
 
-fn find(word: &[u8]) -> Option<&'static CommandInfo> {
-    let is = |known: &&CommandInfo| known.word.as_bytes().eq_ignore_ascii_case(word);
+fn find(arg: &[u8]) -> Option<&'static CommandInfo> {
+    let is = |known: &&CommandInfo| known.arg.as_bytes().eq_ignore_ascii_case(arg);
     ALL.iter().find(is)
 }
 
 /// Says what is wrong with a command that is not carried out.
-fn refuse(word: &[u8], replies: &mut Replies) {
-    let detail = if let Some(known) = find(word) {
-        format!("wrong number of arguments for '{}' command", known.word)
+fn refuse(arg: &[u8], replies: &mut Replies) {
+    let detail = if let Some(known) = find(arg) {
+        format!("wrong number of arguments for '{}' command", known.arg)
     } else {
-        let word = String::from_utf8_lossy(&word[..word.len().min(SHOWN_BYTES_MAX)]);
-        format!("unknown command '{word}': this is qiang, and COMMAND LIST tells what it takes")
+        let arg = String::from_utf8_lossy(&arg[..arg.len().min(SHOWN_BYTES_MAX)]);
+        format!("unknown command '{arg}': this is qiang, and COMMAND LIST tells what it takes")
     };
     replies.error("ERR", &detail);
 }
@@ -193,17 +199,17 @@ fn refuse(word: &[u8], replies: &mut Replies) {
 const SHOWN_BYTES_MAX: usize = 128;
 
 /// `COMMAND [COUNT|LIST|INFO [name …]|DOCS [name …]]`
-fn tell(words: &[&[u8]], replies: &mut Replies) {
-    let asked = words.get(1).map(|word| word.to_ascii_uppercase());
-    match asked.as_deref() {
-        None => tell_of(ALL.iter().map(Some), replies),
-        Some(b"INFO") if words.len() == 2 => tell_of(ALL.iter().map(Some), replies),
-        Some(b"INFO") => tell_of(words[2..].iter().map(|word| find(word)), replies),
+fn command_reply(args: &[&[u8]], replies: &mut Replies) {
+    let subcommand = args.get(1).map(|arg| arg.to_ascii_uppercase());
+    match subcommand.as_deref() {
+        None => write_command_info(ALL.iter().map(Some), replies),
+        Some(b"INFO") if args.len() == 2 => write_command_info(ALL.iter().map(Some), replies),
+        Some(b"INFO") => write_command_info(args[2..].iter().map(|arg| find(arg)), replies),
         Some(b"COUNT") => replies.number(i64::try_from(ALL.len()).unwrap_or(i64::MAX)),
         Some(b"LIST") => {
             replies.array(ALL.len());
             for known in &ALL {
-                replies.bulk(known.word.as_bytes());
+                replies.bulk(known.arg.as_bytes());
             }
         }
         Some(b"DOCS") => replies.map(0),
@@ -211,7 +217,7 @@ fn tell(words: &[&[u8]], replies: &mut Replies) {
     }
 }
 
-fn tell_of(
+fn write_command_info(
     commands: impl ExactSizeIterator<Item = Option<&'static CommandInfo>>,
     replies: &mut Replies,
 ) {

@@ -12,15 +12,20 @@ use qiang_engine::{Command, PromotionId, Refusal};
 
 use super::reply::Replies;
 use super::session::Session;
-use crate::api::{Http, Problem, Route};
+use crate::api::{Problem, Route, ServerContext};
 use crate::service::as_read;
 
 /// The fields of the hash.
 const FIELDS: [&[u8]; 3] = [b"o", b"b", b"c"];
 
 /// `HGETALL key`
-pub(super) async fn all(words: &[&[u8]], session: &Session, http: &Http, replies: &mut Replies) {
-    match read(words[1], session, http).await {
+pub(super) async fn hgetall(
+    args: &[&[u8]],
+    session: &Session,
+    context: &ServerContext,
+    replies: &mut Replies,
+) {
+    match read(args[1], session, context).await {
         Ok(None) => replies.map(0),
         Ok(hash) => {
             replies.map(FIELDS.len());
@@ -34,18 +39,28 @@ pub(super) async fn all(words: &[&[u8]], session: &Session, http: &Http, replies
 }
 
 /// `HGET key field`
-pub(super) async fn one(words: &[&[u8]], session: &Session, http: &Http, replies: &mut Replies) {
-    match read(words[1], session, http).await {
-        Ok(hash) => write(hash.as_ref(), words[2], replies),
+pub(super) async fn hget(
+    args: &[&[u8]],
+    session: &Session,
+    context: &ServerContext,
+    replies: &mut Replies,
+) {
+    match read(args[1], session, context).await {
+        Ok(hash) => write(hash.as_ref(), args[2], replies),
         Err(problem) => replies.problem(&problem),
     }
 }
 
 /// `HMGET key field [field …]`
-pub(super) async fn some(words: &[&[u8]], session: &Session, http: &Http, replies: &mut Replies) {
-    match read(words[1], session, http).await {
+pub(super) async fn hmget(
+    args: &[&[u8]],
+    session: &Session,
+    context: &ServerContext,
+    replies: &mut Replies,
+) {
+    match read(args[1], session, context).await {
         Ok(hash) => {
-            let fields = &words[2..];
+            let fields = &args[2..];
             replies.array(fields.len());
             for field in fields {
                 write(hash.as_ref(), field, replies);
@@ -75,12 +90,12 @@ fn write(hash: Option<&PromotionView>, field: &[u8], replies: &mut Replies) {
 async fn read(
     key: &[u8],
     session: &Session,
-    http: &Http,
+    context: &ServerContext,
 ) -> Result<Option<PromotionView>, Problem> {
     let started = Instant::now();
     let route = Route::Promotion("");
-    let view = match session.check(http, route, &Method::GET) {
-        Ok(()) => find(key, http).await,
+    let view = match session.check(context, route, &Method::GET) {
+        Ok(()) => find(key, context).await,
         Err(problem) => Err(problem),
     };
     let (status, code) = match &view {
@@ -88,11 +103,11 @@ async fn read(
         Err(problem) => (problem.status(), problem.code()),
     };
     let took = started.elapsed();
-    http.metrics.on_request(route.name(), status, code, took);
+    context.metrics.on_request(route.name(), status, code, took);
     view
 }
 
-async fn find(key: &[u8], http: &Http) -> Result<Option<PromotionView>, Problem> {
+async fn find(key: &[u8], context: &ServerContext) -> Result<Option<PromotionView>, Problem> {
     // An empty hash would say that nobody holds anything.
     if [b"}_P", b"}_I", b"}_R"]
         .iter()
@@ -101,16 +116,16 @@ async fn find(key: &[u8], http: &Http) -> Result<Option<PromotionView>, Problem>
         let what = "pins, ips and orders are kept in no hash: ask GRAB.ORDER, or GET /v1/orders";
         return Err(Problem::invalid("key", what));
     }
-    let Some((promotion_id, kind)) = named(key) else {
+    let Some((promotion_id, kind)) = promotion_of_key(key) else {
         return Ok(None);
     };
     let get = Command::GetPromotion {
         promotion_id: promotion_id.clone(),
     };
-    match http.service.promotion(&promotion_id, get).await {
+    match context.service.promotion(&promotion_id, get).await {
         Ok((view, _)) => {
             let promotion = &view.promotion;
-            let is_deleted = promotion.state(http.service.now()) == PromotionState::Deleted;
+            let is_deleted = promotion.state(context.service.now()) == PromotionState::Deleted;
             let is_meant = kind.is_none_or(|kind| kind == promotion.terms.kind);
             Ok((is_meant && !is_deleted).then_some(view))
         }
@@ -120,9 +135,9 @@ async fn find(key: &[u8], http: &Http) -> Result<Option<PromotionView>, Problem>
 }
 
 /// The promotion between the braces of a key, or between `C_` and its kind, which then counts.
-fn named(key: &[u8]) -> Option<(PromotionId, Option<u32>)> {
+fn promotion_of_key(key: &[u8]) -> Option<(PromotionId, Option<u32>)> {
     let key = str::from_utf8(key).ok()?.strip_prefix("C_")?;
-    let (name, kind) = if let Some(name) = in_braces(key) {
+    let (name, kind) = if let Some(name) = hash_tag(key) {
         (name, None)
     } else {
         let (name, kind) = key.rsplit_once('_')?;
@@ -132,7 +147,7 @@ fn named(key: &[u8]) -> Option<(PromotionId, Option<u32>)> {
 }
 
 /// What stands between the braces that `key` begins with.
-pub(super) fn in_braces(key: &str) -> Option<&str> {
+pub(super) fn hash_tag(key: &str) -> Option<&str> {
     let (name, _) = key.strip_prefix('{')?.rsplit_once('}')?;
     Some(name)
 }
@@ -144,7 +159,7 @@ mod tests {
     #[test]
     fn a_key_names_a_promotion_and_its_kind() {
         let found = |key: &str| {
-            let (id, kind) = named(key.as_bytes())?;
+            let (id, kind) = promotion_of_key(key.as_bytes())?;
             Some((id.to_string(), kind))
         };
         let named = |id: &str, kind| Some((id.to_owned(), kind));

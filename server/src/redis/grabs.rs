@@ -11,14 +11,14 @@ use qiang_engine::command::{Grab, Granted};
 use super::reply::Replies;
 use super::script;
 use super::session::Session;
-use crate::api::grabs::word;
+use crate::api::grabs::result_label;
 use crate::api::reply::order_view::granted_body;
-use crate::api::request::grab_body::{Words as GrabWords, parse_words};
-use crate::api::{Http, Problem, Route};
+use crate::api::request::grab_body::{GrabFields, parse_grab_fields};
+use crate::api::{Problem, Route, ServerContext};
 
 /// How a grab is answered.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Shape {
+pub(crate) enum GrabReplyFormat {
     /// With what HTTP answers.
     Json,
     /// With the script's number.
@@ -26,58 +26,58 @@ pub(crate) enum Shape {
 }
 
 /// What a grab asks for, or why it may not, and how it is answered.
-pub(crate) type Asked = (Result<Grab, Problem>, Shape);
+pub(crate) type ParsedGrab = (Result<Grab, Problem>, GrabReplyFormat);
 
 /// `GRAB order pin ip channel promotion quantity [promotion quantity …]`
-pub(super) fn grab(words: &[&[u8]], session: &Session, http: &Http) -> Asked {
-    let (about, items) = words.split_at(5);
+pub(super) fn grab(args: &[&[u8]], session: &Session, context: &ServerContext) -> ParsedGrab {
+    let (about, items) = args.split_at(5);
     let (items, rest) = items.as_chunks();
-    let grab = GrabWords {
+    let grab = GrabFields {
         order_id: about[1],
         pin: about[2],
         ip: about[3],
         channel: about[4],
     };
     let read = || {
-        session.check(http, Route::Grabs, &Method::POST)?;
+        session.check(context, Route::Grabs, &Method::POST)?;
         if !rest.is_empty() {
             let what = "the last promotion has no quantity";
             return Err(Problem::invalid("items", what));
         }
-        parse_words(&grab, items.iter().map(|[id, quantity]| (*id, *quantity)))
+        parse_grab_fields(&grab, items.iter().map(|[id, quantity]| (*id, *quantity)))
     };
-    (read(), Shape::Json)
+    (read(), GrabReplyFormat::Json)
 }
 
 /// A call of the published script.
-pub(super) fn call(words: &[&[u8]], session: &Session, http: &Http) -> Asked {
-    let admitted = session.check(http, Route::Grabs, &Method::POST);
-    let grab = admitted.and_then(|()| script::parse_grab(words));
-    let as_text = script::wants_text(words);
-    (grab, Shape::Number { as_text })
+pub(super) fn call(args: &[&[u8]], session: &Session, context: &ServerContext) -> ParsedGrab {
+    let admitted = session.check(context, Route::Grabs, &Method::POST);
+    let grab = admitted.and_then(|()| script::parse_grab(args));
+    let as_text = script::wants_text(args);
+    (grab, GrabReplyFormat::Number { as_text })
 }
 
 /// Appends the answer to a grab, and counts it.
-pub(crate) fn answer_grab(
-    http: &Http,
+pub(crate) fn write_grab_reply(
+    context: &ServerContext,
     outcome: &Result<Granted, Problem>,
-    shape: Shape,
+    format: GrabReplyFormat,
     took: Duration,
     out: &mut Vec<u8>,
 ) {
     let (status, code) = match outcome {
-        Ok(granted) => (200, word(granted)),
+        Ok(granted) => (200, result_label(granted)),
         Err(problem) => (problem.status(), problem.code()),
     };
-    http.metrics.on_grab(code);
+    context.metrics.on_grab(code);
     let route = Route::Grabs.name();
-    http.metrics.on_request(route, status, code, took);
-    Replies::append(out, |replies| match (outcome, shape) {
-        (Ok(granted), Shape::Json) => replies.bulk(&granted_body(granted)),
-        (Ok(_), Shape::Number { as_text }) => script::answer(1, as_text, replies),
-        (Err(problem), Shape::Json) => replies.problem(problem),
-        (Err(problem), Shape::Number { as_text }) => match script::number_of(problem) {
-            Some(number) => script::answer(number, as_text, replies),
+    context.metrics.on_request(route, status, code, took);
+    Replies::append(out, |replies| match (outcome, format) {
+        (Ok(granted), GrabReplyFormat::Json) => replies.bulk(&granted_body(granted)),
+        (Ok(_), GrabReplyFormat::Number { as_text }) => script::write_number(1, as_text, replies),
+        (Err(problem), GrabReplyFormat::Json) => replies.problem(problem),
+        (Err(problem), GrabReplyFormat::Number { as_text }) => match script::result_code(problem) {
+            Some(number) => script::write_number(number, as_text, replies),
             None => replies.problem(problem),
         },
     });

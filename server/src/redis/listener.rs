@@ -11,8 +11,8 @@ use tokio_rustls::rustls::ServerConnection;
 
 use super::session::Session;
 use crate::api::accept::{accept, bind_to_thread};
-use crate::api::connection::client::Client;
-use crate::api::{Http, Phase, past};
+use crate::api::connection::client::ClientInfo;
+use crate::api::{Phase, ServerContext, wait_past_phase};
 use crate::auth::tls;
 
 /// What a client is told that speaks no TLS where it is spoken.
@@ -24,21 +24,21 @@ pub(crate) struct Accepted {
     pub(crate) socket: TcpStream,
     /// Its TLS, whose handshake is done.
     pub(crate) tls: Option<Box<ServerConnection>>,
-    pub(crate) client: Client,
+    pub(crate) client: ClientInfo,
     pub(crate) session: Session,
 }
 
-/// Takes connections until the node stops, and gives them to `front`.
+/// Takes connections until the node stops, and gives them to `fast_path`.
 pub(crate) async fn serve(
     listener: TcpListener,
-    http: Arc<Http>,
-    front: impl Fn(Accepted) + Clone + Send + 'static,
+    context: Arc<ServerContext>,
+    fast_path: impl Fn(Accepted) + Clone + Send + 'static,
 ) {
-    let mut phase = http.phase.clone();
+    let mut phase = context.phase.clone();
     for number in 1.. {
         let (socket, client) = tokio::select! {
-            accepted = accept(&listener, &http) => accepted,
-            () = past(&mut phase, Phase::Serving) => return,
+            accepted = accept(&listener, &context) => accepted,
+            () = wait_past_phase(&mut phase, Phase::Serving) => return,
         };
         let accepted = Accepted {
             socket,
@@ -46,14 +46,14 @@ pub(crate) async fn serve(
             client,
             session: Session::new(number),
         };
-        let Some(tls) = http.door.tls() else {
-            front(accepted);
+        let Some(tls) = context.auth.tls() else {
+            fast_path(accepted);
             continue;
         };
-        let (front, patience) = (front.clone(), http.settings.header_timeout);
-        http.workers.spawn(async move {
-            if let Ok(Some(secured)) = timeout(patience, secure(accepted, tls)).await {
-                front(secured);
+        let (fast_path, timeout_duration) = (fast_path.clone(), context.settings.header_timeout);
+        context.workers.spawn(async move {
+            if let Ok(Some(secured)) = timeout(timeout_duration, secure(accepted, tls)).await {
+                fast_path(secured);
             }
         });
     }

@@ -23,8 +23,8 @@ mod reply;
 mod script;
 mod session;
 
-pub(crate) use commands::{After, grab_of, run};
-pub(crate) use grabs::{Shape, answer_grab};
+pub(crate) use commands::{AfterCommand, parse_as_grab, run};
+pub(crate) use grabs::{GrabReplyFormat, write_grab_reply};
 pub(crate) use listener::{Accepted, serve};
 pub(crate) use parser::read_command;
 pub(crate) use reply::Replies;

@@ -10,61 +10,73 @@ use qiang_engine::{OrderId, PromotionId};
 
 use super::reply::Replies;
 use super::session::Session;
-use crate::api::orders::{Reason, show};
-use crate::api::reply::response::Outcome;
-use crate::api::request::grab_body::id_of_word;
-use crate::api::{Http, Problem, Route};
+use crate::api::orders::{CancelReason, order_reply};
+use crate::api::reply::response::ApiResult;
+use crate::api::request::grab_body::parse_id_arg;
+use crate::api::{Problem, Route, ServerContext};
 use crate::service::CancelOrder;
 
 /// `GRAB.ORDER order [promotion]`
-pub(super) async fn read(words: &[&[u8]], session: &Session, http: &Http, replies: &mut Replies) {
-    let asked = (Route::Order(""), Method::GET);
+pub(super) async fn read(
+    args: &[&[u8]],
+    session: &Session,
+    context: &ServerContext,
+    replies: &mut Replies,
+) {
+    let route = (Route::Order(""), Method::GET);
     let order = async {
-        let (order_id, promotion_id) = named(words)?;
-        let order = http.service.get_order(&order_id, promotion_id.as_ref());
+        let (order_id, promotion_id) = named(args)?;
+        let order = context.service.get_order(&order_id, promotion_id.as_ref());
         Ok(order.await?)
     };
-    answer(asked, order, session, http, replies).await;
+    reply_with_order(route, order, session, context, replies).await;
 }
 
 /// `GRAB.CONFIRM order [promotion]`
 pub(super) async fn confirm(
-    words: &[&[u8]],
+    args: &[&[u8]],
     session: &Session,
-    http: &Http,
+    context: &ServerContext,
     replies: &mut Replies,
 ) {
-    let asked = (Route::OrderConfirm(""), Method::POST);
+    let route = (Route::OrderConfirm(""), Method::POST);
     let order = async {
-        let (order_id, promotion_id) = named(words)?;
-        let order = http.service.confirm_order(&order_id, promotion_id.as_ref());
+        let (order_id, promotion_id) = named(args)?;
+        let order = context
+            .service
+            .confirm_order(&order_id, promotion_id.as_ref());
         Ok(order.await?)
     };
-    answer(asked, order, session, http, replies).await;
+    reply_with_order(route, order, session, context, replies).await;
 }
 
 /// `GRAB.CANCEL order reason [REFUND] [OF promotion …]`
-pub(super) async fn cancel(words: &[&[u8]], session: &Session, http: &Http, replies: &mut Replies) {
-    let asked = (Route::OrderCancel(""), Method::POST);
+pub(super) async fn cancel(
+    args: &[&[u8]],
+    session: &Session,
+    context: &ServerContext,
+    replies: &mut Replies,
+) {
+    let route = (Route::OrderCancel(""), Method::POST);
     let order = async {
-        let cancel = parse_cancel(words)?;
-        Ok(http.service.cancel_order(cancel).await?)
+        let cancel = parse_cancel(args)?;
+        Ok(context.service.cancel_order(cancel).await?)
     };
-    answer(asked, order, session, http, replies).await;
+    reply_with_order(route, order, session, context, replies).await;
 }
 
 /// Answers with an order, if the caller may ask for it.
-async fn answer(
+async fn reply_with_order(
     (route, method): (Route<'_>, Method),
     order: impl Future<Output = Result<Order, Problem>>,
     session: &Session,
-    http: &Http,
+    context: &ServerContext,
     replies: &mut Replies,
 ) {
     let started = Instant::now();
-    let outcome: Outcome = async {
-        session.check(http, route, &method)?;
-        show(&order.await?)
+    let outcome: ApiResult = async {
+        session.check(context, route, &method)?;
+        order_reply(&order.await?)
     }
     .await;
     let (status, code) = match &outcome {
@@ -78,27 +90,27 @@ async fn answer(
         }
     };
     let took = started.elapsed();
-    http.metrics.on_request(route.name(), status, code, took);
+    context.metrics.on_request(route.name(), status, code, took);
 }
 
-fn named(words: &[&[u8]]) -> Result<(OrderId, Option<PromotionId>), Problem> {
-    let order_id = id_of_word("order_id", words[1])?;
-    let promotion_id = words.get(2);
-    let promotion_id = promotion_id.map(|word| id_of_word("promotion_id", word));
+fn named(args: &[&[u8]]) -> Result<(OrderId, Option<PromotionId>), Problem> {
+    let order_id = parse_id_arg("order_id", args[1])?;
+    let promotion_id = args.get(2);
+    let promotion_id = promotion_id.map(|arg| parse_id_arg("promotion_id", arg));
     Ok((order_id, promotion_id.transpose()?))
 }
 
-fn parse_cancel(words: &[&[u8]]) -> Result<CancelOrder, Problem> {
-    let reason = str::from_utf8(words[2]).ok().and_then(Reason::of);
+fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
+    let reason = str::from_utf8(args[2]).ok().and_then(CancelReason::of);
     let what = "must be one of user, stock, downstream";
-    let Reason(reason) = reason.ok_or_else(|| Problem::invalid("reason", what))?;
-    let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-    let rest = &words[3..];
-    let refund = rest.first().is_some_and(|word| is(word, "REFUND"));
+    let CancelReason(reason) = reason.ok_or_else(|| Problem::invalid("reason", what))?;
+    let is = |arg: &[u8], name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
+    let rest = &args[3..];
+    let refund = rest.first().is_some_and(|arg| is(arg, "REFUND"));
     let promotion_ids = match &rest[usize::from(refund)..] {
         [] => Vec::new(),
         [of, ids @ ..] if is(of, "OF") && (1..=ITEMS_MAX).contains(&ids.len()) => {
-            let ids = ids.iter().map(|id| id_of_word("promotion_ids", id));
+            let ids = ids.iter().map(|id| parse_id_arg("promotion_ids", id));
             ids.collect::<Result<_, _>>()?
         }
         _ => {
@@ -109,7 +121,7 @@ fn parse_cancel(words: &[&[u8]]) -> Result<CancelOrder, Problem> {
         }
     };
     Ok(CancelOrder {
-        order_id: id_of_word("order_id", words[1])?,
+        order_id: parse_id_arg("order_id", args[1])?,
         reason,
         refund,
         promotion_ids,
@@ -123,8 +135,8 @@ mod tests {
     use qiang_engine::order::ReturnReason;
 
     fn cancelled(line: &str) -> Result<CancelOrder, Problem> {
-        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        parse_cancel(&words)
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        parse_cancel(&args)
     }
 
     #[test]

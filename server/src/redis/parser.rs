@@ -14,27 +14,27 @@ use smallvec::SmallVec;
 const COMMAND_BYTES_MAX: usize = 64 << 10;
 
 /// Most words of one command: a grab of 32 items has 69.
-const WORDS_MAX: usize = 1024;
+const ARGS_MAX: usize = 1024;
 
 /// Digits of a length at most; those that have more are too long in any case.
 const DIGITS_MAX: usize = 10;
 
 /// The words of a command; most grabs by the script have twelve.
-pub(crate) type Words<'a> = SmallVec<[&'a [u8]; 16]>;
+pub(crate) type Args<'a> = SmallVec<[&'a [u8]; 16]>;
 
 /// Why a client's bytes are no command. What follows them cannot be understood either.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
     #[error("Protocol error: a command may have {COMMAND_BYTES_MAX} bytes")]
     TooLong,
-    #[error("Protocol error: invalid multibulk length: a command may have {WORDS_MAX} words")]
-    Words,
+    #[error("Protocol error: invalid multibulk length: a command may have {ARGS_MAX} words")]
+    ArgCount,
     #[error("Protocol error: invalid bulk length")]
     Length,
     #[error("Protocol error: expected '$' before each word of a command")]
-    NoWord,
+    ExpectedBulk,
     #[error("Protocol error: a word is not followed by a line's end")]
-    NoEnd,
+    MissingTerminator,
     #[error("Protocol error: unbalanced quotes in request")]
     Quotes,
     #[error("Protocol error: this is HTTP, and Redis's protocol is spoken on this port")]
@@ -49,8 +49,8 @@ const HANDSHAKE: u8 = 22;
 
 /// A whole command, and how many bytes it has. One without words means nothing and gets no answer.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Read<'a> {
-    pub(crate) words: Words<'a>,
+pub(crate) struct ParsedCommand<'a> {
+    pub(crate) args: Args<'a>,
     pub(crate) bytes: usize,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct Read<'a> {
 ///
 /// # Errors
 /// There is none, and the connection is to be closed.
-pub(crate) fn read_command(input: &[u8]) -> Result<Option<Read<'_>>, Error> {
+pub(crate) fn read_command(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
     let read = match input.first() {
         None => return Ok(None),
         Some(b'*') => read_array(input)?,
@@ -71,19 +71,19 @@ pub(crate) fn read_command(input: &[u8]) -> Result<Option<Read<'_>>, Error> {
     }
 }
 
-fn read_array(input: &[u8]) -> Result<Option<Read<'_>>, Error> {
-    let Some((count, mut at)) = length_at(input, 1, Error::Words)? else {
+fn read_array(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
+    let Some((count, mut at)) = length_at(input, 1, Error::ArgCount)? else {
         return Ok(None);
     };
-    if count > WORDS_MAX {
-        return Err(Error::Words);
+    if count > ARGS_MAX {
+        return Err(Error::ArgCount);
     }
-    let mut words = Words::new();
+    let mut args = Args::new();
     for _ in 0..count {
         match input.get(at) {
             None => return Ok(None),
             Some(b'$') => {}
-            Some(_) => return Err(Error::NoWord),
+            Some(_) => return Err(Error::ExpectedBulk),
         }
         let Some((length, begin)) = length_at(input, at + 1, Error::Length)? else {
             return Ok(None);
@@ -95,12 +95,12 @@ fn read_array(input: &[u8]) -> Result<Option<Read<'_>>, Error> {
         match input.get(end..end + 2) {
             None => return Ok(None),
             Some(b"\r\n") => {}
-            Some(_) => return Err(Error::NoEnd),
+            Some(_) => return Err(Error::MissingTerminator),
         }
-        words.push(&input[begin..end]);
+        args.push(&input[begin..end]);
         at = end + 2;
     }
-    Ok(Some(Read { words, bytes: at }))
+    Ok(Some(ParsedCommand { args, bytes: at }))
 }
 
 /// The number in the line from `at` on, and where the next line begins.
@@ -126,15 +126,15 @@ fn length_at(input: &[u8], at: usize, wrong: Error) -> Result<Option<(usize, usi
 }
 
 /// Reads words that somebody typed, between blanks or within quotation marks.
-fn read_line(input: &[u8]) -> Result<Option<Read<'_>>, Error> {
+fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
     let Some(end) = memchr(b'\n', input) else {
         return Ok(None);
     };
     let line = input[..end].trim_ascii_end();
-    let mut words = Words::new();
+    let mut args = Args::new();
     let mut rest = line.trim_ascii_start();
     while let Some(&first) = rest.first() {
-        let (word, after) = if matches!(first, b'"' | b'\'') {
+        let (arg, after) = if matches!(first, b'"' | b'\'') {
             let length = memchr(first, &rest[1..]).ok_or(Error::Quotes)?;
             (&rest[1..=length], &rest[length + 2..])
         } else {
@@ -147,25 +147,25 @@ fn read_line(input: &[u8]) -> Result<Option<Read<'_>>, Error> {
         {
             return Err(Error::Quotes);
         }
-        words.push(word);
+        args.push(arg);
         rest = after.trim_ascii_start();
     }
-    if words.len() > WORDS_MAX {
-        return Err(Error::Words);
+    if args.len() > ARGS_MAX {
+        return Err(Error::ArgCount);
     }
-    if is_http(&words) {
+    if is_http(&args) {
         return Err(Error::Http);
     }
     let bytes = end + 1;
-    Ok(Some(Read { words, bytes }))
+    Ok(Some(ParsedCommand { args, bytes }))
 }
 
 /// Whether it is the first line of an HTTP request, or one of its headers. A page in a browser on
 /// this machine can send those to any port, with commands in the body that must not be carried out.
-fn is_http(words: &[&[u8]]) -> bool {
-    let is_version = |word: &&[u8]| word.starts_with(b"HTTP/");
-    words.first().is_some_and(|first| first.contains(&b':'))
-        || words.len() > 1 && words.last().is_some_and(is_version)
+fn is_http(args: &[&[u8]]) -> bool {
+    let is_version = |arg: &&[u8]| arg.starts_with(b"HTTP/");
+    args.first().is_some_and(|first| first.contains(&b':'))
+        || args.len() > 1 && args.last().is_some_and(is_version)
 }
 
 #[cfg(test)]

@@ -5,17 +5,17 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 
-fn words_of(input: &[u8]) -> Vec<Vec<u8>> {
+fn args_of(input: &[u8]) -> Vec<Vec<u8>> {
     let read = read_command(input).unwrap().expect("a whole command");
     assert_eq!(read.bytes, input.len());
-    read.words.iter().map(|word| word.to_vec()).collect()
+    read.args.iter().map(|arg| arg.to_vec()).collect()
 }
 
-fn array(words: &[Vec<u8>]) -> Vec<u8> {
-    let mut out = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        out.extend(format!("${}\r\n", word.len()).into_bytes());
-        out.extend(word);
+fn array(args: &[Vec<u8>]) -> Vec<u8> {
+    let mut out = format!("*{}\r\n", args.len()).into_bytes();
+    for arg in args {
+        out.extend(format!("${}\r\n", arg.len()).into_bytes());
+        out.extend(arg);
         out.extend(b"\r\n");
     }
     out
@@ -23,19 +23,19 @@ fn array(words: &[Vec<u8>]) -> Vec<u8> {
 
 #[test]
 fn a_word_may_hold_any_bytes() {
-    let words = vec![b"ECHO".to_vec(), b"a\r\n$1\r\n\0\xff".to_vec(), Vec::new()];
-    assert_eq!(words_of(&array(&words)), words);
+    let args = vec![b"ECHO".to_vec(), b"a\r\n$1\r\n\0\xff".to_vec(), Vec::new()];
+    assert_eq!(args_of(&array(&args)), args);
 }
 
 #[test]
 fn a_typed_line_is_a_command_too() {
-    assert_eq!(words_of(b"PING\r\n"), [b"PING"]);
+    assert_eq!(args_of(b"PING\r\n"), [b"PING"]);
     assert_eq!(
-        words_of(b"  ECHO  'a b' \"\"\n"),
+        args_of(b"  ECHO  'a b' \"\"\n"),
         [&b"ECHO"[..], b"a b", b""]
     );
-    assert!(words_of(b"\r\n").is_empty());
-    assert!(words_of(b"*0\r\n").is_empty());
+    assert!(args_of(b"\r\n").is_empty());
+    assert!(args_of(b"*0\r\n").is_empty());
     for unbalanced in ["ECHO 'a", "ECHO \"a\"b", "ECHO \""] {
         let line = format!("{unbalanced}\r\n");
         assert_eq!(read_command(line.as_bytes()), Err(Error::Quotes), "{line}");
@@ -51,10 +51,10 @@ fn a_length_that_cannot_be_ends_it_before_more_is_awaited() {
         (Error::Length, b"*1\r\n$-1\r\n"),
         (Error::Length, b"*1\r\n$\r\n"),
         (Error::Length, b"*1\r\n$4\rPING"),
-        (Error::Words, b"*1000000\r\n"),
-        (Error::Words, b"*x\r\n"),
-        (Error::NoWord, b"*1\r\nPING\r\n"),
-        (Error::NoEnd, b"*1\r\n$3\r\nPING\r\n"),
+        (Error::ArgCount, b"*1000000\r\n"),
+        (Error::ArgCount, b"*x\r\n"),
+        (Error::ExpectedBulk, b"*1\r\nPING\r\n"),
+        (Error::MissingTerminator, b"*1\r\n$3\r\nPING\r\n"),
     ] {
         assert_eq!(read_command(input), Err(wrong), "{}", input.escape_ascii());
     }
@@ -90,15 +90,15 @@ fn any_bytes(random: &mut SmallRng) -> Vec<u8> {
 fn a_command_is_the_same_wherever_it_is_cut() {
     for seed in 0..300 {
         let mut random = SmallRng::seed_from_u64(seed);
-        let words: Vec<_> = (0..random.random_range(1..20))
+        let args: Vec<_> = (0..random.random_range(1..20))
             .map(|_| any_bytes(&mut random))
             .collect();
-        let mut input = array(&words);
+        let mut input = array(&args);
         let whole = input.len();
         for cut in 0..whole {
             assert_eq!(read_command(&input[..cut]), Ok(None), "seed {seed}, {cut}");
         }
-        assert_eq!(words_of(&input), words, "seed {seed}");
+        assert_eq!(args_of(&input), args, "seed {seed}");
         // Whatever follows is left for later.
         input.extend(any_bytes(&mut random));
         let read = read_command(&input).unwrap().expect("a whole command");
@@ -123,7 +123,7 @@ fn bytes_of_any_kind_are_a_command_that_lies_within_them_or_an_error() {
         let mut before = Ok(None);
         for cut in 0..=input.len() {
             let read = read_command(&input[..cut]);
-            if let Ok(Some(Read { bytes, .. })) = &read {
+            if let Ok(Some(ParsedCommand { bytes, .. })) = &read {
                 assert!((1..=cut).contains(bytes), "seed {seed}, {cut}");
             }
             if before != Ok(None) {

@@ -39,8 +39,8 @@ impl Replies {
     }
 
     /// A word that says how it went.
-    pub(super) fn simple(&mut self, word: &str) {
-        self.line(b'+', word.as_bytes());
+    pub(super) fn simple(&mut self, arg: &str) {
+        self.line(b'+', arg.as_bytes());
     }
 
     pub(super) fn ok(&mut self) {
@@ -108,10 +108,10 @@ impl Replies {
     }
 
     /// A map; its members follow, each a name and a value.
-    pub(super) fn map(&mut self, members: usize) {
+    pub(super) fn map(&mut self, fields: usize) {
         match self.protocol {
-            Protocol::Resp2 => self.array(2 * members),
-            Protocol::Resp3 => self.head(b'%', members),
+            Protocol::Resp2 => self.array(2 * fields),
+            Protocol::Resp3 => self.head(b'%', fields),
         }
     }
 

@@ -14,11 +14,11 @@ use qiang_engine::order::{OrderState, ReturnReason};
 use qiang_engine::{OrderId, PromotionId};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-use super::counters::in_braces;
+use super::counters::hash_tag;
 use super::reply::Replies;
 use super::session::Session;
-use crate::api::request::grab_body::{Words as GrabWords, id_of_word, parse_words};
-use crate::api::{Http, Problem, Route};
+use crate::api::request::grab_body::{GrabFields, parse_grab_fields, parse_id_arg};
+use crate::api::{Problem, Route, ServerContext};
 use crate::service::CancelOrder;
 
 /// Keys of either script: the sale, and what pins, ips and orders have of it.
@@ -41,14 +41,14 @@ pub(super) enum Script {
 }
 
 /// A text of one of them, and how Redis names it.
-struct Published {
+struct PublishedScript {
     script: Script,
     text: &'static str,
     sha: String,
 }
 
 /// Each as it is in its file, and as shells pass it on: without the last line's end.
-static PUBLISHED: LazyLock<[Published; 4]> = LazyLock::new(|| {
+static PUBLISHED: LazyLock<[PublishedScript; 4]> = LazyLock::new(|| {
     let grab = include_str!("../../../docs/redis/grab.lua");
     let rollback = include_str!("../../../docs/redis/rollback.lua");
     [
@@ -57,7 +57,7 @@ static PUBLISHED: LazyLock<[Published; 4]> = LazyLock::new(|| {
         (Script::Grab, grab.trim_end()),
         (Script::Rollback, rollback.trim_end()),
     ]
-    .map(|(script, text)| Published {
+    .map(|(script, text)| PublishedScript {
         script,
         text,
         sha: sha_of(text),
@@ -75,7 +75,7 @@ fn sha_of(text: &str) -> String {
 impl Script {
     /// The script that `EVALSHA` names.
     pub(super) fn of_sha(sha: &[u8]) -> Option<Script> {
-        let is = |published: &&Published| published.sha.as_bytes().eq_ignore_ascii_case(sha);
+        let is = |published: &&PublishedScript| published.sha.as_bytes().eq_ignore_ascii_case(sha);
         PUBLISHED.iter().find(is).map(|published| published.script)
     }
 
@@ -85,7 +85,7 @@ impl Script {
     }
 }
 
-fn published(text: &[u8]) -> Option<&'static Published> {
+fn published(text: &[u8]) -> Option<&'static PublishedScript> {
     PUBLISHED
         .iter()
         .find(|published| published.text.as_bytes() == text)
@@ -105,9 +105,9 @@ pub(super) fn refuse_text(replies: &mut Replies) {
 }
 
 /// `SCRIPT LOAD text`, `SCRIPT EXISTS sha [sha …]`
-pub(super) fn script(words: &[&[u8]], replies: &mut Replies) {
-    let asked = words[1].to_ascii_uppercase();
-    match (&*asked, &words[2..]) {
+pub(super) fn script(args: &[&[u8]], replies: &mut Replies) {
+    let subcommand = args[1].to_ascii_uppercase();
+    match (&*subcommand, &args[2..]) {
         (b"LOAD", [text]) => match published(text) {
             Some(published) => replies.bulk(published.sha.as_bytes()),
             None => refuse_text(replies),
@@ -123,14 +123,14 @@ pub(super) fn script(words: &[&[u8]], replies: &mut Replies) {
 }
 
 /// What follows a script's name in a call: its promotion, and its arguments.
-fn parse_call<'a, 'w>(words: &'a [&'w [u8]]) -> Result<(&'w str, &'a [&'w [u8]]), Problem> {
+fn parse_call<'a, 'w>(args: &'a [&'w [u8]]) -> Result<(&'w str, &'a [&'w [u8]]), Problem> {
     let wrong = |what: &str| Problem::invalid("keys", what);
-    let count = str::from_utf8(words[2]).ok();
-    if count.and_then(|count| count.parse().ok()) != Some(KEYS) || words.len() < 3 + KEYS {
+    let count = str::from_utf8(args[2]).ok();
+    if count.and_then(|count| count.parse().ok()) != Some(KEYS) || args.len() < 3 + KEYS {
         return Err(wrong("must be the script's four"));
     }
-    let (keys, arguments) = words[3..].split_at(KEYS);
-    let named = |key: &'w [u8]| in_braces(str::from_utf8(key).ok()?.strip_prefix("C_")?);
+    let (keys, arguments) = args[3..].split_at(KEYS);
+    let named = |key: &'w [u8]| hash_tag(str::from_utf8(key).ok()?.strip_prefix("C_")?);
     let first = named(keys[0]);
     match first {
         Some(promotion) if keys.iter().all(|key| named(key) == first) => Ok((promotion, arguments)),
@@ -144,8 +144,8 @@ fn parse_call<'a, 'w>(words: &'a [&'w [u8]]) -> Result<(&'w str, &'a [&'w [u8]])
 ///
 /// # Errors
 /// 400 `invalid_request` naming what is wrong.
-pub(super) fn parse_grab(words: &[&[u8]]) -> Result<Grab, Problem> {
-    let (promotion, arguments) = parse_call(words)?;
+pub(super) fn parse_grab(args: &[&[u8]]) -> Result<Grab, Problem> {
+    let (promotion, arguments) = parse_call(args)?;
     let wanted = arguments.split_at_checked(GRAB_ARGUMENTS);
     let (about, channel) = match wanted {
         Some((about, [])) => (about, CHANNEL),
@@ -156,7 +156,7 @@ pub(super) fn parse_grab(words: &[&[u8]]) -> Result<Grab, Problem> {
         let what = "must be order id, pin, ip, quantity, attempts, units of a pin, units of an ip, and at most a channel and `text`";
         return Err(Problem::invalid("arguments", what));
     };
-    let about = GrabWords {
+    let about = GrabFields {
         order_id,
         pin,
         ip,
@@ -169,20 +169,20 @@ pub(super) fn parse_grab(words: &[&[u8]]) -> Result<Grab, Problem> {
             per_pin: parse_limit("per_pin", per_pin)?,
             per_ip: parse_limit("per_ip", per_ip)?,
         },
-        ..parse_words(&about, [item].into_iter())?
+        ..parse_grab_fields(&about, [item].into_iter())?
     })
 }
 
 /// A limit of the caller's; none where no promotion has as many units.
-fn parse_limit(name: &str, word: &[u8]) -> Result<Option<u32>, Problem> {
-    let limit = str::from_utf8(word).ok();
+fn parse_limit(name: &str, arg: &[u8]) -> Result<Option<u32>, Problem> {
+    let limit = str::from_utf8(arg).ok();
     let limit: Option<u64> = limit.and_then(|limit| limit.parse().ok());
     let limit = limit.ok_or_else(|| Problem::invalid(name, "must be a whole number"))?;
     Ok(u32::try_from(limit).ok())
 }
 
 /// Answers with a script's number, as the call wants it.
-pub(super) fn answer(number: i64, as_text: bool, replies: &mut Replies) {
+pub(super) fn write_number(number: i64, as_text: bool, replies: &mut Replies) {
     if as_text {
         replies.bulk(itoa::Buffer::new().format(number).as_bytes());
     } else {
@@ -191,12 +191,12 @@ pub(super) fn answer(number: i64, as_text: bool, replies: &mut Replies) {
 }
 
 /// Whether a call of `grab.lua` wants a text.
-pub(super) fn wants_text(words: &[&[u8]]) -> bool {
-    words.get(3 + KEYS + GRAB_ARGUMENTS + 1) == Some(&TEXT)
+pub(super) fn wants_text(args: &[&[u8]]) -> bool {
+    args.get(3 + KEYS + GRAB_ARGUMENTS + 1) == Some(&TEXT)
 }
 
 /// The script's number for a refused grab, if it has one for it.
-pub(super) fn number_of(problem: &Problem) -> Option<i64> {
+pub(super) fn result_code(problem: &Problem) -> Option<i64> {
     Some(match problem.code() {
         "rate_limited" => -1,
         "pin_limit" | "order_limit" | "unpaid_limit" => -2,
@@ -217,29 +217,29 @@ pub(super) fn number_of(problem: &Problem) -> Option<i64> {
 
 /// Answers a call of `rollback.lua`.
 pub(super) async fn roll_back(
-    words: &[&[u8]],
+    args: &[&[u8]],
     session: &Session,
-    http: &Http,
+    context: &ServerContext,
     replies: &mut Replies,
 ) {
     let started = Instant::now();
     let route = Route::OrderCancel("");
     let given_back = async {
-        session.check(http, route, &Method::POST)?;
-        let (promotion, arguments) = parse_call(words)?;
+        session.check(context, route, &Method::POST)?;
+        let (promotion, arguments) = parse_call(args)?;
         let ([order_id] | [order_id, TEXT]) = arguments else {
             let what = "must be the order id, and at most `text`";
             return Err(Problem::invalid("arguments", what));
         };
-        let order_id = id_of_word("order_id", order_id)?;
-        let promotion_id = id_of_word("promotion_id", promotion.as_bytes())?;
-        give_back(order_id, promotion_id, http).await
+        let order_id = parse_id_arg("order_id", order_id)?;
+        let promotion_id = parse_id_arg("promotion_id", promotion.as_bytes())?;
+        cancel_order(order_id, promotion_id, context).await
     };
     let given_back: Result<bool, Problem> = given_back.await;
     let (status, code) = match &given_back {
         Ok(given_back) => {
-            let as_text = words.last() == Some(&TEXT);
-            answer((*given_back).into(), as_text, replies);
+            let as_text = args.last() == Some(&TEXT);
+            write_number((*given_back).into(), as_text, replies);
             (200, "ok")
         }
         Err(problem) => {
@@ -248,17 +248,17 @@ pub(super) async fn roll_back(
         }
     };
     let took = started.elapsed();
-    http.metrics.on_request(route.name(), status, code, took);
+    context.metrics.on_request(route.name(), status, code, took);
 }
 
 /// Cancels an order, also in advance; whether it had units to give back.
-async fn give_back(
+async fn cancel_order(
     order_id: OrderId,
     promotion_id: PromotionId,
-    http: &Http,
+    context: &ServerContext,
 ) -> Result<bool, Problem> {
     // A cancel that is repeated is answered like the first.
-    let known = http.service.get_order(&order_id, None).await;
+    let known = context.service.get_order(&order_id, None).await;
     if known.is_ok_and(|order| matches!(order.state, OrderState::Returned { .. })) {
         return Ok(false);
     }
@@ -269,7 +269,7 @@ async fn give_back(
         promotion_ids: vec![promotion_id],
         promotion_id: None,
     };
-    match http
+    match context
         .service
         .cancel_order(cancel)
         .await

@@ -3,8 +3,8 @@
 use super::*;
 
 fn parsed(call: &str) -> Result<Grab, Problem> {
-    let words: Vec<&[u8]> = call.split(' ').map(str::as_bytes).collect();
-    parse_grab(&words)
+    let args: Vec<&[u8]> = call.split(' ').map(str::as_bytes).collect();
+    parse_grab(&args)
 }
 
 #[test]
@@ -54,5 +54,5 @@ fn a_call_names_its_promotion_in_every_key() {
         assert_eq!(parsed(&wrong).unwrap_err().field(), field, "{wrong}");
     }
     let none = parsed(&call.replace("9 2 ", "9 0 ")).unwrap_err();
-    assert_eq!(number_of(&none), Some(-8));
+    assert_eq!(result_code(&none), Some(-8));
 }

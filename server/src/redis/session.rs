@@ -3,7 +3,7 @@
 use hyper::Method;
 
 use super::reply::{Protocol, Replies};
-use crate::api::{Http, Problem, Route};
+use crate::api::{Problem, Route, ServerContext};
 
 /// The version of Redis whose clients find here what they ask for: from it on they introduce
 /// themselves with `CLIENT SETINFO`.
@@ -38,40 +38,46 @@ impl Session {
     /// 401 or 403.
     pub(super) fn check(
         &self,
-        http: &Http,
+        context: &ServerContext,
         route: Route<'_>,
         method: &Method,
     ) -> Result<(), Problem> {
-        http.authorize_token(route, method, self.token.as_deref())
+        context.authorize_token(route, method, self.token.as_deref())
     }
 
     /// Whether it is still to show a token.
-    pub(crate) fn is_stranger(&self, http: &Http) -> bool {
-        http.door.needs_tokens() && self.token.is_none()
+    pub(crate) fn needs_auth(&self, context: &ServerContext) -> bool {
+        context.auth.needs_tokens() && self.token.is_none()
     }
 
     /// `AUTH [default] token`
-    pub(super) fn auth(&mut self, words: &[&[u8]], http: &Http, replies: &mut Replies) {
-        let (user, token) = match words {
+    pub(super) fn auth(&mut self, args: &[&[u8]], context: &ServerContext, replies: &mut Replies) {
+        let (user, token) = match args {
             [_, token] => (USER, *token),
             [_, user, token] => (*user, *token),
             _ => return replies.error("ERR", "AUTH takes a token, and before it at most a user"),
         };
-        if self.log_in(user, token, http, replies) {
+        if self.log_in(user, token, context, replies) {
             replies.ok();
         }
     }
 
     /// Takes a token that is known; another is answered with an error.
-    fn log_in(&mut self, user: &[u8], token: &[u8], http: &Http, replies: &mut Replies) -> bool {
-        if !http.door.needs_tokens() {
+    fn log_in(
+        &mut self,
+        user: &[u8],
+        token: &[u8],
+        context: &ServerContext,
+        replies: &mut Replies,
+    ) -> bool {
+        if !context.auth.needs_tokens() {
             replies.error(
                 "ERR",
                 "AUTH: this node has no tokens and needs none, so leave the password out",
             );
             return false;
         }
-        let is_known = user == USER && http.door.knows(token);
+        let is_known = user == USER && context.auth.knows(token);
         if is_known {
             self.token = Some(token.to_vec());
         } else {
@@ -84,18 +90,18 @@ impl Session {
     }
 
     /// `HELLO [version [AUTH user token] [SETNAME name]]`
-    pub(super) fn hello(&mut self, words: &[&[u8]], http: &Http, replies: &mut Replies) {
-        let protocol = match words.get(1).copied() {
+    pub(super) fn hello(&mut self, args: &[&[u8]], context: &ServerContext, replies: &mut Replies) {
+        let protocol = match args.get(1).copied() {
             None => self.protocol,
             Some(b"2") => Protocol::Resp2,
             Some(b"3") => Protocol::Resp3,
             Some(_) => return replies.error("NOPROTO", "this node speaks the versions 2 and 3"),
         };
-        let mut rest = words.get(2..).unwrap_or_default();
+        let mut rest = args.get(2..).unwrap_or_default();
         while !rest.is_empty() {
             rest = match rest {
                 [option, user, token, rest @ ..] if option.eq_ignore_ascii_case(b"AUTH") => {
-                    if !self.log_in(user, token, http, replies) {
+                    if !self.log_in(user, token, context, replies) {
                         return;
                     }
                     rest
@@ -131,9 +137,9 @@ impl Session {
     }
 
     /// `CLIENT SETINFO|SETNAME|GETNAME|ID`
-    pub(super) fn client(&mut self, words: &[&[u8]], replies: &mut Replies) {
-        let asked = words[1].to_ascii_uppercase();
-        match (&*asked, &words[2..]) {
+    pub(super) fn client(&mut self, args: &[&[u8]], replies: &mut Replies) {
+        let subcommand = args[1].to_ascii_uppercase();
+        match (&*subcommand, &args[2..]) {
             (b"SETINFO", [_, _]) => replies.ok(),
             (b"SETNAME", [name]) => {
                 self.name = name.to_vec();
@@ -151,24 +157,24 @@ impl Session {
 }
 
 /// `PING [text]`
-pub(super) fn ping(words: &[&[u8]], replies: &mut Replies) {
-    match words.get(1) {
+pub(super) fn ping(args: &[&[u8]], replies: &mut Replies) {
+    match args.get(1) {
         None => replies.simple("PONG"),
         Some(text) => replies.bulk(text),
     }
 }
 
 /// `SELECT 0`
-pub(super) fn select(words: &[&[u8]], replies: &mut Replies) {
-    match words[1] {
+pub(super) fn select(args: &[&[u8]], replies: &mut Replies) {
+    match args[1] {
         b"0" => replies.ok(),
         _ => replies.error("ERR", "DB index is out of range: there is only 0"),
     }
 }
 
 /// `CONFIG GET name`: what a Redis has as settings there is none of here.
-pub(super) fn config(words: &[&[u8]], replies: &mut Replies) {
-    if words[1].eq_ignore_ascii_case(b"GET") {
+pub(super) fn config(args: &[&[u8]], replies: &mut Replies) {
+    if args[1].eq_ignore_ascii_case(b"GET") {
         replies.map(0);
     } else {
         replies.error(
@@ -179,8 +185,8 @@ pub(super) fn config(words: &[&[u8]], replies: &mut Replies) {
 }
 
 /// `INFO [section …]`
-pub(super) fn info(http: &Http, replies: &mut Replies) {
-    let open = http.places_taken();
+pub(super) fn info(context: &ServerContext, replies: &mut Replies) {
+    let open = context.open_connections();
     let text = format!(
         "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nqiang_version:{}\r\n\r\n\
          # Clients\r\nconnected_clients:{open}\r\n\r\n\

@@ -33,8 +33,7 @@ impl Service {
         // Another leader has orders at other places, so that a look may miss some: whoever has
         // found any looks once more.
         let given_back = async {
-            while self.give_all_back(promotion_id, refund, until).await? && Instant::now() < until {
-            }
+            while self.release_all(promotion_id, refund, until).await? && Instant::now() < until {}
             let get = Command::GetPromotion {
                 promotion_id: promotion_id.clone(),
             };
@@ -48,7 +47,7 @@ impl Service {
     }
 
     /// Looks through all orders once, while there is time; whether any had units to give back.
-    async fn give_all_back(
+    async fn release_all(
         &self,
         promotion_id: &PromotionId,
         refund: bool,
@@ -64,13 +63,14 @@ impl Service {
                 paid: refund,
                 from: at,
             };
-            let found = self.ask(shard, find, self.deadline()).await?;
+            let found = self.execute(shard, find, self.deadline()).await?;
             let Answer::Holders { order_ids, next } = found else {
                 return Err(Refusal::OutcomeUnknown);
             };
             any |= !order_ids.is_empty();
             let changes = order_ids.into_iter();
-            let changes = changes.map(|order_id| without(order_id, promotion_id, refund));
+            let changes =
+                changes.map(|order_id| remove_items_command(order_id, promotion_id, refund));
             let batch = CommandBatch::new(changes.collect::<Vec<_>>());
             let outcomes = self.node.execute_batch(shard, &batch, self.deadline());
             for outcome in outcomes.await {
@@ -88,7 +88,7 @@ impl Service {
 }
 
 /// The command by which an order keeps nothing of a promotion.
-fn without(order_id: OrderId, promotion_id: &PromotionId, refund: bool) -> Command {
+fn remove_items_command(order_id: OrderId, promotion_id: &PromotionId, refund: bool) -> Command {
     let nothing = Item {
         promotion_id: promotion_id.clone(),
         quantity: 0,

@@ -11,28 +11,28 @@ use super::refusal_counter::RefusalCounter;
 
 /// What grabs that were asked for together came to, in their order. A refusal is counted when it is
 /// taken.
-pub(crate) struct Outcomes(
+pub(crate) struct GrabResults(
     <PerCommand<CommandResult> as IntoIterator>::IntoIter,
     RefusalCounter,
 );
 
-impl Iterator for Outcomes {
+impl Iterator for GrabResults {
     type Item = Result<Granted, Refusal>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        Some(granted_of(self.0.next()?, self.1))
+        Some(grab_result(self.0.next()?, self.1))
     }
 }
 
 impl Service {
     /// Grabs: all items or none.
     pub async fn grab(&self, grab: Grab) -> Result<Granted, Refusal> {
-        let answer = self.ask(shard_of_grab(&grab), Command::Grab(grab), self.deadline());
-        granted_of(answer.await, self.refusal_counter())
+        let answer = self.execute(shard_of_grab(&grab), Command::Grab(grab), self.deadline());
+        grab_result(answer.await, self.refusal_counter())
     }
 
     /// Refuses a grab at once, if that is certain. It is not for one that came after grabs which
-    /// are still to be [begun](Self::begin_grabs).
+    /// are still to be [begun](Self::submit_grabs).
     pub(crate) fn refuse_early(&self, grab: &Grab) -> Option<Refusal> {
         let refusal = Refusal::Rejected(self.node.refuse_early(grab)?);
         self.refusal_counter().count(&refusal, 1);
@@ -40,20 +40,21 @@ impl Service {
     }
 
     /// Asks for independent grabs in their order, for a thread that waits for many answers at once:
-    /// `told` is given their outcomes on whatever thread has the last. The first of them `began`
+    /// `on_complete` is given their outcomes on whatever thread has the last. The first of them `started_at`
     /// when it was read; if nobody answers in time, nor does this, so that whoever asks keeps the
     /// time, too.
-    pub(crate) fn begin_grabs(
+    pub(crate) fn submit_grabs(
         &self,
         grabs: Vec<Command>,
-        began: Instant,
-        told: impl FnOnce(Outcomes) + Send + 'static,
+        started_at: Instant,
+        on_complete: impl FnOnce(GrabResults) + Send + 'static,
     ) {
-        let deadline = (began + self.request_timeout()).into();
+        let deadline = (started_at + self.request_timeout()).into();
         let refusals = self.refusal_counter();
-        let told =
-            move |each: PerCommand<CommandResult>| told(Outcomes(each.into_iter(), refusals));
-        self.node.submit(grabs, deadline, told);
+        let on_complete = move |each: PerCommand<CommandResult>| {
+            on_complete(GrabResults(each.into_iter(), refusals));
+        };
+        self.node.submit(grabs, deadline, on_complete);
     }
 
     /// Independent grabs, decided and answered in their order.
@@ -63,12 +64,12 @@ impl Service {
     ) -> impl Iterator<Item = Result<Granted, Refusal>> + use<> {
         let grabs = grabs.into_iter().map(Command::Grab).collect();
         let outcomes = self.node.execute_grabs(grabs, self.deadline()).await;
-        Outcomes(outcomes.into_iter(), self.refusal_counter())
+        GrabResults(outcomes.into_iter(), self.refusal_counter())
     }
 }
 
 /// What a grab came to. Every one that was asked for passes here once, where refusals are counted.
-fn granted_of(outcome: CommandResult, refusals: RefusalCounter) -> Result<Granted, Refusal> {
+fn grab_result(outcome: CommandResult, refusals: RefusalCounter) -> Result<Granted, Refusal> {
     match outcome {
         Ok(Answer::Granted(granted)) => Ok(granted),
         Ok(_) => Err(Refusal::OutcomeUnknown),

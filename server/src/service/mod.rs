@@ -1,8 +1,8 @@
 //! What callers can ask of qiang, without HTTP: commands find their shard, and every call ends
 //! within its deadline.
 
+mod admission;
 mod call_off;
-mod grab_gate;
 mod grabs;
 pub(crate) mod import;
 pub(crate) mod order_list;
@@ -22,23 +22,23 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout};
 
 use self::refusal_counter::RefusalCounter;
-use crate::settings::cluster_config::{ClusterConfig, Later, RETENTION_MS_MAX};
+use crate::settings::cluster_config::{ClusterConfig, RETENTION_MS_MAX, UnknownFields};
 
-pub(crate) use grab_gate::{BATCH_GRABS_MAX, GrabGate, Permit};
-pub(crate) use grabs::Outcomes;
+pub(crate) use admission::{AdmissionControl, BATCH_GRABS_MAX, GrabPermit};
+pub(crate) use grabs::GrabResults;
 pub use orders::CancelOrder;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
 pub(crate) use refusal_counter::RefusalObserver;
 
 /// Promotions that a shard is asked for at a time: as large as they can be, so many fit a message
 /// between nodes.
-const LISTED_AT_ONCE: usize = 128;
+const LIST_CHUNK_MAX: usize = 128;
 
 /// How long a node may take to hear of a version of the configuration that its caller knows.
-const HEARS_WITHIN: Duration = Duration::from_millis(500);
+const CONFIG_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Promotions that a shard is asked for however few are wanted.
-const LISTED_AT_LEAST: usize = 8;
+const LIST_CHUNK_MIN: usize = 8;
 
 /// Everything a node does for its callers. Clones share it.
 #[derive(Clone)]
@@ -64,7 +64,7 @@ impl Shared {
     }
 
     /// Puts the newest configuration this node knows in force.
-    fn put_in_force(&self, node: &Node) -> Arc<ConfigVersion> {
+    fn apply_latest_config(&self, node: &Node) -> Arc<ConfigVersion> {
         // Looked up under the lock, so that of two at once the later
         // never puts an older one in force.
         let mut config = self.config.write().unwrap_or_else(PoisonError::into_inner);
@@ -81,7 +81,7 @@ impl Shared {
                 "a later version of qiang has put a configuration of which this is not in force here"
             );
         }
-        let grabs_max = newest.document.grab_concurrency_in_force();
+        let grabs_max = newest.document.effective_grab_concurrency();
         self.grabs_max.store(grabs_max, Ordering::Relaxed);
         *config = newest.clone();
         newest
@@ -98,7 +98,7 @@ pub struct ConfigVersion {
     /// The document.
     pub document: ClusterConfig,
     /// What else it has, for later versions of qiang.
-    pub later: Later,
+    pub later: UnknownFields,
 }
 
 impl Service {
@@ -107,7 +107,7 @@ impl Service {
     pub fn new(node: Node, request_timeout: Duration) -> Self {
         let config = newest_config(&node);
         let shared = Shared {
-            grabs_max: AtomicU64::new(config.document.grab_concurrency_in_force()),
+            grabs_max: AtomicU64::new(config.document.effective_grab_concurrency()),
             config: RwLock::new(Arc::new(config)),
             request_timeout,
         };
@@ -128,7 +128,7 @@ impl Service {
         command: Command,
     ) -> Result<(PromotionView, bool), Refusal> {
         match self
-            .ask(shard_of(promotion_id), command, self.deadline())
+            .execute(shard_of(promotion_id), command, self.deadline())
             .await?
         {
             Answer::Promotion { view, created } => Ok((*view, created)),
@@ -146,9 +146,9 @@ impl Service {
         let deadline = self.deadline();
         let (mut views, mut after, mut is_last) = (Vec::new(), after, false);
         while views.len() < limit && !is_last {
-            let wanted = (limit - views.len()).min(LISTED_AT_ONCE);
+            let wanted = (limit - views.len()).min(LIST_CHUNK_MAX);
             let found;
-            (found, is_last) = self.list_some(state, after, wanted, deadline).await?;
+            (found, is_last) = self.list_chunk(state, after, wanted, deadline).await?;
             after = found.last().map(|view| view.promotion.id.clone());
             views.extend(found);
         }
@@ -157,7 +157,7 @@ impl Service {
     }
 
     /// The next promotions after `after`, about as many as `wanted`, and whether they are the last.
-    async fn list_some(
+    async fn list_chunk(
         &self,
         state: Option<PromotionState>,
         after: Option<PromotionId>,
@@ -165,19 +165,19 @@ impl Service {
         deadline: Instant,
     ) -> Result<(Vec<PromotionView>, bool), Refusal> {
         // Twice what each has to give if they are spread evenly; if they are not, it takes longer.
-        let each = wanted.min(2 * wanted / usize::from(SHARDS) + LISTED_AT_LEAST);
-        let ask = |shard| {
+        let each = wanted.min(2 * wanted / usize::from(SHARDS) + LIST_CHUNK_MIN);
+        let execute = |shard| {
             let command = Command::ListPromotions {
                 state,
                 after: after.clone(),
                 limit: each,
             };
-            self.ask(shard, command, deadline)
+            self.execute(shard, command, deadline)
         };
         let mut views: Vec<PromotionView> = Vec::new();
         // A shard that gave as many as it was asked for may have more behind its last.
         let mut known_to: Option<PromotionId> = None;
-        for answer in join_all(shards().map(ask)).await {
+        for answer in join_all(shards().map(execute)).await {
             let Answer::Promotions(found) = answer.map_err(as_read)? else {
                 return Err(Refusal::Unavailable);
             };
@@ -211,7 +211,7 @@ impl Service {
         if self.node.config_version() == known.version {
             return known;
         }
-        self.shared.put_in_force(&self.node)
+        self.shared.apply_latest_config(&self.node)
     }
 
     /// How many grabs the configuration in force lets in at a time.
@@ -227,32 +227,32 @@ impl Service {
         document: ClusterConfig,
     ) -> Result<ConfigVersion, ConfigRefusal> {
         let mut state = self.node.meta_state();
-        let heard =
+        let synced =
             async { while self.config().version < expected_version && state.next().await {} };
-        let _ = timeout(HEARS_WITHIN, heard).await;
+        let _ = timeout(CONFIG_SYNC_TIMEOUT, synced).await;
         let known = self.config();
         if known.version < expected_version {
             let current = known.version;
             return Err(ConfigRefusal::Conflict { current });
         }
         let later = known.later.clone();
-        self.put_whole_config(expected_version, document, later)
+        self.put_config_with_unknown_fields(expected_version, document, later)
             .await
     }
 
     /// The same, with what it is to have for later versions of qiang.
-    pub async fn put_whole_config(
+    pub async fn put_config_with_unknown_fields(
         &self,
         expected_version: u64,
         document: ClusterConfig,
-        later: Later,
+        later: UnknownFields,
     ) -> Result<ConfigVersion, ConfigRefusal> {
         #[derive(Serialize)]
         struct Stored<'a> {
             #[serde(flatten)]
             document: &'a ClusterConfig,
             #[serde(flatten)]
-            later: &'a Later,
+            later: &'a UnknownFields,
         }
         let stored = Stored {
             document: &document,
@@ -277,7 +277,9 @@ impl Service {
     pub fn config_history(&self) -> Vec<ConfigVersion> {
         let versions = self.node.meta_state().borrow().versions.clone();
         let lengths = (1..=versions.len()).rev();
-        lengths.map(|length| last_of(&versions[..length])).collect()
+        lengths
+            .map(|length| decode_latest(&versions[..length]))
+            .collect()
     }
 
     /// The clock that states are shown by.
@@ -320,7 +322,7 @@ impl Service {
     }
 
     /// Asks one shard, wherever it is led; past the deadline the outcome is unknown.
-    pub(crate) async fn ask(
+    pub(crate) async fn execute(
         &self,
         shard: ShardId,
         command: Command,
@@ -335,7 +337,7 @@ impl Service {
         let (node, shared) = (self.node.clone(), self.shared.clone());
         qiang_raft::runtime::spawn(async move {
             loop {
-                shared.put_in_force(&node);
+                shared.apply_latest_config(&node);
                 if !state.next().await {
                     return;
                 }
@@ -374,7 +376,7 @@ pub fn policy_of(config: &ClusterConfig) -> Policy {
 
 /// What shards go by until a node knows the configuration: they forget nothing that any could have
 /// them keep.
-pub fn policy_before_any() -> Policy {
+pub fn initial_policy() -> Policy {
     policy_of(&ClusterConfig {
         order_retention_ms: RETENTION_MS_MAX,
         flow_retention_ms: RETENTION_MS_MAX,
@@ -384,24 +386,24 @@ pub fn policy_before_any() -> Policy {
 
 fn newest_config(node: &Node) -> ConfigVersion {
     let versions = node.meta_state().borrow().versions.clone();
-    last_of(&versions)
+    decode_latest(&versions)
 }
 
 /// The last of these versions, oldest first, as they are stored.
-fn last_of(versions: &[qiang_raft::ConfigVersion]) -> ConfigVersion {
+fn decode_latest(versions: &[qiang_raft::ConfigVersion]) -> ConfigVersion {
     let Some((last, before)) = versions.split_last() else {
         return ConfigVersion {
             version: 0,
             at: UnixMs(0),
             document: ClusterConfig::default(),
-            later: Later::new(),
+            later: UnknownFields::new(),
         };
     };
     // The default document was put by nobody, and has no text.
     let text = Some(last.document.as_str()).filter(|text| !text.is_empty());
-    let before = || last_of(before);
+    let before = || decode_latest(before);
     let (document, later) = match serde_json::from_str(text.unwrap_or("{}")) {
-        Ok(members) => ClusterConfig::stored(members, || before().document),
+        Ok(fields) => ClusterConfig::stored(fields, || before().document),
         Err(_) => (before().document, before().later),
     };
     ConfigVersion {

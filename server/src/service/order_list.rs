@@ -18,7 +18,7 @@ use crate::service::{Service, as_read};
 
 /// Where the next page begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Cursor {
+pub enum OrderCursor {
     /// After a held order, by the end of its time to pay and its id, or at a time.
     Held(UnixMs, Option<OrderId>),
     /// Among the others, as one node has them.
@@ -32,17 +32,17 @@ pub enum Cursor {
     },
 }
 
-impl fmt::Display for Cursor {
+impl fmt::Display for OrderCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cursor::Held(time, None) => write!(f, "{}", time.0),
-            Cursor::Held(time, Some(order_id)) => write!(f, "{}.{order_id}", time.0),
-            Cursor::Others { state, place, slot } => write!(f, "~{state}.{}.{slot}", place.0),
+            OrderCursor::Held(time, None) => write!(f, "{}", time.0),
+            OrderCursor::Held(time, Some(order_id)) => write!(f, "{}.{order_id}", time.0),
+            OrderCursor::Others { state, place, slot } => write!(f, "~{state}.{}.{slot}", place.0),
         }
     }
 }
 
-impl FromStr for Cursor {
+impl FromStr for OrderCursor {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -55,7 +55,7 @@ impl FromStr for Cursor {
             if u16::from(place) >= SHARDS {
                 return Err(());
             }
-            return Ok(Cursor::Others {
+            return Ok(OrderCursor::Others {
                 state: state.parse().map_err(|_| ())?,
                 place: Place(place),
                 slot: slot.parse().map_err(|_| ())?,
@@ -70,7 +70,7 @@ impl FromStr for Cursor {
         if time > TIME_MS_MAX + PAYMENT_TIMEOUT_MS_MAX {
             return Err(());
         }
-        Ok(Cursor::Held(UnixMs(time), order_id))
+        Ok(OrderCursor::Held(UnixMs(time), order_id))
     }
 }
 
@@ -90,20 +90,20 @@ impl Service {
     pub async fn list_orders(
         &self,
         filter: OrderFilter,
-        after: Option<Cursor>,
+        after: Option<OrderCursor>,
         limit: usize,
-    ) -> Result<(Vec<Order>, Option<Cursor>), ListRefusal> {
+    ) -> Result<(Vec<Order>, Option<OrderCursor>), ListRefusal> {
         let now = Instant::now();
         let deadline = self.deadline();
         let until = now + deadline.saturating_duration_since(now) / 2;
         let (after, begins_at) = match after {
             None => (None, None),
-            Some(Cursor::Held(time, order_id)) => (Some((time, order_id)), None),
-            Some(Cursor::Others { state, place, slot }) => {
+            Some(OrderCursor::Held(time, order_id)) => (Some((time, order_id)), None),
+            Some(OrderCursor::Others { state, place, slot }) => {
                 (None, Some((state, Position::Slot { place, slot })))
             }
         };
-        let mut page = Page::new(limit, after.clone(), begins_at);
+        let mut page = OrderPage::new(limit, after.clone(), begins_at);
         loop {
             let search = OrderSearch {
                 filter: filter.clone(),
@@ -112,7 +112,7 @@ impl Service {
                 wanted: limit.saturating_sub(page.held.len() + page.others.len()),
             };
             let find = Command::FindOrders(Box::new(search));
-            let answer = self.ask(ShardId(0), find, deadline).await;
+            let answer = self.execute(ShardId(0), find, deadline).await;
             let answer = answer.map_err(|refusal| ListRefusal::Refused(as_read(refusal)))?;
             let Answer::FoundOrders {
                 orders,
@@ -126,14 +126,14 @@ impl Service {
                 if begins_at.is_some() {
                     return Err(ListRefusal::Moved);
                 }
-                page = Page::new(limit, after.clone(), None);
+                page = OrderPage::new(limit, after.clone(), None);
                 continue;
             }
             page.state = Some(state);
             page.next = next;
             page.put(orders);
             let is_late = Instant::now() >= until;
-            if next.is_none() || page.is_full() || is_late && page.leads_on() {
+            if next.is_none() || page.is_full() || is_late && page.makes_progress() {
                 return Ok(page.finish());
             }
         }
@@ -141,7 +141,7 @@ impl Service {
 }
 
 /// A page while it is put together.
-struct Page {
+struct OrderPage {
     limit: usize,
     /// It has only held orders later than this.
     after: Option<(UnixMs, Option<OrderId>)>,
@@ -156,13 +156,13 @@ struct Page {
     state: Option<u16>,
 }
 
-impl Page {
+impl OrderPage {
     fn new(
         limit: usize,
         after: Option<(UnixMs, Option<OrderId>)>,
         begins_at: Option<(u16, Position)>,
     ) -> Self {
-        Page {
+        OrderPage {
             limit,
             after,
             held: BTreeMap::new(),
@@ -203,13 +203,13 @@ impl Page {
     /// Whether the next page would begin later than this one did. Orders due at about the same time
     /// are found in no sequence: before all of them were looked at, it would begin with the first
     /// of them again, and a list with many would never end.
-    fn leads_on(&self) -> bool {
+    fn makes_progress(&self) -> bool {
         let after = self.after.as_ref();
         after.is_none_or(|(time, _)| *time < self.found_before())
     }
 
     /// The page, and where the next one begins.
-    fn finish(mut self) -> (Vec<Order>, Option<Cursor>) {
+    fn finish(mut self) -> (Vec<Order>, Option<OrderCursor>) {
         let before = self.found_before();
         let kept = self.held.len();
         self.held.retain(|(pay_by, _), _| *pay_by < before);
@@ -220,11 +220,11 @@ impl Page {
                 if self.is_cut || is_full && (next.is_some() || !self.others.is_empty()) =>
             {
                 self.others.clear();
-                Some(Cursor::Held(*pay_by, Some(order_id.clone())))
+                Some(OrderCursor::Held(*pay_by, Some(order_id.clone())))
             }
             (None, _) => None,
-            (Some(Position::Due { .. }), _) => Some(Cursor::Held(before, None)),
-            (Some(Position::Slot { place, slot }), _) => Some(Cursor::Others {
+            (Some(Position::Due { .. }), _) => Some(OrderCursor::Held(before, None)),
+            (Some(Position::Slot { place, slot }), _) => Some(OrderCursor::Others {
                 state: self.state.unwrap_or_default(),
                 place,
                 slot,
@@ -242,14 +242,14 @@ mod tests {
     #[test]
     fn a_cursor_is_read_as_it_was_written() {
         let order_id = OrderId::new("gid://a.b/订单").unwrap();
-        let others = Cursor::Others {
+        let others = OrderCursor::Others {
             state: 65_535,
             place: Place(3),
             slot: 17,
         };
         for cursor in [
-            Cursor::Held(UnixMs(5), None),
-            Cursor::Held(UnixMs(1_750_000_000_000), Some(order_id)),
+            OrderCursor::Held(UnixMs(5), None),
+            OrderCursor::Held(UnixMs(1_750_000_000_000), Some(order_id)),
             others,
         ] {
             assert_eq!(cursor.to_string().parse(), Ok(cursor));
@@ -258,26 +258,26 @@ mod tests {
         for wrong in [
             "", "x", "5.", "-5", &never, "~1.2", "~1.x.3", "~0.16.0", "~1.2.3.4",
         ] {
-            assert_eq!(wrong.parse::<Cursor>(), Err(()), "{wrong:?}");
+            assert_eq!(wrong.parse::<OrderCursor>(), Err(()), "{wrong:?}");
         }
     }
 
     #[test]
     fn a_page_does_not_end_among_orders_due_together_that_the_one_before_ended_among() {
         // Buckets of 64 ms: the second begins at 64.
-        let leads_on = |after: Option<u64>, bucket: u64| {
+        let makes_progress = |after: Option<u64>, bucket: u64| {
             let order_id = OrderId::new("o").unwrap();
-            let mut page = Page::new(10, after.map(|ms| (UnixMs(ms), Some(order_id))), None);
+            let mut page = OrderPage::new(10, after.map(|ms| (UnixMs(ms), Some(order_id))), None);
             page.next = Some(Position::Due {
                 bucket,
                 place: Place(1),
                 slot: Some(7),
             });
-            page.leads_on()
+            page.makes_progress()
         };
-        assert!(leads_on(None, 2));
-        assert!(!leads_on(Some(70), 2));
-        assert!(!leads_on(Some(64), 2));
-        assert!(leads_on(Some(70), 3));
+        assert!(makes_progress(None, 2));
+        assert!(!makes_progress(Some(70), 2));
+        assert!(!makes_progress(Some(64), 2));
+        assert!(makes_progress(Some(70), 3));
     }
 }

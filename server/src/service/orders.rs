@@ -7,7 +7,7 @@ use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, ShardId};
 use super::{Service, as_read};
 
 /// The shard that is asked about orders: all shards decide about them together.
-const ASKED_SHARD: ShardId = ShardId(0);
+const ORDER_SHARD: ShardId = ShardId(0);
 
 /// A cancellation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Service {
         promotion_id: Option<&PromotionId>,
     ) -> Result<Order, Refusal> {
         let (order_id, lead) = (order_id.clone(), promotion_id.cloned());
-        let read = self.ask_about_order(Command::GetOrder { order_id, lead });
+        let read = self.execute_order_command(Command::GetOrder { order_id, lead });
         read.await.map_err(as_read)
     }
 
@@ -43,7 +43,7 @@ impl Service {
         promotion_id: Option<&PromotionId>,
     ) -> Result<Order, Refusal> {
         let (order_id, lead) = (order_id.clone(), promotion_id.cloned());
-        self.ask_about_order(Command::Confirm { order_id, lead })
+        self.execute_order_command(Command::Confirm { order_id, lead })
             .await
     }
 
@@ -56,17 +56,17 @@ impl Service {
             promotion_ids: cancel.promotion_ids,
             lead: cancel.promotion_id,
         };
-        self.ask_about_order(command).await
+        self.execute_order_command(command).await
     }
 
     /// Changes an order.
     pub async fn change_order(&self, change: OrderChange) -> Result<Order, Refusal> {
-        self.ask_about_order(Command::ChangeOrder(Box::new(change)))
+        self.execute_order_command(Command::ChangeOrder(Box::new(change)))
             .await
     }
 
-    async fn ask_about_order(&self, command: Command) -> Result<Order, Refusal> {
-        match self.ask(ASKED_SHARD, command, self.deadline()).await? {
+    async fn execute_order_command(&self, command: Command) -> Result<Order, Refusal> {
+        match self.execute(ORDER_SHARD, command, self.deadline()).await? {
             Answer::Order(order) => Ok(*order),
             _ => Err(Refusal::OutcomeUnknown),
         }

@@ -50,12 +50,12 @@ pub struct ClusterConfig {
 }
 
 /// Members of a stored document that a later version of qiang has put and this one does not know.
-pub type Later = Map<String, Value>;
+pub type UnknownFields = Map<String, Value>;
 
 /// Why a document cannot be put in force.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {detail}")]
-pub struct Invalid {
+pub struct InvalidConfig {
     /// The member that is wrong, by its path.
     pub field: &'static str,
     /// What is wrong with it.
@@ -78,39 +78,42 @@ impl Default for ClusterConfig {
 impl ClusterConfig {
     /// A document as it was stored. A value that cannot be read leaves its member as it was
     /// `before`: by a default of another length what is still needed would be deleted.
-    pub fn stored(mut members: Map<String, Value>, before: impl Fn() -> Self) -> (Self, Later) {
-        let read = |members: Value| {
-            let read: Option<Self> = serde_json::from_value(members).ok();
+    pub fn stored(
+        mut fields: Map<String, Value>,
+        before: impl Fn() -> Self,
+    ) -> (Self, UnknownFields) {
+        let read = |fields: Value| {
+            let read: Option<Self> = serde_json::from_value(fields).ok();
             read.filter(|read| read.validate().is_ok())
         };
         let names = json!(Self::default());
-        let is_later = |name: &str| names.get(name).is_none();
-        let later = members.clone().into_iter();
-        let later = later.filter(|(name, _)| is_later(name)).collect();
-        members.retain(|name, _| !is_later(name));
-        if let Some(document) = read(Value::Object(members.clone())) {
+        let is_unknown = |name: &str| names.get(name).is_none();
+        let later = fields.clone().into_iter();
+        let later = later.filter(|(name, _)| is_unknown(name)).collect();
+        fields.retain(|name, _| !is_unknown(name));
+        if let Some(document) = read(Value::Object(fields.clone())) {
             return (document, later);
         }
         let known = json!(before());
-        for (name, value) in &mut members {
+        for (name, value) in &mut fields {
             if read(json!({ name: value })).is_none() {
                 *value = known[name].clone();
             }
         }
-        (read(Value::Object(members)).unwrap_or_else(before), later)
+        (read(Value::Object(fields)).unwrap_or_else(before), later)
     }
 
     /// Checks what the types cannot say.
     ///
     /// # Errors
     /// The first member that is out of its bounds.
-    pub fn validate(&self) -> Result<(), Invalid> {
+    pub fn validate(&self) -> Result<(), InvalidConfig> {
         let within = |field, value: u64, least: u64, most: u64| {
             if (least..=most).contains(&value) {
                 return Ok(());
             }
             let detail = format!("is {value}: it must be {least} to {most}");
-            Err(Invalid { field, detail })
+            Err(InvalidConfig { field, detail })
         };
         let retention = RETENTION_MS_MIN..=RETENTION_MS_MAX;
         let most = u64::from(GRAB_CONCURRENCY_MAX);
@@ -126,7 +129,7 @@ impl ClusterConfig {
     }
 
     /// Grabs that one node lets in at a time, lowered while degraded, at least 1.
-    pub fn grab_concurrency_in_force(&self) -> u64 {
+    pub fn effective_grab_concurrency(&self) -> u64 {
         let usual = u64::from(self.grab_concurrency);
         if !self.degraded {
             return usual.max(1);
@@ -141,7 +144,7 @@ impl ClusterConfig {
 fn strict_rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Rate>, D::Error> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Members {
+    struct RateFields {
         window_ms: u64,
         attempts: u64,
     }
@@ -155,10 +158,10 @@ fn strict_rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Rate
             Ok(None)
         }
         fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Option<Rate>, A::Error> {
-            let Members {
+            let RateFields {
                 window_ms,
                 attempts,
-            } = Members::deserialize(MapAccessDeserializer::new(map))?;
+            } = RateFields::deserialize(MapAccessDeserializer::new(map))?;
             Ok(Some(Rate {
                 window_ms,
                 attempts,
@@ -220,9 +223,9 @@ mod tests {
             order_retention_ms: RETENTION_MS_MAX,
             ..ClusterConfig::default()
         };
-        let stored = |members: Value| {
-            let members = members.as_object().unwrap().clone();
-            ClusterConfig::stored(members, before)
+        let stored = |fields: Value| {
+            let fields = fields.as_object().unwrap().clone();
+            ClusterConfig::stored(fields, before)
         };
         let newer = json!({"grab_concurrency": 7, "colour": "red", "order_retention_ms": 60_000});
         let document = ClusterConfig {
@@ -237,7 +240,7 @@ mod tests {
             grab_concurrency: 7,
             ..before()
         };
-        assert_eq!(stored(odd), (document, Later::new()));
+        assert_eq!(stored(odd), (document, UnknownFields::new()));
     }
 
     #[test]
@@ -318,10 +321,10 @@ mod tests {
             grab_concurrency: 3,
             ..ClusterConfig::default()
         };
-        assert_eq!(config.grab_concurrency_in_force(), 3);
+        assert_eq!(config.effective_grab_concurrency(), 3);
         config.degraded = true;
-        assert_eq!(config.grab_concurrency_in_force(), 2);
+        assert_eq!(config.effective_grab_concurrency(), 2);
         config.grab_concurrency = 1;
-        assert_eq!(config.grab_concurrency_in_force(), 1);
+        assert_eq!(config.effective_grab_concurrency(), 1);
     }
 }

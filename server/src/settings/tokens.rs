@@ -16,7 +16,7 @@ pub(crate) const TOKEN_BYTES_MAX: usize = 128;
 
 /// What is shown in the place of a token. It has characters that no token
 /// has, so it is never taken for one.
-const HIDDEN: &str = "<hidden>";
+const REDACTED: &str = "<hidden>";
 
 /// What a file begins with, where a token could stand.
 const FILE: char = '@';
@@ -50,19 +50,19 @@ pub enum Error {
 
 /// A token, or the file that tokens are in.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum Given {
+pub(crate) enum TokenSource {
     /// The token itself.
     Text(String),
     /// A file: a token a line; empty lines and those that begin with `#` do not count.
     File(PathBuf),
 }
 
-impl Given {
+impl TokenSource {
     /// The tokens, whatever they look like; of a file at least one.
     pub(crate) fn read(&self) -> Result<Vec<String>, Error> {
         let path = match self {
-            Given::Text(text) => return Ok(vec![text.clone()]),
-            Given::File(path) => path.clone(),
+            TokenSource::Text(text) => return Ok(vec![text.clone()]),
+            TokenSource::File(path) => path.clone(),
         };
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
@@ -92,25 +92,25 @@ impl Given {
     }
 }
 
-impl From<&str> for Given {
+impl From<&str> for TokenSource {
     fn from(text: &str) -> Self {
         match text.strip_prefix(FILE) {
-            Some(path) => Given::File(PathBuf::from(path)),
-            None => Given::Text(text.to_owned()),
+            Some(path) => TokenSource::File(PathBuf::from(path)),
+            None => TokenSource::Text(text.to_owned()),
         }
     }
 }
 
-impl fmt::Display for Given {
+impl fmt::Display for TokenSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Given::Text(_) => f.write_str(HIDDEN),
-            Given::File(path) => write!(f, "{FILE}{}", path.display()),
+            TokenSource::Text(_) => f.write_str(REDACTED),
+            TokenSource::File(path) => write!(f, "{FILE}{}", path.display()),
         }
     }
 }
 
-impl fmt::Debug for Given {
+impl fmt::Debug for TokenSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
@@ -118,8 +118,8 @@ impl fmt::Debug for Given {
 
 /// The tokens of one role, as a node's settings give them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(from = "Texts")]
-pub struct TokenList(Vec<Given>);
+#[serde(from = "StringOrList")]
+pub struct TokenList(Vec<TokenSource>);
 
 impl TokenList {
     /// Whether none is given.
@@ -135,7 +135,7 @@ impl TokenList {
         let mut written = self
             .0
             .iter()
-            .filter(|given| matches!(given, Given::Text(_)));
+            .filter(|given| matches!(given, TokenSource::Text(_)));
         written.try_for_each(|given| given.load().map(drop))
     }
 
@@ -144,14 +144,14 @@ impl TokenList {
     /// # Errors
     /// A file cannot be read, or one of them is no token.
     pub(crate) fn load(&self) -> Result<Vec<String>, Error> {
-        let loaded: Result<Vec<_>, _> = self.0.iter().map(Given::load).collect();
+        let loaded: Result<Vec<_>, _> = self.0.iter().map(TokenSource::load).collect();
         Ok(loaded?.concat())
     }
 }
 
 /// What is wrong with a token, without telling it.
 fn check_token(token: &str) -> Result<(), String> {
-    if token == HIDDEN {
+    if token == REDACTED {
         let why = "this stands for a token that was not shown: write the token, or @ and the file that it is in";
         return Err(why.to_owned());
     }
@@ -173,22 +173,22 @@ fn check_token(token: &str) -> Result<(), String> {
 /// One text with commas, as a variable has it, or a list of texts.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "expected a token or a list of tokens")]
-enum Texts {
+enum StringOrList {
     One(String),
     Several(Vec<String>),
 }
 
-impl From<Texts> for TokenList {
-    fn from(texts: Texts) -> Self {
+impl From<StringOrList> for TokenList {
+    fn from(texts: StringOrList) -> Self {
         let texts = match texts {
-            Texts::One(text) => vec![text],
-            Texts::Several(texts) => texts,
+            StringOrList::One(text) => vec![text],
+            StringOrList::Several(texts) => texts,
         };
         let given = texts.iter().flat_map(|text| text.split(',')).map(str::trim);
         TokenList(
             given
                 .filter(|text| !text.is_empty())
-                .map(Given::from)
+                .map(TokenSource::from)
                 .collect(),
         )
     }

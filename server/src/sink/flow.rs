@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, de};
 
 /// One accepted change.
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Flow {
+pub(super) struct SinkFlow {
     /// Its place in the shard's flows.
     #[serde(deserialize_with = "number_in_text")]
     pub(super) cursor: u64,
@@ -42,11 +42,11 @@ pub(super) struct Item {
     pub(super) quantity: i64,
 }
 
-impl Flow {
+impl SinkFlow {
     /// Reads one line.
     pub(super) fn read(line: &str) -> Result<Self, serde_json::Error> {
-        let flow: Flow = serde_json::from_str(line)?;
-        Ok(Flow {
+        let flow: SinkFlow = serde_json::from_str(line)?;
+        Ok(SinkFlow {
             line: line.to_owned(),
             ..flow
         })

@@ -15,8 +15,8 @@ use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
 use super::FlowOptions;
-use super::progress::Progress;
-use super::source::{Page, Source};
+use super::progress::SinkProgress;
+use super::source::{FlowSource, ShardPage};
 use super::state::{SinkState, StateFile};
 use crate::client::Client;
 use crate::program::Failure;
@@ -38,7 +38,7 @@ pub(crate) struct KafkaOptions {
 }
 
 /// The program. It is killed when this is dropped: the next one finds out how far it was.
-struct Program(Child);
+struct Producer(Child);
 
 /// What the program is talked to by.
 struct Pipes {
@@ -50,23 +50,23 @@ struct Pipes {
 pub(super) async fn run(
     options: KafkaOptions,
     client: Client,
-    progress: Arc<Progress>,
+    progress: Arc<SinkProgress>,
 ) -> Result<(), Failure> {
-    let (_program, pipes) = Program::start(&options)?;
+    let (_program, pipes) = Producer::start(&options)?;
     let (mut file, known) = StateFile::open(&options.state, &client, &options.flows).await?;
     let written = serde_json::to_string(&known).map_err(std::io::Error::from)?;
-    let (mut pipes, mut state) = pipes.ask(written).await?;
+    let (mut pipes, mut state) = pipes.exchange(written).await?;
     state.promotion = known.promotion;
     file.write(&state)?;
 
     let wanted = state.wanted(&options.flows);
     let cursors = state.cursors.clone();
-    let mut source = Source::begin(&client, cursors, &wanted, &progress, &Handle::current());
+    let mut source = FlowSource::begin(&client, cursors, &wanted, &progress, &Handle::current());
     loop {
         let mut pages = vec![source.next().await?];
         let mut flows = pages[0].flows.len();
         while flows < BATCH_FLOWS {
-            let Some(page) = source.next_at_hand() else {
+            let Some(page) = source.try_next() else {
                 break;
             };
             let page = page?;
@@ -74,7 +74,7 @@ pub(super) async fn run(
             pages.push(page);
         }
         let taken;
-        (pipes, taken) = pipes.ask(lines(&pages, &options.flows.types)).await?;
+        (pipes, taken) = pipes.exchange(lines(&pages, &options.flows.types)).await?;
         state.offsets = taken.offsets;
         for page in &pages {
             on_delivered(&mut state, page, &progress);
@@ -85,20 +85,20 @@ pub(super) async fn run(
 }
 
 /// The lines of all flows that are wanted.
-fn lines(pages: &[Page], types: &[String]) -> String {
+fn lines(pages: &[ShardPage], types: &[String]) -> String {
     let flows = pages.iter().flat_map(|page| &page.flows);
     let wanted = flows.filter(|flow| types.is_empty() || types.contains(&flow.kind));
     wanted.flat_map(|flow| [flow.line.as_str(), "\n"]).collect()
 }
 
-fn on_delivered(state: &mut SinkState, page: &Page, progress: &Progress) {
+fn on_delivered(state: &mut SinkState, page: &ShardPage, progress: &SinkProgress) {
     if let (Some(first), Some(last)) = (page.flows.first(), page.flows.last()) {
         state.cursors.insert(page.shard, last.cursor);
         progress.on_delivered(first.index, last, page.flows.len() as u64);
     }
 }
 
-impl Program {
+impl Producer {
     fn start(options: &KafkaOptions) -> Result<(Self, Pipes), Failure> {
         let beside = current_exe().map(|path| path.with_file_name(PROGRAM));
         let beside = beside.ok().filter(|path| path.is_file());
@@ -118,11 +118,11 @@ impl Program {
         let to = child.stdin.take().expect("it was asked for");
         let from = child.stdout.take().expect("it was asked for");
         let from = BufReader::new(from);
-        Ok((Program(child), Pipes { to, from }))
+        Ok((Producer(child), Pipes { to, from }))
     }
 }
 
-impl Drop for Program {
+impl Drop for Producer {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -131,19 +131,19 @@ impl Drop for Program {
 
 impl Pipes {
     /// Sends lines, and waits until the program says how far it is.
-    async fn ask(mut self, lines: String) -> Result<(Self, SinkState), Failure> {
-        let asked = move || {
-            let mut answer = String::new();
+    async fn exchange(mut self, lines: String) -> Result<(Self, SinkState), Failure> {
+        let round_trip = move || {
+            let mut response = String::new();
             // The empty line that ends them asks for the answer.
             self.to.write_all(lines.as_bytes())?;
             self.to.write_all(b"\n")?;
             self.to.flush()?;
-            self.from.read_line(&mut answer)?;
-            Ok::<_, std::io::Error>((self, serde_json::from_str(&answer)?))
+            self.from.read_line(&mut response)?;
+            Ok::<_, std::io::Error>((self, serde_json::from_str(&response)?))
         };
-        let asked = spawn_blocking(asked).await;
-        let answer = asked.map_err(|error| Failure::Server(error.to_string()))?;
+        let round_trip = spawn_blocking(round_trip).await;
+        let response = round_trip.map_err(|error| Failure::Server(error.to_string()))?;
         // It has told why.
-        answer.map_err(|_| Failure::Server(format!("{PROGRAM} has ended")))
+        response.map_err(|_| Failure::Server(format!("{PROGRAM} has ended")))
     }
 }

@@ -12,13 +12,13 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 
-use super::progress::Progress;
+use super::progress::SinkProgress;
 use crate::program::Failure;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Answers `GET /metrics` at `address` for as long as the process lives.
-pub(super) async fn serve(address: SocketAddr, progress: Arc<Progress>) -> Result<(), Failure> {
+pub(super) async fn serve(address: SocketAddr, progress: Arc<SinkProgress>) -> Result<(), Failure> {
     let listener = TcpListener::bind(address).await;
     let listener = listener
         .map_err(|error| Failure::Usage(format!("cannot serve metrics at {address}: {error}")))?;
@@ -29,19 +29,19 @@ pub(super) async fn serve(address: SocketAddr, progress: Arc<Progress>) -> Resul
                 continue;
             };
             let progress = progress.clone();
-            let answer = move |request: Request<Incoming>| {
-                let response = answer(request.uri().path(), &progress);
+            let respond = move |request: Request<Incoming>| {
+                let response = respond(request.uri().path(), &progress);
                 async { Ok::<_, Infallible>(response) }
             };
             let connection = hyper::server::conn::http1::Builder::new()
-                .serve_connection(TokioIo::new(stream), service_fn(answer));
+                .serve_connection(TokioIo::new(stream), service_fn(respond));
             tokio::spawn(connection);
         }
     });
     Ok(())
 }
 
-fn answer(path: &str, progress: &Progress) -> Response<Full<Bytes>> {
+fn respond(path: &str, progress: &SinkProgress) -> Response<Full<Bytes>> {
     let is_known = path == "/metrics";
     let body = if is_known {
         page(progress)
@@ -57,7 +57,7 @@ fn answer(path: &str, progress: &Progress) -> Response<Full<Bytes>> {
     response
 }
 
-fn page(progress: &Progress) -> String {
+fn page(progress: &SinkProgress) -> String {
     let (flows, lag) = (progress.flows(), progress.lag());
     let (left, seconds) = (lag.flows, lag.seconds);
     format!(

@@ -33,22 +33,22 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{interval, timeout};
 
-pub(crate) use self::sql::Address;
+pub(crate) use self::sql::DatabaseUrl;
 
 pub(crate) use self::kafka::KafkaOptions;
-use self::progress::Progress;
+use self::progress::SinkProgress;
 use self::sql::Writer;
 pub(crate) use self::webhook::WebhookOptions;
 use crate::client::Client;
-use crate::client::flow_reader::ends;
-use crate::program::terminal::tell;
+use crate::client::flow_reader::committed_indexes;
+use crate::program::terminal::print_stderr;
 use crate::program::{Failure, StopSignals};
 
 /// How long what is being delivered may take when the sink is told to stop.
-const STOP_WITHIN: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often the end of the log is looked at, to tell how much is left.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A destination that is not a database.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ pub(crate) enum Destination {
 /// Options of the database sink. `qiang sink --help` describes each.
 #[derive(Debug)]
 pub(crate) struct DatabaseOptions {
-    pub(crate) address: Address,
+    pub(crate) address: DatabaseUrl,
     pub(crate) create_tables: bool,
     pub(crate) reconcile: Option<PathBuf>,
     pub(crate) password_file: Option<PathBuf>,
@@ -70,7 +70,7 @@ pub(crate) struct DatabaseOptions {
 /// Options of every sink: which flows to deliver, and where to serve metrics.
 #[derive(Debug)]
 pub(crate) struct FlowOptions {
-    pub(crate) from: Begin,
+    pub(crate) from: StartPosition,
     /// The flow types to deliver; all if empty.
     pub(crate) types: Vec<String>,
     pub(crate) promotion: Option<PromotionId>,
@@ -79,7 +79,7 @@ pub(crate) struct FlowOptions {
 
 /// Where to begin where nothing was delivered yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Begin {
+pub(crate) enum StartPosition {
     /// With the oldest flow there is.
     Start,
     /// With the next one.
@@ -88,14 +88,14 @@ pub(crate) enum Begin {
     At(u64),
 }
 
-impl FromStr for Begin {
+impl FromStr for StartPosition {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         Ok(match text {
-            "start" => Begin::Start,
-            "now" => Begin::Now,
-            cursor => Begin::At(cursor.parse().map_err(|_| {
+            "start" => StartPosition::Start,
+            "now" => StartPosition::Now,
+            cursor => StartPosition::At(cursor.parse().map_err(|_| {
                 format!("{cursor:?} is neither `start` nor `now`, nor the cursor of a flow")
             })?),
         })
@@ -116,15 +116,18 @@ fn end_of_entry(index: u64) -> u64 {
 }
 
 /// The present history, and the cursor of each shard with which to begin in it.
-async fn begin(client: &Client, begin: Begin) -> Result<(String, BTreeMap<u16, u64>), Failure> {
+async fn begin(
+    client: &Client,
+    begin: StartPosition,
+) -> Result<(String, BTreeMap<u16, u64>), Failure> {
     // In this order: were there another history by now, the cursors would be refused with this one.
     let history = client.history().await?;
-    let ends = ends(client).await?;
+    let ends = committed_indexes(client).await?;
     let cursor = |(shard, end): (u16, u64)| match begin {
-        Begin::Start => Ok((shard, 0)),
-        Begin::At(cursor) => Ok((shard, end_of_entry((cursor >> 16).saturating_sub(1)))),
-        Begin::Now if end < u64::MAX => Ok((shard, end_of_entry(end))),
-        Begin::Now => Err(Failure::Server(format!(
+        StartPosition::Start => Ok((shard, 0)),
+        StartPosition::At(cursor) => Ok((shard, end_of_entry((cursor >> 16).saturating_sub(1)))),
+        StartPosition::Now if end < u64::MAX => Ok((shard, end_of_entry(end))),
+        StartPosition::Now => Err(Failure::Server(format!(
             "shard {shard} has no leader just now, so that nobody knows how far its flows go"
         ))),
     };
@@ -139,7 +142,7 @@ pub(crate) async fn deliver(to: Destination, client: &Client) -> Result<(), Fail
         Destination::Webhook(options) => &options.flows,
         Destination::Kafka(options) => &options.flows,
     };
-    let progress = watched(flows, client).await?;
+    let progress = start_progress(flows, client).await?;
     let (client, of_sent) = (client.clone(), progress.clone());
     let sent = async {
         match to {
@@ -158,14 +161,14 @@ pub(crate) async fn deliver(to: Destination, client: &Client) -> Result<(), Fail
 /// Writes to a database.
 pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
-    let progress = watched(&options.flows, client).await?;
+    let progress = start_progress(&options.flows, client).await?;
     let (stop, stopped) = watch::channel(false);
     let promotion = options.flows.promotion();
     let writer = Writer {
         password: sql::password(options.password_file.as_ref())?,
         address: options.address,
         client: client.clone(),
-        options: sql::Options {
+        options: sql::WriterOptions {
             begin: options.flows.from,
             create_tables: options.create_tables,
             reconcile: options.reconcile,
@@ -183,7 +186,7 @@ pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(
         outcome = &mut ended => outcome,
         () = signals.received() => {
             stop.send_replace(true);
-            match timeout(STOP_WITHIN, ended).await {
+            match timeout(STOP_TIMEOUT, ended).await {
                 Ok(outcome) => outcome,
                 // What was under way takes effect as a whole or not at all.
                 Err(_) => Ok(Ok(())),
@@ -193,7 +196,7 @@ pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(
     progress.end();
     let flows = progress.flows();
     if flows > 0 {
-        tell(format_args!("{flows} flows were delivered"));
+        print_stderr(format_args!("{flows} flows were delivered"));
     }
     outcome.unwrap_or_else(|_| {
         Err(Failure::Server(
@@ -204,7 +207,7 @@ pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(
 
 /// Writes a backup of the state that the tables of a database lead to.
 pub(crate) fn backup_of(
-    address: &Address,
+    address: &DatabaseUrl,
     password_file: Option<&PathBuf>,
 ) -> Result<NamedTempFile, Failure> {
     let now = UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default());
@@ -218,7 +221,7 @@ pub(crate) fn backup_of(
         env!("CARGO_PKG_VERSION"),
         BufWriter::new(&file),
     )?;
-    tell(format_args!(
+    print_stderr(format_args!(
         "{} promotions and {} orders were read from the database",
         found.promotions, found.orders
     ));
@@ -226,21 +229,24 @@ pub(crate) fn backup_of(
 }
 
 /// Progress that is shown and served as these arguments say.
-async fn watched(options: &FlowOptions, client: &Client) -> Result<Arc<Progress>, Failure> {
-    let progress = Arc::new(Progress::new());
+async fn start_progress(
+    options: &FlowOptions,
+    client: &Client,
+) -> Result<Arc<SinkProgress>, Failure> {
+    let progress = Arc::new(SinkProgress::new());
     if let Some(address) = options.metrics {
         metrics::serve(address, progress.clone()).await?;
     }
-    tokio::spawn(look_at_the_end(client.clone(), progress.clone()));
+    tokio::spawn(poll_log_end(client.clone(), progress.clone()));
     Ok(progress)
 }
 
 /// Looks how long the log is, for as long as the sink runs.
-async fn look_at_the_end(client: Client, progress: Arc<Progress>) {
-    let mut looks = interval(LOOK_EVERY);
+async fn poll_log_end(client: Client, progress: Arc<SinkProgress>) {
+    let mut ticks = interval(POLL_INTERVAL);
     loop {
-        looks.tick().await;
-        let known = ends(&client).await.unwrap_or_default();
+        ticks.tick().await;
+        let known = committed_indexes(&client).await.unwrap_or_default();
         if let Some(end) = known.into_iter().filter(|end| *end < u64::MAX).max() {
             progress.on_log_end(end);
         }

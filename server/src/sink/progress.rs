@@ -11,15 +11,15 @@ use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use jiff::Timestamp;
 use qiang_engine::routing::SHARDS;
 
-use super::flow::Flow;
-use crate::program::terminal::tell;
+use super::flow::SinkFlow;
+use crate::program::terminal::print_stderr;
 
 /// How often a line is written where no terminal shows a bar.
-const LINE_EVERY: Duration = Duration::from_mins(1);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// How far the sink is with one shard.
 #[derive(Debug, Clone, Default)]
-struct OfShard {
+struct ShardProgress {
     /// The log entry with which this process began.
     began_at: Option<u64>,
     index: u64,
@@ -29,8 +29,8 @@ struct OfShard {
 }
 
 #[derive(Debug)]
-struct Headway {
-    shards: Vec<OfShard>,
+struct ProgressState {
+    shards: Vec<ShardProgress>,
     /// How long the log is, as far as known.
     log_ends_at: u64,
     line_at: Instant,
@@ -39,8 +39,8 @@ struct Headway {
 
 /// How far a sink is, for all who want to know.
 #[derive(Debug)]
-pub(super) struct Progress {
-    state: Mutex<Headway>,
+pub(super) struct SinkProgress {
+    state: Mutex<ProgressState>,
     bar: Option<ProgressBar>,
 }
 
@@ -53,12 +53,12 @@ pub(super) struct Lag {
     pub(super) seconds: f64,
 }
 
-impl Progress {
+impl SinkProgress {
     pub(super) fn new() -> Self {
         let bar = std::io::stderr().is_terminal().then(bar);
-        Progress {
-            state: Mutex::new(Headway {
-                shards: vec![OfShard::default(); usize::from(SHARDS)],
+        SinkProgress {
+            state: Mutex::new(ProgressState {
+                shards: vec![ShardProgress::default(); usize::from(SHARDS)],
                 log_ends_at: 0,
                 line_at: Instant::now(),
                 flows_at_line: 0,
@@ -67,7 +67,7 @@ impl Progress {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, Headway> {
+    fn state(&self) -> MutexGuard<'_, ProgressState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -84,7 +84,7 @@ impl Progress {
     }
 
     /// So many flows of a shard were delivered, from log entry `first` up to the flow `last`.
-    pub(super) fn on_delivered(&self, first: u64, last: &Flow, flows: u64) {
+    pub(super) fn on_delivered(&self, first: u64, last: &SinkFlow, flows: u64) {
         let mut state = self.state();
         state.log_ends_at = state.log_ends_at.max(last.index);
         let shard = &mut state.shards[usize::from(last.shard)];
@@ -130,12 +130,12 @@ impl Progress {
         }
         let mut state = self.state();
         let since = state.line_at.elapsed();
-        if since < LINE_EVERY {
+        if since < LOG_INTERVAL {
             return;
         }
         let rate = (flows - state.flows_at_line) as f64 / since.as_secs_f64();
         (state.line_at, state.flows_at_line) = (Instant::now(), flows);
-        tell(format_args!(
+        print_stderr(format_args!(
             "{} flows delivered, {rate:.0} a second; about {} flows and {:.1} s behind",
             HumanCount(flows),
             HumanCount(lag.flows),
@@ -164,17 +164,17 @@ fn bar() -> ProgressBar {
 mod tests {
     use super::*;
 
-    fn flow(shard: u16, index: u64) -> Flow {
+    fn flow(shard: u16, index: u64) -> SinkFlow {
         let line = format!(
             r#"{{"cursor":"{}","shard":{shard},"index":{index},"at":"2026-06-18T00:00:00.000Z","type":"told"}}"#,
             index << 16
         );
-        Flow::read(&line).unwrap()
+        SinkFlow::read(&line).unwrap()
     }
 
     #[test]
     fn the_lag_is_what_is_left_of_the_log_by_the_flows_found_in_it() {
-        let progress = Progress::new();
+        let progress = SinkProgress::new();
         progress.on_log_end(1000);
         progress.on_delivered(1, &flow(3, 40), 80);
         progress.on_delivered(41, &flow(3, 100), 120);

@@ -12,12 +12,12 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::flow::Flow;
-use super::progress::Progress;
+use super::flow::SinkFlow;
+use super::progress::SinkProgress;
 use crate::client::Client;
 use crate::client::url::with_query;
 use crate::program::Failure;
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr;
 
 /// Flows asked for at a time: a page of about a megabyte.
 const PAGE_FLOWS: u64 = 4000;
@@ -26,23 +26,23 @@ const PAGE_FLOWS: u64 = 4000;
 const PAGES_AHEAD: usize = 4;
 
 /// How long a node may hold a request back while there is nothing.
-const WAIT: Duration = Duration::from_secs(20);
+const LONG_POLL_WAIT: Duration = Duration::from_secs(20);
 
 /// Pause before a node that did not answer is asked again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Flows of a shard that follow one another.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(super) struct ShardPage {
     pub(super) shard: u16,
     /// The cursor that they follow.
     pub(super) after: u64,
-    pub(super) flows: Vec<Flow>,
+    pub(super) flows: Vec<SinkFlow>,
 }
 
 /// Which flows to read.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Wanted {
+pub(super) struct FlowFilter {
     /// Only those about this promotion.
     pub(super) promotion_id: Option<String>,
     /// Of which history; flows of another are refused.
@@ -50,24 +50,24 @@ pub(super) struct Wanted {
 }
 
 /// All readers. They end when this is dropped.
-pub(super) struct Source {
-    pages: mpsc::Receiver<Result<Page, Failure>>,
+pub(super) struct FlowSource {
+    pages: mpsc::Receiver<Result<ShardPage, Failure>>,
     _readers: JoinSet<()>,
 }
 
-impl Source {
+impl FlowSource {
     /// Begins to read each of these shards after its cursor.
     pub(super) fn begin(
         client: &Client,
         cursors: impl IntoIterator<Item = (u16, u64)>,
-        wanted: &Wanted,
-        progress: &Arc<Progress>,
+        wanted: &FlowFilter,
+        progress: &Arc<SinkProgress>,
         runtime: &Handle,
     ) -> Self {
         let (to, pages) = mpsc::channel(PAGES_AHEAD);
         let mut readers = JoinSet::new();
         for (shard, after) in cursors {
-            let reader = Reader {
+            let reader = ShardReader {
                 client: client.clone(),
                 wanted: wanted.clone(),
                 shard,
@@ -75,7 +75,7 @@ impl Source {
             };
             readers.spawn_on(reader.run(to.clone(), progress.clone()), runtime);
         }
-        Source {
+        FlowSource {
             pages,
             _readers: readers,
         }
@@ -85,26 +85,30 @@ impl Source {
     ///
     /// # Errors
     /// The flows cannot be read on: they are gone, or of another history.
-    pub(super) async fn next(&mut self) -> Result<Page, Failure> {
+    pub(super) async fn next(&mut self) -> Result<ShardPage, Failure> {
         let page = self.pages.recv().await;
         page.unwrap_or_else(|| Err(Failure::Server("no shard is read any more".to_owned())))
     }
 
     /// The next page if one is there.
-    pub(super) fn next_at_hand(&mut self) -> Option<Result<Page, Failure>> {
+    pub(super) fn try_next(&mut self) -> Option<Result<ShardPage, Failure>> {
         self.pages.try_recv().ok()
     }
 }
 
-struct Reader {
+struct ShardReader {
     client: Client,
-    wanted: Wanted,
+    wanted: FlowFilter,
     shard: u16,
     after: u64,
 }
 
-impl Reader {
-    async fn run(mut self, to: mpsc::Sender<Result<Page, Failure>>, progress: Arc<Progress>) {
+impl ShardReader {
+    async fn run(
+        mut self,
+        to: mpsc::Sender<Result<ShardPage, Failure>>,
+        progress: Arc<SinkProgress>,
+    ) {
         let mut is_silent = false;
         loop {
             match self.next().await {
@@ -117,7 +121,7 @@ impl Reader {
                 Err(failure @ (Failure::Connect(_) | Failure::Server(_))) => {
                     // All shards fail together, and one says it.
                     if !is_silent && self.shard == 0 {
-                        tell(format_args!("{failure}; asking again until it answers"));
+                        print_stderr(format_args!("{failure}; asking again until it answers"));
                     }
                     is_silent = true;
                     sleep(RETRY_AFTER).await;
@@ -132,18 +136,19 @@ impl Reader {
         }
     }
 
-    async fn next(&mut self) -> Result<Page, Failure> {
+    async fn next(&mut self) -> Result<ShardPage, Failure> {
         let parameters = [
             ("shard", Some(self.shard.to_string())),
             ("after", Some(self.after.to_string())),
             ("history", Some(self.wanted.history.clone())),
             ("limit", Some(PAGE_FLOWS.to_string())),
-            ("wait_ms", Some(WAIT.as_millis().to_string())),
+            ("wait_ms", Some(LONG_POLL_WAIT.as_millis().to_string())),
             ("promotion_id", self.wanted.promotion_id.clone()),
         ];
         let path = with_query("/v1/flows", &parameters);
-        let answer = self.client.get_waiting(&path, WAIT).await?;
-        let flows: Result<Vec<Flow>, _> = answer.text()?.lines().map(Flow::read).collect();
+        let response = self.client.get_waiting(&path, LONG_POLL_WAIT).await?;
+        let flows: Result<Vec<SinkFlow>, _> =
+            response.text()?.lines().map(SinkFlow::read).collect();
         let (server, shard) = (self.client.server(), self.shard);
         let flows = flows.map_err(|error| {
             Failure::Server(format!(
@@ -154,7 +159,7 @@ impl Reader {
         if let Some(last) = flows.last() {
             self.after = last.cursor;
         }
-        Ok(Page {
+        Ok(ShardPage {
             shard,
             after,
             flows,

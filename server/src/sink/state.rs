@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::source::Wanted;
+use super::source::FlowFilter;
 use super::{FlowOptions, begin};
 use crate::client::Client;
-use crate::program::{Failure, Unfinished};
+use crate::program::{AtomicFile, Failure};
 
 /// How far it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,13 +52,13 @@ impl StateFile {
             written: None,
             _lock: lock(path)?,
         };
-        let told = |why: &dyn std::fmt::Display| {
+        let state_error = |why: &dyn std::fmt::Display| {
             let path = path.display();
             Failure::Usage(format!("{path} does not say how far a sink is: {why}"))
         };
         let (promotion, shard) = flows.promotion().unzip();
         let mut state: SinkState = match fs::read_to_string(path) {
-            Ok(text) => serde_json::from_str(&text).map_err(|error| told(&error))?,
+            Ok(text) => serde_json::from_str(&text).map_err(|error| state_error(&error))?,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let (history, cursors) = begin(client, flows.from).await?;
                 let state = SinkState {
@@ -71,7 +71,7 @@ impl StateFile {
                 file.write(&state)?;
                 state
             }
-            Err(error) => return Err(told(&error)),
+            Err(error) => return Err(state_error(&error)),
         };
         if state.promotion != promotion {
             let about = state.promotion.map_or_else(
@@ -94,11 +94,11 @@ impl StateFile {
         if self.written.as_ref() == Some(state) {
             return Ok(());
         }
-        let unfinished = Unfinished::create(&self.path)?;
+        let atomic_file = AtomicFile::create(&self.path)?;
         let text = serde_json::to_string(state);
         let text = text.map_err(|error| Failure::Server(error.to_string()))?;
-        unfinished.file().write_all(text.as_bytes())?;
-        unfinished.replace(&self.path)?;
+        atomic_file.file().write_all(text.as_bytes())?;
+        atomic_file.replace(&self.path)?;
         self.written = Some(state.clone());
         Ok(())
     }
@@ -106,8 +106,8 @@ impl StateFile {
 
 impl SinkState {
     /// Which flows are to be read on.
-    pub(super) fn wanted(&self, flows: &FlowOptions) -> Wanted {
-        Wanted {
+    pub(super) fn wanted(&self, flows: &FlowOptions) -> FlowFilter {
+        FlowFilter {
             promotion_id: flows.promotion().map(|(id, _)| id),
             history: self.history.clone(),
         }

@@ -30,29 +30,29 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use super::FlowOptions;
-use super::flow::Flow;
-use super::progress::Progress;
-use super::source::Source;
+use super::flow::SinkFlow;
+use super::progress::SinkProgress;
+use super::source::FlowSource;
 use super::state::StateFile;
 use crate::client::{Client, trust};
 use crate::program::Failure;
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr;
 
 /// How long an answer may take, as the standard advises.
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Pause before a request is repeated, at first and at most.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_mins(10);
 
 /// How often it is written down what was delivered.
-const WRITE_EVERY: Duration = Duration::from_millis(500);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What a secret begins with.
-const SECRET: &str = "whsec_";
+const SECRET_PREFIX: &str = "whsec_";
 
 /// The variable with the secret.
-const SECRET_IN: &str = "QIANG_WEBHOOK_SECRET";
+const SECRET_VARIABLE: &str = "QIANG_WEBHOOK_SECRET";
 
 /// Options of the webhook sink. `qiang sink webhook --help` describes each.
 #[derive(Debug)]
@@ -67,9 +67,9 @@ pub(crate) struct WebhookOptions {
 }
 
 /// Why nothing more is sent.
-type Ended = Result<(), Failure>;
+type DeliveryResult = Result<(), Failure>;
 
-struct Hook {
+struct Webhook {
     http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     url: Uri,
     keys: Vec<hmac::Key>,
@@ -78,16 +78,20 @@ struct Hook {
     give_up_after: Duration,
     dead_letters: PathBuf,
     cursors: Mutex<BTreeMap<u16, u64>>,
-    progress: Arc<Progress>,
+    progress: Arc<SinkProgress>,
 }
 
 /// Sends flows until this is dropped, or until it cannot go on.
-pub(super) async fn run(options: WebhookOptions, client: Client, progress: Arc<Progress>) -> Ended {
+pub(super) async fn run(
+    options: WebhookOptions,
+    client: Client,
+    progress: Arc<SinkProgress>,
+) -> DeliveryResult {
     let keys = keys(options.secret_file.as_ref())?;
     let (mut file, mut state) = StateFile::open(&options.state, &client, &options.flows).await?;
     let wanted = state.wanted(&options.flows);
-    let hook = Arc::new(Hook {
-        http: speaker(options.ca.as_ref())?,
+    let hook = Arc::new(Webhook {
+        http: http_client(options.ca.as_ref())?,
         url: options.url,
         keys,
         history: state.history.clone(),
@@ -100,10 +104,10 @@ pub(super) async fn run(options: WebhookOptions, client: Client, progress: Arc<P
     let mut senders = JoinSet::new();
     for (shard, after) in state.cursors.clone() {
         let cursor = [(shard, after)];
-        let source = Source::begin(&client, cursor, &wanted, &progress, &Handle::current());
+        let source = FlowSource::begin(&client, cursor, &wanted, &progress, &Handle::current());
         senders.spawn(hook.clone().send_all(source));
     }
-    let mut writes = interval(WRITE_EVERY);
+    let mut writes = interval(CHECKPOINT_INTERVAL);
     loop {
         let ended = tokio::select! {
             ended = senders.join_next() => ended,
@@ -128,27 +132,27 @@ fn keys(file: Option<&PathBuf>) -> Result<Vec<hmac::Key>, Failure> {
                 path.display()
             ))
         })?,
-        None => std::env::var(SECRET_IN).unwrap_or_default(),
+        None => std::env::var(SECRET_VARIABLE).unwrap_or_default(),
     };
     let secrets = text.split_whitespace();
     let key = |secret: &str| {
-        let bytes = BASE64_STANDARD.decode(secret.strip_prefix(SECRET).unwrap_or(secret));
+        let bytes = BASE64_STANDARD.decode(secret.strip_prefix(SECRET_PREFIX).unwrap_or(secret));
         let bytes = bytes.ok().filter(|bytes| bytes.len() >= 24);
         bytes.map(|bytes| hmac::Key::new(hmac::HMAC_SHA256, &bytes))
     };
     let keys: Option<Vec<hmac::Key>> = secrets.map(key).collect();
     keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
         Failure::Usage(format!(
-            "a secret is needed in {SECRET_IN} or --secret-file: {SECRET} and 24 bytes or more in base64, such as {SECRET}$(openssl rand -base64 32)"
+            "a secret is needed in {SECRET_VARIABLE} or --secret-file: {SECRET_PREFIX} and 24 bytes or more in base64, such as {SECRET_PREFIX}$(openssl rand -base64 32)"
         ))
     })
 }
 
-fn speaker(
+fn http_client(
     authority: Option<&PathBuf>,
 ) -> Result<legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>, Failure> {
     let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(trust::authorities(authority.map(PathBuf::as_path))?)
+        .with_tls_config(trust::with_roots(authority.map(PathBuf::as_path))?)
         .https_or_http()
         .enable_http1()
         .build();
@@ -163,8 +167,8 @@ fn signature(keys: &[hmac::Key], id: &str, timestamp: i64, body: &str) -> String
     signatures.collect::<Vec<_>>().join(" ")
 }
 
-impl Hook {
-    async fn send_all(self: Arc<Self>, mut source: Source) -> Ended {
+impl Webhook {
+    async fn send_all(self: Arc<Self>, mut source: FlowSource) -> DeliveryResult {
         loop {
             let page = source.next().await?;
             let first = page.flows.first().map_or(0, |flow| flow.index);
@@ -181,33 +185,34 @@ impl Hook {
     }
 
     /// Sends a flow until it is taken, or given up.
-    async fn send(&self, flow: &Flow) -> Result<(), Failure> {
-        let began = Instant::now();
+    async fn send(&self, flow: &SinkFlow) -> Result<(), Failure> {
+        let started_at = Instant::now();
         let mut pause = RETRY_AFTER;
         loop {
-            let why = match timeout(ANSWER_WITHIN, self.http.request(self.request(flow)?)).await {
-                Ok(Ok(answer)) if answer.status().is_success() => return Ok(()),
+            let why = match timeout(RESPONSE_TIMEOUT, self.http.request(self.request(flow)?)).await
+            {
+                Ok(Ok(response)) if response.status().is_success() => return Ok(()),
                 // What the standard has for an address that wants no more.
-                Ok(Ok(answer)) if answer.status() == StatusCode::GONE => {
-                    let told = format!("{} wants no more flows: it answered 410", self.url);
-                    return Err(Failure::Refused(told));
+                Ok(Ok(response)) if response.status() == StatusCode::GONE => {
+                    let message = format!("{} wants no more flows: it answered 410", self.url);
+                    return Err(Failure::Refused(message));
                 }
-                Ok(Ok(answer)) => format!("it answered {}", answer.status().as_u16()),
+                Ok(Ok(response)) => format!("it answered {}", response.status().as_u16()),
                 Ok(Err(error)) => format!("{error}"),
-                Err(_) => format!("it did not answer within {} s", ANSWER_WITHIN.as_secs()),
+                Err(_) => format!("it did not answer within {} s", RESPONSE_TIMEOUT.as_secs()),
             };
-            if began.elapsed() + pause >= self.give_up_after {
-                tell(format_args!(
+            if started_at.elapsed() + pause >= self.give_up_after {
+                print_stderr(format_args!(
                     "{}: {why}; given up, and written to {}: the flow of shard {} with cursor {}",
                     self.url,
                     self.dead_letters.display(),
                     flow.shard,
                     flow.cursor
                 ));
-                return self.keep(flow);
+                return self.write_dead_letter(flow);
             }
             if pause >= 8 * RETRY_AFTER {
-                tell(format_args!(
+                print_stderr(format_args!(
                     "{}: {why}; trying again in {pause:?}",
                     self.url
                 ));
@@ -218,7 +223,7 @@ impl Hook {
         }
     }
 
-    fn request(&self, flow: &Flow) -> Result<Request<Full<Bytes>>, Failure> {
+    fn request(&self, flow: &SinkFlow) -> Result<Request<Full<Bytes>>, Failure> {
         let id = format!("{}-{}-{:020}", self.history, flow.shard, flow.cursor);
         let timestamp = Timestamp::now().as_second();
         let signature = signature(&self.keys, &id, timestamp, &flow.line);
@@ -239,7 +244,7 @@ impl Hook {
     }
 
     /// Keeps a flow that nobody took.
-    fn keep(&self, flow: &Flow) -> Result<(), Failure> {
+    fn write_dead_letter(&self, flow: &SinkFlow) -> Result<(), Failure> {
         let file = OpenOptions::new()
             .create(true)
             .append(true)

@@ -13,43 +13,45 @@ use qiang_engine::codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::book::Book;
-use super::refusals::Tally;
+use super::refusals::RefusalCounts;
+use super::store::TimelineStore;
 
 const NAME: &str = "timeline";
 
 /// Bytes that are synced at once: few enough that no sync of the log waits long behind them.
 const SYNC_BYTES: usize = 1 << 20;
 
-pub(super) struct BookFile {
+pub(super) struct StoreFile {
     pub(super) path: PathBuf,
     /// Absent until this process has written the book, and after a write that failed.
     open: Option<File>,
 }
 
-impl BookFile {
+impl StoreFile {
     pub(super) fn in_dir(dir: &Path) -> Self {
         let path = dir.join(NAME);
-        BookFile { path, open: None }
+        StoreFile { path, open: None }
     }
 
     /// The book that the file has; an empty one where there is no file.
-    pub(super) fn load(&self) -> io::Result<Book> {
+    pub(super) fn load(&self) -> io::Result<TimelineStore> {
         let bytes = match fs::read(&self.path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Book::default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(TimelineStore::default());
+            }
             read => read?,
         };
         let mut rest = bytes.as_slice();
         let unreadable = || io::Error::other("it is damaged, or of a later version of qiang");
-        let mut book: Book = take_block(&mut rest).ok_or_else(unreadable)?;
+        let mut store: TimelineStore = take_block(&mut rest).ok_or_else(unreadable)?;
         while let Some(tally) = take_block(&mut rest) {
-            book.add_refusals(&tally);
+            store.add_refusals(&tally);
         }
-        Ok(book)
+        Ok(store)
     }
 
     /// Puts a book, as [`block`] has encoded it, in the place of all that the file has.
-    pub(super) fn replace(&mut self, book: &[u8]) -> io::Result<()> {
+    pub(super) fn replace(&mut self, store: &[u8]) -> io::Result<()> {
         let next = self.path.with_extension("next");
         let write = || {
             let _ = fs::remove_file(&next);
@@ -59,7 +61,7 @@ impl BookFile {
                 .create_new(true)
                 .mode(0o600)
                 .open(&next)?;
-            for chunk in book.chunks(SYNC_BYTES) {
+            for chunk in store.chunks(SYNC_BYTES) {
                 file.write_all(chunk)?;
                 file.sync_data()?;
             }
@@ -70,7 +72,7 @@ impl BookFile {
     }
 
     /// Adds refusals, without a sync. If that fails, they are in the next book that is written.
-    pub(super) fn append(&mut self, tally: &Tally) {
+    pub(super) fn append(&mut self, tally: &RefusalCounts) {
         self.open
             .take_if(|file| file.write_all(&block(tally)).is_err());
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// What a count is of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Kind {
+pub(crate) enum CountKind {
     /// Grabs that were granted.
     Orders,
     /// Their units.
@@ -27,28 +27,31 @@ pub(crate) enum Kind {
     /// Units taken off sale.
     Withdrawn,
     /// Grabs that were refused.
-    Refused(Reason),
+    Refused(RefusalReason),
 }
 
-impl Kind {
+impl CountKind {
     /// What one of them does to the units that remain.
     pub(super) fn sign(self) -> i64 {
         match self {
-            Kind::Offered | Kind::Expired | Kind::Cancelled | Kind::Refunded => 1,
-            Kind::Granted | Kind::Withdrawn => -1,
-            Kind::Orders | Kind::Confirmed | Kind::Refused(_) => 0,
+            CountKind::Offered
+            | CountKind::Expired
+            | CountKind::Cancelled
+            | CountKind::Refunded => 1,
+            CountKind::Granted | CountKind::Withdrawn => -1,
+            CountKind::Orders | CountKind::Confirmed | CountKind::Refused(_) => 0,
         }
     }
 
     /// Whether it comes from buyers, and not from the shop.
-    pub(super) fn is_of_buyers(self) -> bool {
-        !matches!(self, Kind::Offered | Kind::Withdrawn)
+    pub(super) fn is_buyer_activity(self) -> bool {
+        !matches!(self, CountKind::Offered | CountKind::Withdrawn)
     }
 }
 
 /// Why a grab was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Reason {
+pub(crate) enum RefusalReason {
     SoldOut,
     NotStarted,
     Ended,
@@ -68,58 +71,58 @@ pub(crate) enum Reason {
     Other,
 }
 
-impl Reason {
+impl RefusalReason {
     /// That of a refusal. A grab whose outcome is unknown has none: it may have been granted.
     pub(super) fn of(refusal: &Refusal) -> Option<Self> {
         match refusal {
             Refusal::Rejected(rejection) => Some(Self::of_code(rejection.code)),
-            Refusal::Overloaded => Some(Reason::Overloaded),
-            Refusal::Unavailable => Some(Reason::Unavailable),
+            Refusal::Overloaded => Some(RefusalReason::Overloaded),
+            Refusal::Unavailable => Some(RefusalReason::Unavailable),
             Refusal::OutcomeUnknown => None,
         }
     }
 
     fn of_code(code: Code) -> Self {
         match code {
-            Code::SoldOut { .. } => Reason::SoldOut,
-            Code::NotStarted => Reason::NotStarted,
-            Code::Ended => Reason::Ended,
-            Code::Stopped => Reason::Stopped,
-            Code::Deleted => Reason::Deleted,
-            Code::ChannelClosed => Reason::ChannelClosed,
-            Code::RateLimited { .. } => Reason::RateLimited,
-            Code::OrderLimit => Reason::OrderLimit,
-            Code::PinLimit => Reason::PinLimit,
-            Code::IpLimit => Reason::IpLimit,
-            Code::UnpaidLimit => Reason::UnpaidLimit,
-            Code::PromotionNotFound => Reason::PromotionNotFound,
-            Code::OrderMismatch => Reason::OrderMismatch,
-            Code::OrderReturned => Reason::OrderReturned,
-            Code::ShardFull => Reason::Overloaded,
-            _ => Reason::Other,
+            Code::SoldOut { .. } => RefusalReason::SoldOut,
+            Code::NotStarted => RefusalReason::NotStarted,
+            Code::Ended => RefusalReason::Ended,
+            Code::Stopped => RefusalReason::Stopped,
+            Code::Deleted => RefusalReason::Deleted,
+            Code::ChannelClosed => RefusalReason::ChannelClosed,
+            Code::RateLimited { .. } => RefusalReason::RateLimited,
+            Code::OrderLimit => RefusalReason::OrderLimit,
+            Code::PinLimit => RefusalReason::PinLimit,
+            Code::IpLimit => RefusalReason::IpLimit,
+            Code::UnpaidLimit => RefusalReason::UnpaidLimit,
+            Code::PromotionNotFound => RefusalReason::PromotionNotFound,
+            Code::OrderMismatch => RefusalReason::OrderMismatch,
+            Code::OrderReturned => RefusalReason::OrderReturned,
+            Code::ShardFull => RefusalReason::Overloaded,
+            _ => RefusalReason::Other,
         }
     }
 
     /// The code that the caller was told.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
-            Reason::SoldOut => "sold_out",
-            Reason::NotStarted => "not_started",
-            Reason::Ended => "ended",
-            Reason::Stopped => "stopped",
-            Reason::Deleted => "deleted",
-            Reason::ChannelClosed => "channel_closed",
-            Reason::RateLimited => "rate_limited",
-            Reason::OrderLimit => "order_limit",
-            Reason::PinLimit => "pin_limit",
-            Reason::IpLimit => "ip_limit",
-            Reason::UnpaidLimit => "unpaid_limit",
-            Reason::PromotionNotFound => "promotion_not_found",
-            Reason::OrderMismatch => "order_mismatch",
-            Reason::OrderReturned => "order_returned",
-            Reason::Overloaded => "overloaded",
-            Reason::Unavailable => "unavailable",
-            Reason::Other => "other",
+            RefusalReason::SoldOut => "sold_out",
+            RefusalReason::NotStarted => "not_started",
+            RefusalReason::Ended => "ended",
+            RefusalReason::Stopped => "stopped",
+            RefusalReason::Deleted => "deleted",
+            RefusalReason::ChannelClosed => "channel_closed",
+            RefusalReason::RateLimited => "rate_limited",
+            RefusalReason::OrderLimit => "order_limit",
+            RefusalReason::PinLimit => "pin_limit",
+            RefusalReason::IpLimit => "ip_limit",
+            RefusalReason::UnpaidLimit => "unpaid_limit",
+            RefusalReason::PromotionNotFound => "promotion_not_found",
+            RefusalReason::OrderMismatch => "order_mismatch",
+            RefusalReason::OrderReturned => "order_returned",
+            RefusalReason::Overloaded => "overloaded",
+            RefusalReason::Unavailable => "unavailable",
+            RefusalReason::Other => "other",
         }
     }
 }

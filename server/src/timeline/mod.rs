@@ -1,19 +1,19 @@
 //! Sales over time: grants, payments, returns and refusals, for each promotion and for all.
 //!
-//! Every node keeps a `book`. Its `recorder` fills it, beside the path of a grab, from the log and
+//! Every node keeps a `store`. Its `recorder` fills it, beside the path of a grab, from the log and
 //! from the `refusals` that the node gives, and keeps it in a `file`. Whoever is asked for a
-//! `picture` puts the books of all nodes together.
+//! `merged` puts the books of all nodes together.
 //!
 //! Invariant: nothing is decided by what is counted here.
 
-mod book;
 mod file;
 mod kind;
-mod picture;
+mod merged;
 mod recorder;
 mod refusals;
 mod sale;
 mod series;
+mod store;
 
 use std::io;
 use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -24,23 +24,23 @@ use qiang_raft::ReadView;
 use qiang_storage::node_number;
 use tokio::sync::Semaphore;
 
-use self::book::{Book, Busy};
-pub(crate) use self::kind::Kind;
-use self::picture::Part;
-pub(crate) use self::picture::{Picture, Question};
-use self::recorder::{Recorder, Recording};
+pub(crate) use self::kind::CountKind;
+use self::merged::NodeTimeline;
+pub(crate) use self::merged::{MergedTimeline, TimelineQuery};
+use self::recorder::{Recorder, RecorderHandle};
 use self::refusals::Refusals;
+use self::store::{BusyPromotion, TimelineStore};
 use crate::service::{RefusalObserver, Service, as_read};
 
 /// Pictures that a node works on at a time: whoever watches must not take the cores from the sale.
-const PICTURES_MAX: usize = 1;
+const QUERIES_MAX: usize = 1;
 
 /// What a node has counted.
 pub(crate) struct Timeline {
     refusals: Refusals,
-    book: RwLock<Book>,
-    busiest: Mutex<Vec<Busy>>,
-    pictures: Semaphore,
+    store: RwLock<TimelineStore>,
+    busiest: Mutex<Vec<BusyPromotion>>,
+    query_permits: Semaphore,
     read_view: ReadView,
     clock: Box<dyn Fn() -> UnixMs + Send + Sync>,
 }
@@ -53,94 +53,95 @@ impl RefusalObserver for Timeline {
 
 impl Timeline {
     /// Begins to keep a timeline. Once in a process: it is never freed.
-    pub(crate) fn start(service: &mut Service) -> io::Result<(&'static Self, Recording)> {
+    pub(crate) fn start(service: &mut Service) -> io::Result<(&'static Self, RecorderHandle)> {
         let timeline: &Timeline = Box::leak(Box::new(Timeline {
             refusals: Refusals::default(),
-            book: RwLock::default(),
+            store: RwLock::default(),
             busiest: Mutex::default(),
-            pictures: Semaphore::new(PICTURES_MAX),
+            query_permits: Semaphore::new(QUERIES_MAX),
             read_view: service.read_view().clone(),
             clock: service.node.clock(),
         }));
         service.observe_refusals(timeline);
         let recording = Recorder::start(timeline, service.node.clone())?;
-        service.node.serve_timeline(|question| {
-            let part = timeline.part(&codec::decode(question).ok()?);
+        service.node.serve_timeline(|timeline_query| {
+            let part = timeline.part(&codec::decode(timeline_query).ok()?);
             Some(codec::encode(&part).into())
         });
         Ok((timeline, recording))
     }
 
     /// The promotions with the most grabs of late.
-    pub(crate) fn busiest(&self) -> Vec<Busy> {
+    pub(crate) fn busiest(&self) -> Vec<BusyPromotion> {
         let busiest = self.busiest.lock();
         busiest.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// A sale over time, as all nodes that answer have counted it. It needs no quorum.
-    pub(crate) async fn picture(
+    pub(crate) async fn query(
         &'static self,
         service: &Service,
-        question: &Question,
-    ) -> Result<Picture, Refusal> {
+        timeline_query: &TimelineQuery,
+    ) -> Result<MergedTimeline, Refusal> {
         let own =
-            tokio::time::timeout_at(service.deadline(), self.own_part(question.clone())).await;
+            tokio::time::timeout_at(service.deadline(), self.local_part(timeline_query.clone()))
+                .await;
         let mut parts = vec![own.ok().flatten().ok_or(Refusal::Unavailable)?];
         let mut missing_nodes = Vec::new();
-        let asked = codec::encode(question).into();
-        for (node, answer) in service.node.query_timelines(asked).await {
-            match answer.and_then(|answer| codec::decode(&answer).ok()) {
+        let request = codec::encode(timeline_query).into();
+        for (node, response) in service.node.query_timelines(request).await {
+            match response.and_then(|response| codec::decode(&response).ok()) {
                 Some(part) => parts.push(part),
                 None => missing_nodes.push(node_number(node)),
             }
         }
         missing_nodes.sort_unstable();
         // Replicas may be behind: only the leader can say that there is no such promotion.
-        if let Some(id) = &question.promotion_id
+        if let Some(id) = &timeline_query.promotion_id
             && !parts.iter().any(|part| part.is_known)
         {
             let promotion_id = id.clone();
             let get = service.promotion(id, Command::GetPromotion { promotion_id });
             get.await.map_err(as_read)?;
         }
-        Ok(Picture {
+        Ok(MergedTimeline {
             missing_nodes,
-            ..Picture::of(question, parts)
+            ..MergedTimeline::of(timeline_query, parts)
         })
     }
 
-    async fn own_part(&'static self, question: Question) -> Option<Part> {
-        let permit = self.pictures.acquire().await.ok()?;
+    async fn local_part(&'static self, timeline_query: TimelineQuery) -> Option<NodeTimeline> {
+        let permit = self.query_permits.acquire().await.ok()?;
         let work = move || {
             let _permit = permit;
-            self.part(&question)
+            self.part(&timeline_query)
         };
         tokio::task::spawn_blocking(work).await.ok()
     }
 
-    fn part(&self, question: &Question) -> Part {
+    fn part(&self, timeline_query: &TimelineQuery) -> NodeTimeline {
         let mut shown = Vec::new();
         let mut show = |promotion: &Promotion| {
             let remaining = promotion.counters.remaining.cast_signed();
             shown.push((promotion.id.clone(), remaining));
         };
-        match &question.promotion_id {
+        match &timeline_query.promotion_id {
             Some(id) => self.read_view.get(id).iter().for_each(show),
             None => self.read_view.for_each(|promotion| match promotion.closed {
                 Some((CloseReason::Deleted, _)) => {}
-                Some((CloseReason::Ended, at)) if Some(at) < question.from => {}
+                Some((CloseReason::Ended, at)) if Some(at) < timeline_query.from => {}
                 _ => show(promotion),
             }),
         }
-        Part::of(&self.book(), question, &shown)
+        NodeTimeline::of(&self.store(), timeline_query, &shown)
     }
 
-    fn book(&self) -> RwLockReadGuard<'_, Book> {
-        self.book.read().unwrap_or_else(PoisonError::into_inner)
+    fn store(&self) -> RwLockReadGuard<'_, TimelineStore> {
+        self.store.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn book_mut(&self) -> RwLockWriteGuard<'_, Book> {
-        self.book.write().unwrap_or_else(PoisonError::into_inner)
+    fn store_mut(&self) -> RwLockWriteGuard<'_, TimelineStore> {
+        self.store.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

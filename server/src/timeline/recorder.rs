@@ -15,12 +15,12 @@ use qiang_engine::skim::skim;
 use qiang_raft::{LOG_RESERVE_BYTES, LogChunk, Node};
 
 use super::Timeline;
-use super::file::{BookFile, block};
+use super::file::{StoreFile, block};
 use super::series::second_of;
 
 /// The pause between two rounds, and how long one reads at most: whoever is far behind in the log
 /// takes half of a core.
-const ROUND: Duration = Duration::from_millis(500);
+const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Cells of 16 bytes that the book may weigh: 64 MiB.
 const WEIGHT_MAX: usize = 1 << 22;
@@ -32,7 +32,7 @@ const SAVE_EVERY: Duration = Duration::from_mins(1);
 const SAVE_BYTES_PER_SECOND: u64 = 128 << 10;
 
 /// How long entries are waited for that other nodes may still bring.
-const GAP_PATIENCE: Duration = Duration::from_mins(1);
+const GAP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The busiest promotions are looked for again after so many times the time that it took, but
 /// within this.
@@ -40,12 +40,12 @@ const RANK_PAUSE_FACTOR: u32 = 200;
 const RANK_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// A recorder that runs.
-pub(crate) struct Recording {
+pub(crate) struct RecorderHandle {
     stop: Sender<()>,
     thread: JoinHandle<()>,
 }
 
-impl Recording {
+impl RecorderHandle {
     /// Has the recorder write down what it has, and end.
     pub(crate) async fn end(self) {
         drop(self.stop);
@@ -56,7 +56,7 @@ impl Recording {
 pub(super) struct Recorder {
     timeline: &'static Timeline,
     node: Node,
-    file: BookFile,
+    file: StoreFile,
     is_saved: bool,
     save_at: Instant,
     is_ranked: bool,
@@ -66,10 +66,10 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    pub(super) fn start(timeline: &'static Timeline, node: Node) -> io::Result<Recording> {
-        let file = BookFile::in_dir(node.store().dir());
+    pub(super) fn start(timeline: &'static Timeline, node: Node) -> io::Result<RecorderHandle> {
+        let file = StoreFile::in_dir(node.store().dir());
         match file.load() {
-            Ok(book) => *timeline.book_mut() = book,
+            Ok(store) => *timeline.store_mut() = store,
             Err(error) => tracing::warn!(
                 file = %file.path.display(), %error,
                 "the timeline cannot be read: it is made anew from the flows, without this node's earlier refusals"
@@ -88,19 +88,19 @@ impl Recorder {
         let (stop, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("timeline".to_owned());
         let thread = thread.spawn(move || recorder.run(&stopped))?;
-        Ok(Recording { stop, thread })
+        Ok(RecorderHandle { stop, thread })
     }
 
     fn run(mut self, stopped: &Receiver<()>) {
         loop {
-            let until = Instant::now() + ROUND;
-            while self.read_on() && Instant::now() < until {}
+            let until = Instant::now() + TICK_INTERVAL;
+            while self.read_log() && Instant::now() < until {}
             if self.save_at <= Instant::now() {
                 self.save();
             }
             self.take_refusals();
             self.rank();
-            if stopped.recv_timeout(ROUND) != Err(RecvTimeoutError::Timeout) {
+            if stopped.recv_timeout(TICK_INTERVAL) != Err(RecvTimeoutError::Timeout) {
                 self.take_refusals();
                 return self.save();
             }
@@ -110,42 +110,42 @@ impl Recorder {
     fn take_refusals(&mut self) {
         for tally in self.timeline.refusals.take() {
             self.file.append(&tally);
-            self.timeline.book_mut().add_refusals(&tally);
+            self.timeline.store_mut().add_refusals(&tally);
             self.on_change();
         }
     }
 
     /// Reads some entries; whether there may be more.
-    fn read_on(&mut self) -> bool {
+    fn read_log(&mut self) -> bool {
         let history = self.node.history();
-        if self.timeline.book().history != history {
-            self.timeline.book_mut().begin_history(history);
+        if self.timeline.store().history != history {
+            self.timeline.store_mut().begin_history(history);
         }
-        let index = self.timeline.book().read_index + 1;
+        let index = self.timeline.store().read_index + 1;
         let chunk = self.node.read_log(index);
         if matches!(chunk, Err(_) | Ok(LogChunk::Gap { may_fill: true, .. }))
-            && self.stuck_since.get_or_insert_with(Instant::now).elapsed() < GAP_PATIENCE
+            && self.stuck_since.get_or_insert_with(Instant::now).elapsed() < GAP_TIMEOUT
         {
             return false;
         }
-        let pass_over = |error: &dyn std::error::Error, next| {
+        let skip_to = |error: &dyn std::error::Error, next| {
             tracing::warn!(index, %error, "the timeline passes over flows that cannot be read");
-            self.timeline.book_mut().pass_over(next);
+            self.timeline.store_mut().skip_to(next);
         };
         match chunk {
             Ok(LogChunk::End) => return false,
-            Ok(LogChunk::Gap { next, .. }) => self.timeline.book_mut().pass_over(next),
+            Ok(LogChunk::Gap { next, .. }) => self.timeline.store_mut().skip_to(next),
             Ok(LogChunk::Entries { batches, next }) => {
                 self.stuck_since = None;
-                let mut book = self.timeline.book_mut();
-                book.read_index = next - 1;
+                let mut store = self.timeline.store_mut();
+                store.read_index = next - 1;
                 let mut batches = batches.iter();
-                let folded = batches.try_for_each(|batch| skim(batch, |flow| book.fold(flow)));
-                drop(book);
-                folded.unwrap_or_else(|error| pass_over(&error, next));
+                let applied = batches.try_for_each(|batch| skim(batch, |flow| store.apply(flow)));
+                drop(store);
+                applied.unwrap_or_else(|error| skip_to(&error, next));
             }
             Err(error) => {
-                pass_over(&error, index + 1);
+                skip_to(&error, index + 1);
                 return false;
             }
         }
@@ -155,19 +155,19 @@ impl Recorder {
 
     fn on_change(&mut self) {
         (self.is_saved, self.is_ranked) = (false, false);
-        if self.timeline.book().weight > WEIGHT_MAX {
-            self.tidy();
+        if self.timeline.store().weight > WEIGHT_MAX {
+            self.compact();
         }
     }
 
-    fn tidy(&self) {
+    fn compact(&self) {
         let now = second_of(self.node.now());
-        self.timeline.book_mut().tidy(WEIGHT_MAX, now);
+        self.timeline.store_mut().compact(WEIGHT_MAX, now);
     }
 
     fn rank(&mut self) {
-        let began = Instant::now();
-        if self.is_ranked || began < self.rank_at {
+        let started_at = Instant::now();
+        if self.is_ranked || started_at < self.rank_at {
             return;
         }
         // Those that a rehearsal has deleted must not crowd out the sale that follows it.
@@ -176,30 +176,30 @@ impl Recorder {
             promotion.is_some_and(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))))
         };
         let now = second_of(self.node.now());
-        let busiest = self.timeline.book().busiest(now, is_there);
+        let busiest = self.timeline.store().busiest(now, is_there);
         *self
             .timeline
             .busiest
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = busiest;
         self.is_ranked = true;
-        self.rank_at = began + RANK_PAUSE_MAX.min(began.elapsed() * RANK_PAUSE_FACTOR);
+        self.rank_at = started_at + RANK_PAUSE_MAX.min(started_at.elapsed() * RANK_PAUSE_FACTOR);
     }
 
     fn save(&mut self) {
         if self.is_saved {
             return;
         }
-        self.tidy();
-        let book = block(&*self.timeline.book());
-        let bytes = book.len() as u64;
+        self.compact();
+        let store = block(&*self.timeline.store());
+        let bytes = store.len() as u64;
         let pause = SAVE_EVERY.max(Duration::from_secs(bytes / SAVE_BYTES_PER_SECOND));
         self.save_at = Instant::now() + pause;
         let saved = self.node.store().disk_free_bytes().and_then(|free| {
             if free < bytes + LOG_RESERVE_BYTES {
                 return Err(io::Error::other("the log needs what is left of the disk"));
             }
-            self.file.replace(&book)
+            self.file.replace(&store)
         });
         self.is_saved = saved.is_ok();
         if let Err(error) = saved {

@@ -9,7 +9,7 @@ use fxhash::FxHashMap;
 use qiang_engine::{PromotionId, Refusal, UnixMs};
 use serde::{Deserialize, Serialize};
 
-use super::kind::{Kind, Reason};
+use super::kind::{CountKind, RefusalReason};
 use super::series::{Series, second_of};
 use crate::striped::Striped;
 
@@ -19,7 +19,7 @@ const CELLS_MAX: usize = 1 << 18;
 
 /// What one thread has counted since the recorder last came.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Tally {
+pub(super) struct RefusalCounts {
     pub(super) named: FxHashMap<PromotionId, Series>,
     /// Refusals that are no promotion's.
     pub(super) unnamed: Series,
@@ -28,22 +28,23 @@ pub(super) struct Tally {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Refusals(Striped<Mutex<Tally>>);
+pub(super) struct Refusals(Striped<Mutex<RefusalCounts>>);
 
 impl Refusals {
     /// So many grabs were refused.
     pub(super) fn count(&self, refusal: &Refusal, grabs: u64, at: UnixMs) {
-        let Some(reason) = Reason::of(refusal) else {
+        let Some(reason) = RefusalReason::of(refusal) else {
             return;
         };
         let id = match refusal {
-            Refusal::Rejected(rejection) if reason != Reason::PromotionNotFound => {
+            Refusal::Rejected(rejection) if reason != RefusalReason::PromotionNotFound => {
                 rejection.promotion_id.as_ref()
             }
             _ => None,
         };
-        let add = |series: &mut Series| series.add(second_of(at), Kind::Refused(reason), grabs);
-        let tally = &mut *lock(self.0.own());
+        let add =
+            |series: &mut Series| series.add(second_of(at), CountKind::Refused(reason), grabs);
+        let tally = &mut *lock(self.0.local());
         tally.cells += match id.filter(|_| tally.cells < CELLS_MAX) {
             None => add(&mut tally.unnamed),
             Some(id) => match tally.named.get_mut(id) {
@@ -54,12 +55,12 @@ impl Refusals {
     }
 
     /// Takes all that was counted.
-    pub(super) fn take(&self) -> Vec<Tally> {
+    pub(super) fn take(&self) -> Vec<RefusalCounts> {
         let tallies = self.0.parts().map(|part| std::mem::take(&mut *lock(part)));
         tallies.filter(|tally| tally.cells > 0).collect()
     }
 }
 
-fn lock(tally: &Mutex<Tally>) -> MutexGuard<'_, Tally> {
+fn lock(tally: &Mutex<RefusalCounts>) -> MutexGuard<'_, RefusalCounts> {
     tally.lock().unwrap_or_else(PoisonError::into_inner)
 }

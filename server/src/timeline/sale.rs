@@ -6,25 +6,25 @@
 use qiang_engine::UnixMs;
 use serde::{Deserialize, Serialize};
 
-use super::kind::Kind;
-use super::series::{Cell, MINUTE, Second, Series, Width, floor, second_of};
+use super::kind::CountKind;
+use super::series::{Bucket, BucketWidth, MINUTE, Second, Series, floor, second_of};
 
 /// How long before and after its first grant a sale stays in seconds when it grows old: that is
 /// what people look at next morning.
-const RUSH: (Second, Second) = (MINUTE, 10 * MINUTE);
+const PEAK_WINDOW: (Second, Second) = (MINUTE, 10 * MINUTE);
 
 /// What a sale takes beside its cells, as a number of cells.
 const OWN_WEIGHT: usize = 24;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sale {
-    pub(super) flows: Flows,
+    pub(super) flows: FlowTotals,
     pub(super) refusals: Series,
 }
 
 /// What the flows say.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Flows {
+pub(super) struct FlowTotals {
     pub(super) series: Series,
     /// Whether all of them were read, from the creation on. After a restore they are not.
     pub(super) is_whole: bool,
@@ -37,11 +37,11 @@ pub(super) struct Flows {
     sold_out_earlier: Option<UnixMs>,
 }
 
-impl Flows {
+impl FlowTotals {
     /// Counts; returns how many cells there are more for it.
-    pub(super) fn add(&mut self, kind: Kind, count: u64, at: UnixMs) -> usize {
+    pub(super) fn add(&mut self, kind: CountKind, count: u64, at: UnixMs) -> usize {
         self.net += kind.sign() * count.cast_signed();
-        if kind == Kind::Granted {
+        if kind == CountKind::Granted {
             self.first_granted_at.get_or_insert(at);
             if self.lowest.is_none_or(|(lowest, _)| self.net < lowest) {
                 self.lowest = Some((self.net, at));
@@ -60,13 +60,13 @@ impl Flows {
 
     /// What remains after the last flow that was read. Where some are lacking it is what the
     /// promotion shows, which is a moment ahead while it sells.
-    pub(super) fn remaining(&self, shown: i64) -> i64 {
-        if self.is_whole { self.net } else { shown }
+    pub(super) fn remaining(&self, published: i64) -> i64 {
+        if self.is_whole { self.net } else { published }
     }
 
     /// When a grant first took the last unit.
-    pub(super) fn sold_out_at(&self, shown: i64) -> Option<UnixMs> {
-        let unread = self.remaining(shown) - self.net;
+    pub(super) fn sold_out_at(&self, published: i64) -> Option<UnixMs> {
+        let unread = self.remaining(published) - self.net;
         let lowest = self.lowest.filter(|(lowest, _)| unread + lowest <= 0);
         self.sold_out_earlier.or(lowest.map(|(_, at)| at))
     }
@@ -78,7 +78,7 @@ impl Sale {
         OWN_WEIGHT + self.flows.series.cells().len() + self.refusals.cells().len()
     }
 
-    pub(super) fn since(&self, second: Second) -> impl Iterator<Item = &Cell> + Clone {
+    pub(super) fn since(&self, second: Second) -> impl Iterator<Item = &Bucket> + Clone {
         let flows = self.flows.series.since(second);
         flows.chain(self.refusals.since(second))
     }
@@ -86,7 +86,8 @@ impl Sale {
     /// Grabs since then, granted or refused.
     pub(super) fn grabs_since(&self, second: Second) -> u64 {
         let cells = self.since(second);
-        let grabs = cells.filter(|cell| matches!(cell.kind, Kind::Orders | Kind::Refused(_)));
+        let grabs =
+            cells.filter(|cell| matches!(cell.kind, CountKind::Orders | CountKind::Refused(_)));
         grabs.map(|cell| cell.count).sum()
     }
 
@@ -99,13 +100,13 @@ impl Sale {
     pub(super) fn age(&mut self, seconds_kept: usize) {
         let rush = self.flows.first_granted_at.map_or(0..0, |at| {
             let minute = floor(second_of(at), MINUTE);
-            minute.saturating_sub(RUSH.0)..minute + MINUTE + RUSH.1
+            minute.saturating_sub(PEAK_WINDOW.0)..minute + MINUTE + PEAK_WINDOW.1
         });
         self.flows.series.age(seconds_kept, &rush);
         self.refusals.age(seconds_kept, &rush);
     }
 
-    pub(super) fn coarsen(&mut self, width: Width) {
+    pub(super) fn coarsen(&mut self, width: BucketWidth) {
         self.flows.series.coarsen(|_| width);
         self.refusals.coarsen(|_| width);
     }

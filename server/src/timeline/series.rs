@@ -8,7 +8,7 @@ use std::ops::Range;
 use qiang_engine::UnixMs;
 use serde::{Deserialize, Serialize};
 
-use super::kind::Kind;
+use super::kind::CountKind;
 
 /// Seconds of Unix time.
 pub(super) type Second = u32;
@@ -37,34 +37,34 @@ pub(super) fn floor(second: Second, step: Second) -> Second {
 
 /// How long a time a cell counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Width {
+pub(super) enum BucketWidth {
     Second,
     Minute,
     Hour,
     Day,
 }
 
-impl Width {
+impl BucketWidth {
     pub(super) fn seconds(self) -> Second {
         match self {
-            Width::Second => 1,
-            Width::Minute => MINUTE,
-            Width::Hour => HOUR,
-            Width::Day => DAY,
+            BucketWidth::Second => 1,
+            BucketWidth::Minute => MINUTE,
+            BucketWidth::Hour => HOUR,
+            BucketWidth::Day => DAY,
         }
     }
 }
 
 /// How much there was of one kind in the time that begins at `second`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Cell {
+pub(super) struct Bucket {
     pub(super) second: Second,
-    pub(super) width: Width,
-    pub(super) kind: Kind,
+    pub(super) width: BucketWidth,
+    pub(super) kind: CountKind,
     pub(super) count: u64,
 }
 
-impl Cell {
+impl Bucket {
     pub(super) fn end(&self) -> Second {
         self.second + self.width.seconds()
     }
@@ -74,32 +74,32 @@ impl Cell {
         self.kind.sign() * self.count.cast_signed()
     }
 
-    fn key(&self) -> (Second, Kind) {
+    fn key(&self) -> (Second, CountKind) {
         (self.second, self.kind)
     }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Series(Vec<Cell>);
+pub(super) struct Series(Vec<Bucket>);
 
 impl Series {
     /// Counts; returns how many cells there are more for it.
-    pub(super) fn add(&mut self, second: Second, kind: Kind, count: u64) -> usize {
+    pub(super) fn add(&mut self, second: Second, kind: CountKind, count: u64) -> usize {
         let key = (second, kind);
         let mut newest = self.0.iter_mut().rev().take(NEWEST);
         if let Some(cell) = newest.find(|cell| cell.key() == key) {
             cell.count += count;
             return 0;
         }
-        match self.0.binary_search_by_key(&key, Cell::key) {
+        match self.0.binary_search_by_key(&key, Bucket::key) {
             Ok(at) => {
                 self.0[at].count += count;
                 0
             }
             Err(at) => {
-                let cell = Cell {
+                let cell = Bucket {
                     second,
-                    width: Width::Second,
+                    width: BucketWidth::Second,
                     kind,
                     count,
                 };
@@ -109,12 +109,12 @@ impl Series {
         }
     }
 
-    pub(super) fn cells(&self) -> &[Cell] {
+    pub(super) fn cells(&self) -> &[Bucket] {
         &self.0
     }
 
     /// The cells that end after `second` has begun.
-    pub(super) fn since(&self, second: Second) -> impl Iterator<Item = &Cell> + Clone {
+    pub(super) fn since(&self, second: Second) -> impl Iterator<Item = &Bucket> + Clone {
         let day = floor(second, DAY);
         let later = &self.0[self.0.partition_point(|cell| cell.second < day)..];
         later.iter().filter(move |cell| cell.end() > second)
@@ -134,19 +134,19 @@ impl Series {
         let seconds_from = floor(self.start_of_newest(seconds_kept, 1), MINUTE);
         let minutes_from = floor(self.start_of_newest(MINUTES_KEPT, MINUTE), DAY);
         self.coarsen(|second| match second {
-            _ if second < minutes_from => Width::Day,
-            _ if second < seconds_from && !spared.contains(&second) => Width::Minute,
-            _ => Width::Second,
+            _ if second < minutes_from => BucketWidth::Day,
+            _ if second < seconds_from && !spared.contains(&second) => BucketWidth::Minute,
+            _ => BucketWidth::Second,
         });
     }
 
     /// Makes each cell at least as wide as `width_at` says for its time.
-    pub(super) fn coarsen(&mut self, width_at: impl Fn(Second) -> Width) {
+    pub(super) fn coarsen(&mut self, width_at: impl Fn(Second) -> BucketWidth) {
         for cell in &mut self.0 {
             cell.width = cell.width.max(width_at(cell.second));
             cell.second = floor(cell.second, cell.width.seconds());
         }
-        self.0.sort_by_key(Cell::key);
+        self.0.sort_by_key(Bucket::key);
         self.0.dedup_by(|cell, kept| {
             let is_same = cell.key() == kept.key();
             if is_same {

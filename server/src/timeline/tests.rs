@@ -8,13 +8,13 @@ use qiang_engine::order::Item;
 use qiang_engine::skim::Skimmed;
 use qiang_engine::{PromotionId, Rejection, UnixMs};
 
-use super::file::{BookFile, block};
-use super::kind::Reason;
-use super::refusals::Tally;
+use super::file::{StoreFile, block};
+use super::kind::RefusalReason;
+use super::refusals::RefusalCounts;
 use super::series::{DAY, HOUR, MINUTE, Second, second_of};
 use super::*;
 
-const TOO_LATE: Kind = Kind::Refused(Reason::SoldOut);
+const TOO_LATE: CountKind = CountKind::Refused(RefusalReason::SoldOut);
 
 /// So many seconds after some midnight.
 fn at(second: Second) -> UnixMs {
@@ -25,17 +25,17 @@ fn id(name: &str) -> PromotionId {
     name.parse().unwrap()
 }
 
-fn grant(book: &mut Book, name: &str, quantity: u32, second: Second) {
+fn grant(store: &mut TimelineStore, name: &str, quantity: u32, second: Second) {
     let promotion_id = id(name);
     let item = Item {
         promotion_id,
         quantity,
     };
-    book.fold(Skimmed::Grant(&item, at(second)));
+    store.apply(Skimmed::Grant(&item, at(second)));
 }
 
 /// A refusal of `A` in each of these seconds.
-fn too_late(seconds: impl IntoIterator<Item = Second>) -> Tally {
+fn too_late(seconds: impl IntoIterator<Item = Second>) -> RefusalCounts {
     let refusals = Refusals::default();
     let rejection = Rejection::new(Code::SoldOut { remaining: 0 }, Some(id("A")));
     for second in seconds {
@@ -45,16 +45,16 @@ fn too_late(seconds: impl IntoIterator<Item = Second>) -> Tally {
 }
 
 /// Ten units of `A`, sold in the seconds 1 and 2.
-fn sold_out() -> Book {
-    let mut book = Book::default();
-    book.create(&id("A"), 10, at(0));
-    grant(&mut book, "A", 6, 1);
-    grant(&mut book, "A", 4, 2);
-    book
+fn sold_out() -> TimelineStore {
+    let mut store = TimelineStore::default();
+    store.create(&id("A"), 10, at(0));
+    grant(&mut store, "A", 6, 1);
+    grant(&mut store, "A", 4, 2);
+    store
 }
 
-fn question(range: Option<(Second, Second)>) -> Question {
-    Question {
+fn timeline_query(range: Option<(Second, Second)>) -> TimelineQuery {
+    TimelineQuery {
         promotion_id: Some(id("A")),
         from: range.map(|(from, _)| at(from)),
         to: range.map(|(_, to)| at(to)),
@@ -63,53 +63,54 @@ fn question(range: Option<(Second, Second)>) -> Question {
 }
 
 /// The picture of `A`, of which nothing remains.
-fn picture(books: &[&Book], range: Option<(Second, Second)>) -> Picture {
-    let part = |book: &&Book| Part::of(book, &question(range), &[(id("A"), 0)]);
-    Picture::of(&question(range), books.iter().map(part).collect())
+fn merged(stores: &[&TimelineStore], range: Option<(Second, Second)>) -> MergedTimeline {
+    let part =
+        |store: &&TimelineStore| NodeTimeline::of(store, &timeline_query(range), &[(id("A"), 0)]);
+    MergedTimeline::of(&timeline_query(range), stores.iter().map(part).collect())
 }
 
 #[test]
 fn next_morning_the_rush_and_the_last_hour_are_in_seconds_and_the_night_in_minutes() {
-    let mut book = sold_out();
-    book.add_refusals(&too_late(2..9 * HOUR));
-    book.tidy(usize::MAX, second_of(at(9 * HOUR)));
-    let rush = picture(&[&book], Some((0, 4)));
+    let mut store = sold_out();
+    store.add_refusals(&too_late(2..9 * HOUR));
+    store.compact(usize::MAX, second_of(at(9 * HOUR)));
+    let rush = merged(&[&store], Some((0, 4)));
     assert_eq!(rush.remaining, [10, 4, 0, 0]);
     assert_eq!(rush.counts[&TOO_LATE], [0, 0, 1, 1]);
     assert_eq!(rush.sold_out_at, Some(at(2)));
-    let night = picture(&[&book], Some((HOUR + 5, HOUR + 65)));
+    let night = merged(&[&store], Some((HOUR + 5, HOUR + 65)));
     assert_eq!((night.from, night.step_ms), (Some(at(HOUR)), 60_000));
     assert_eq!(night.counts[&TOO_LATE], [60, 60]);
-    let last_hour = picture(&[&book], Some((8 * HOUR, 9 * HOUR)));
+    let last_hour = merged(&[&store], Some((8 * HOUR, 9 * HOUR)));
     assert_eq!(last_hour.counts[&TOO_LATE], vec![1; 3600]);
 }
 
 #[test]
 fn minutes_stay_for_a_month_and_sums_for_ever() {
-    let mut book = sold_out();
-    book.add_refusals(&too_late((0..33 * DAY).step_by(60)));
-    book.tidy(usize::MAX, second_of(at(33 * DAY)));
-    let month_ago = picture(&[&book], Some((2 * DAY, 2 * DAY + 2 * MINUTE)));
+    let mut store = sold_out();
+    store.add_refusals(&too_late((0..33 * DAY).step_by(60)));
+    store.compact(usize::MAX, second_of(at(33 * DAY)));
+    let month_ago = merged(&[&store], Some((2 * DAY, 2 * DAY + 2 * MINUTE)));
     assert_eq!(month_ago.counts[&TOO_LATE], [1, 1]);
-    assert_eq!(picture(&[&book], None).counts[&TOO_LATE], [1440; 33]);
+    assert_eq!(merged(&[&store], None).counts[&TOO_LATE], [1440; 33]);
 }
 
 #[test]
 fn a_full_book_keeps_its_bound_the_busiest_sale_and_the_sum_of_all() {
     const WEIGHT_MAX: usize = 4000;
-    let mut book = sold_out();
-    book.add_refusals(&too_late([2; 100]));
-    let before = picture(&[&book], None);
+    let mut store = sold_out();
+    store.add_refusals(&too_late([2; 100]));
+    let before = merged(&[&store], None);
     for number in 0..10_000 {
-        grant(&mut book, &format!("p{}", number % 1000), 1, number / 100);
-        if book.weight > WEIGHT_MAX {
-            book.tidy(WEIGHT_MAX, second_of(at(100)));
+        grant(&mut store, &format!("p{}", number % 1000), 1, number / 100);
+        if store.weight > WEIGHT_MAX {
+            store.compact(WEIGHT_MAX, second_of(at(100)));
         }
-        let sales = book.promotions.values();
+        let sales = store.promotions.values();
         assert!(sales.map(sale::Sale::weight).sum::<usize>() <= WEIGHT_MAX);
     }
-    assert_eq!(picture(&[&book], None), before);
-    assert_eq!(book.all.grabs_since(0), 10_102);
+    assert_eq!(merged(&[&store], None), before);
+    assert_eq!(store.all.grabs_since(0), 10_102);
 }
 
 #[test]
@@ -119,47 +120,47 @@ fn ids_that_callers_make_up_take_no_room() {
         let rejection = Rejection::new(Code::PromotionNotFound, Some(id(&number.to_string())));
         refusals.count(&Refusal::Rejected(rejection), 1, at(0));
     }
-    let mut book = Book::default();
-    book.add_refusals(&refusals.take()[0]);
-    assert_eq!((book.weight, book.all.grabs_since(0)), (1, 1000));
+    let mut store = TimelineStore::default();
+    store.add_refusals(&refusals.take()[0]);
+    assert_eq!((store.weight, store.all.grabs_since(0)), (1, 1000));
 }
 
 #[test]
 fn flows_are_those_of_who_has_read_most_and_refusals_those_of_all() {
-    let (mut ahead, mut behind) = (sold_out(), Book::default());
+    let (mut ahead, mut behind) = (sold_out(), TimelineStore::default());
     behind.create(&id("A"), 10, at(0));
     grant(&mut behind, "A", 6, 1);
     ahead.add_refusals(&too_late([2]));
     behind.add_refusals(&too_late([3, 2 * HOUR]));
-    let both = picture(&[&ahead, &behind], None);
-    assert_eq!(both, picture(&[&behind, &ahead], None));
+    let both = merged(&[&ahead, &behind], None);
+    assert_eq!(both, merged(&[&behind, &ahead], None));
     assert_eq!((both.step_ms, both.remaining.len()), (5000, 1441));
-    assert_eq!(both.counts[&Kind::Granted][0], 10);
+    assert_eq!(both.counts[&CountKind::Granted][0], 10);
     assert_eq!(both.counts[&TOO_LATE][0], 2);
     assert_eq!(both.counts[&TOO_LATE][1440], 1);
 }
 
 #[test]
 fn behind_lost_flows_what_remained_is_counted_back_from_now() {
-    let mut book = Book::default();
-    book.create(&id("A"), 100, at(0));
-    book.pass_over(50);
-    grant(&mut book, "A", 6, 1);
-    grant(&mut book, "A", 4, 2);
-    assert_eq!(picture(&[&book], None), picture(&[&sold_out()], None));
+    let mut store = TimelineStore::default();
+    store.create(&id("A"), 100, at(0));
+    store.skip_to(50);
+    grant(&mut store, "A", 6, 1);
+    grant(&mut store, "A", 4, 2);
+    assert_eq!(merged(&[&store], None), merged(&[&sold_out()], None));
     let mut earlier = sold_out();
-    earlier.pass_over(50);
-    assert_eq!(picture(&[&earlier], None).sold_out_at, Some(at(2)));
+    earlier.skip_to(50);
+    assert_eq!(merged(&[&earlier], None).sold_out_at, Some(at(2)));
 }
 
 #[test]
 fn an_id_that_is_used_again_begins_anew() {
-    let mut book = sold_out();
-    book.add_refusals(&too_late([3]));
-    book.create(&id("A"), 5, at(DAY));
-    grant(&mut book, "A", 1, DAY);
-    let anew = picture(&[&book], None);
-    assert_eq!((anew.remaining, anew.sold_out_at), (vec![4], None));
+    let mut store = sold_out();
+    store.add_refusals(&too_late([3]));
+    store.create(&id("A"), 5, at(DAY));
+    grant(&mut store, "A", 1, DAY);
+    let rebuilt = merged(&[&store], None);
+    assert_eq!((rebuilt.remaining, rebuilt.sold_out_at), (vec![4], None));
 }
 
 fn golden(name: &str, bytes: &[u8]) {
@@ -170,30 +171,30 @@ fn golden(name: &str, bytes: &[u8]) {
 
 #[test]
 fn what_nodes_tell_each_other_keeps_its_bytes() {
-    let mut book = sold_out();
-    book.add_refusals(&too_late([2]));
-    let question = question(Some((0, 4)));
-    let part = Part::of(&book, &question, &[(id("A"), 0)]);
-    golden("timeline_part_1", &codec::encode(&(question, part)));
+    let mut store = sold_out();
+    store.add_refusals(&too_late([2]));
+    let timeline_query = timeline_query(Some((0, 4)));
+    let part = NodeTimeline::of(&store, &timeline_query, &[(id("A"), 0)]);
+    golden("timeline_part_1", &codec::encode(&(timeline_query, part)));
 }
 
 #[test]
 fn the_file_keeps_its_bytes_and_damage_is_never_taken_for_counts() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut file, mut book) = (BookFile::in_dir(dir.path()), sold_out());
-    let first = block(&book);
+    let (mut file, mut store) = (StoreFile::in_dir(dir.path()), sold_out());
+    let first = block(&store);
     file.replace(&first).unwrap();
     file.append(&too_late([2, 3]));
-    book.add_refusals(&too_late([2, 3]));
-    assert_eq!(file.load().unwrap().promotions, book.promotions);
+    store.add_refusals(&too_late([2, 3]));
+    assert_eq!(file.load().unwrap().promotions, store.promotions);
     let whole = fs::read(&file.path).unwrap();
-    for place in 0..whole.len() {
+    for position in 0..whole.len() {
         let mut flipped = whole.clone();
-        flipped[place] ^= 1;
-        for damaged in [&flipped[..], &whole[..place]] {
+        flipped[position] ^= 1;
+        for damaged in [&flipped[..], &whole[..position]] {
             fs::write(&file.path, damaged).unwrap();
-            let expected = (place >= first.len()).then(|| sold_out().promotions);
-            assert_eq!(file.load().ok().map(|book| book.promotions), expected);
+            let expected = (position >= first.len()).then(|| sold_out().promotions);
+            assert_eq!(file.load().ok().map(|store| store.promotions), expected);
         }
     }
     golden("timeline_1", &whole);

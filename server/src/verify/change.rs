@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 /// What a flow does to the counters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum CounterChange {
     /// A promotion came to be.
     Created { promotion: String, quantity: i64 },
     /// Units were added or taken away.
@@ -46,12 +46,12 @@ pub(crate) enum Contradiction {
     #[error("a flow cannot be read: {0}")]
     Unreadable(String),
     /// A member is not there.
-    #[error("a flow of type {kind} has no {member}")]
+    #[error("a flow of type {kind} has no {field}")]
     Incomplete {
         /// The flow's type.
         kind: String,
         /// The member.
-        member: &'static str,
+        field: &'static str,
     },
     /// A promotion was not created before.
     #[error("promotion {0} appears before its creation")]
@@ -67,7 +67,7 @@ pub(crate) enum Contradiction {
     GrantedTwice(String),
     /// An order was confirmed or returned out of turn.
     #[error("order {order} is {verb} though it was {state} before")]
-    OutOfTurn {
+    OutOfOrder {
         /// The order.
         order: String,
         /// What the flow says.
@@ -79,7 +79,7 @@ pub(crate) enum Contradiction {
 
 /// The members of a flow, as the routes tell it, that move units.
 #[derive(Deserialize)]
-struct ToldFlow<'a> {
+struct FlowFields<'a> {
     #[serde(borrow, rename = "type")]
     kind: Cow<'a, str>,
     promotion_id: Option<String>,
@@ -96,29 +96,29 @@ struct LineItem {
     quantity: i64,
 }
 
-impl Change {
+impl CounterChange {
     /// What a flow as the routes tell it does.
     pub(crate) fn from_line(line: &str) -> Result<Self, Contradiction> {
-        let flow: ToldFlow<'_> = serde_json::from_str(line)
+        let flow: FlowFields<'_> = serde_json::from_str(line)
             .map_err(|error| Contradiction::Unreadable(error.to_string()))?;
         let kind = flow.kind;
-        let missing = |member| Contradiction::Incomplete {
+        let missing = |field| Contradiction::Incomplete {
             kind: kind.to_string(),
-            member,
+            field,
         };
         let promotion = || flow.promotion_id.ok_or_else(|| missing("promotion_id"));
         let order = || flow.order_id.clone().ok_or_else(|| missing("order_id"));
         Ok(match &*kind {
             "promotion_created" => {
                 let quantity = flow.quantity.ok_or_else(|| missing("quantity"))?;
-                Change::Created {
+                CounterChange::Created {
                     promotion: promotion()?,
                     quantity,
                 }
             }
             "promotion_changed" => {
                 let units = flow.add_quantity.unwrap_or_default();
-                Change::Added {
+                CounterChange::Added {
                     promotion: promotion()?,
                     units,
                 }
@@ -131,73 +131,76 @@ impl Change {
                     .map(|item| (item.promotion_id, item.quantity))
                     .collect();
                 if kind == "granted" {
-                    Change::Granted { order, items }
+                    CounterChange::Granted { order, items }
                 } else {
-                    Change::Reduced { order, items }
+                    CounterChange::Reduced { order, items }
                 }
             }
-            "confirmed" => Change::Confirmed { order: order()? },
-            "returned" => Change::Returned { order: order()? },
+            "confirmed" => CounterChange::Confirmed { order: order()? },
+            "returned" => CounterChange::Returned { order: order()? },
             // A try that never came here has no order.
-            "undone" => flow
-                .order_id
-                .map_or(Change::Nothing, |order| Change::Undone { order }),
-            "forgotten" => Change::Forgotten {
+            "undone" => {
+                flow.order_id
+                    .map_or(CounterChange::Nothing, |order| CounterChange::Undone {
+                        order,
+                    })
+            }
+            "forgotten" => CounterChange::Forgotten {
                 orders: flow.order_ids.ok_or_else(|| missing("order_ids"))?,
             },
-            "promotion_forgotten" => Change::PromotionForgotten {
+            "promotion_forgotten" => CounterChange::PromotionForgotten {
                 promotion: promotion()?,
             },
-            _ => Change::Nothing,
+            _ => CounterChange::Nothing,
         })
     }
 
     /// What a record of the log does.
     pub(crate) fn from_record(record: &Record) -> Self {
         match record {
-            Record::PromotionCreated { promotion } => Change::Created {
+            Record::PromotionCreated { promotion } => CounterChange::Created {
                 promotion: promotion.id.to_string(),
                 quantity: i64::try_from(promotion.counters.original).unwrap_or(i64::MAX),
             },
             Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
-                Change::Added {
+                CounterChange::Added {
                     promotion: changed.promotion_id.to_string(),
                     units: changed.add_quantity,
                 }
             }
-            Record::Granted(granted) | Record::GrantedTogether(granted) => Change::Granted {
+            Record::Granted(granted) | Record::GrantedTogether(granted) => CounterChange::Granted {
                 order: granted.order_id.to_string(),
                 items: items_of(&granted.items),
             },
-            Record::OrderChanged(changed) => Change::Reduced {
+            Record::OrderChanged(changed) => CounterChange::Reduced {
                 order: changed.order_id.to_string(),
                 items: items_of(&changed.lines),
             },
-            Record::Confirmed { order_id, .. } => Change::Confirmed {
+            Record::Confirmed { order_id, .. } => CounterChange::Confirmed {
                 order: order_id.to_string(),
             },
-            Record::Returned { order_id, .. } => Change::Returned {
+            Record::Returned { order_id, .. } => CounterChange::Returned {
                 order: order_id.to_string(),
             },
             Record::Undone {
                 order: Some(order), ..
-            } => Change::Undone {
+            } => CounterChange::Undone {
                 order: order.order_id.to_string(),
             },
-            Record::Forgotten { orders, .. } => Change::Forgotten {
+            Record::Forgotten { orders, .. } => CounterChange::Forgotten {
                 orders: orders
                     .iter()
                     .map(|order| order.order_id.to_string())
                     .collect(),
             },
-            Record::PromotionForgotten { promotion, .. } => Change::PromotionForgotten {
+            Record::PromotionForgotten { promotion, .. } => CounterChange::PromotionForgotten {
                 promotion: promotion.id.to_string(),
             },
             Record::Undone { order: None, .. }
             | Record::PromotionClosed { .. }
             | Record::Sealed { .. }
             | Record::Told { .. }
-            | Record::Checkpoint { .. } => Change::Nothing,
+            | Record::Checkpoint { .. } => CounterChange::Nothing,
         }
     }
 }

@@ -28,8 +28,9 @@ pub(crate) fn drift(
     counted: Option<Counters>,
     flows: Option<Counters>,
 ) -> Vec<Drift> {
-    let one = |(place, counter)| {
-        let value = |counters: Option<Counters>| counters.map(|counters| counters.values()[place]);
+    let one = |(position, counter)| {
+        let value =
+            |counters: Option<Counters>| counters.map(|counters| counters.values()[position]);
         let (counted, flows) = (value(counted), value(flows));
         (counted != flows).then(|| Drift {
             promotion: promotion.to_owned(),
@@ -62,15 +63,15 @@ pub(crate) fn verdict(drift: &[&Drift]) -> Result<(), Failure> {
     let Some(first) = drift.first() else {
         return Ok(());
     };
-    let told = |value: Option<i64>| value.map_or("absent".to_owned(), |value| value.to_string());
+    let display = |value: Option<i64>| value.map_or("absent".to_owned(), |value| value.to_string());
     Err(Failure::Check(format!(
         "{} counters drift from their flows, the first: {} of promotion {} on shard {} is {}, its flows say {}",
         drift.len(),
         first.counter,
         first.promotion,
         first.shard,
-        told(first.counted),
-        told(first.flows)
+        display(first.counted),
+        display(first.flows)
     )))
 }
 
@@ -93,12 +94,12 @@ mod tests {
         };
         assert_eq!(drift(3, "A", Some(counted), Some(counted)), []);
         let found = drift(3, "A", Some(counted), Some(flows));
-        let told: Vec<_> = found
+        let display: Vec<_> = found
             .iter()
             .map(|drift| (drift.counter, drift.counted, drift.flows))
             .collect();
         assert_eq!(
-            told,
+            display,
             [
                 ("remaining", Some(3), Some(4)),
                 ("granted", Some(2), Some(1))

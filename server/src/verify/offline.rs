@@ -10,11 +10,11 @@ use std::path::Path;
 use qiang_engine::{PromotionId, Shard};
 use qiang_raft::offline::{Offline, OfflineError, Rebuilt, ReplaySource, Replayed, ShardSet};
 
-use super::change::Change;
+use super::change::CounterChange;
 use super::drift::{Drift, ShardReport, drift};
-use super::tally::{Counters, Tally};
+use super::tally::{Counters, FlowTally};
 use crate::program::Failure;
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr;
 
 /// What helps where a directory is damaged and there is no other copy.
 const SALVAGE: &str = "without another copy, `qiang flows export --salvage --data-dir` writes what is whole, and \
@@ -25,14 +25,14 @@ const REBUILD: &str = "`qiang flows rebuild --data-dir` tells the promotions, co
 
 /// Data that cannot be read is an error of this machine; its message names directory, file and key.
 pub(crate) fn unreadable(dir: &Path, error: &OfflineError) -> Failure {
-    let (mut told, dir) = (error.to_string(), dir.display().to_string());
-    if !told.contains(&dir) {
-        told = format!("data directory {dir}: {told}");
+    let (mut message, dir) = (error.to_string(), dir.display().to_string());
+    if !message.contains(&dir) {
+        message = format!("data directory {dir}: {message}");
     }
-    if error.is_damage() && !told.contains("`qiang flows rebuild") {
-        told = format!("{told}; {SALVAGE}");
+    if error.is_damage() && !message.contains("`qiang flows rebuild") {
+        message = format!("{message}; {SALVAGE}");
     }
-    Failure::Server(told)
+    Failure::Server(message)
 }
 
 /// Opens the data directory of a stopped node.
@@ -46,7 +46,7 @@ pub(crate) fn open_damaged(dir: &Path) -> Result<(Offline, bool), Failure> {
     let opened = qiang_raft::offline::open_damaged(dir);
     let (offline, damage) = opened.map_err(|error| unreadable(dir, &error))?;
     for damage in &damage {
-        tell(format_args!("{damage}"));
+        print_stderr(format_args!("{damage}"));
     }
     Ok((offline, !damage.is_empty()))
 }
@@ -86,17 +86,17 @@ fn verify_part(offline: &Offline, dir: &Path, part: ShardSet) -> Result<Vec<Shar
     let is_whole = offline.is_whole(&part).map_err(fail)?;
     let begin = || {
         if is_whole {
-            Tally::default()
+            FlowTally::default()
         } else {
-            Tally::of_a_part()
+            FlowTally::partial()
         }
     };
-    let mut tallies: Vec<Tally> = offline.shards().map(|_| begin()).collect();
+    let mut tallies: Vec<FlowTally> = offline.shards().map(|_| begin()).collect();
     let mut contradiction = None;
     let replayed = offline.replay(part, ReplaySource::BestAvailable, |shard, record| {
         if contradiction.is_none() {
-            let folded = tallies[usize::from(shard.0)].fold(Change::from_record(record));
-            contradiction = folded.err().map(|error| (shard, error));
+            let applied = tallies[usize::from(shard.0)].apply(CounterChange::from_record(record));
+            contradiction = applied.err().map(|error| (shard, error));
         }
     });
     let replayed = replayed.map_err(fail)?;
@@ -109,7 +109,7 @@ fn verify_part(offline: &Offline, dir: &Path, part: ShardSet) -> Result<Vec<Shar
     Ok(replayed.shards.iter().map(report).collect())
 }
 
-fn shard_report(shard: &Rebuilt, tally: &Tally) -> ShardReport {
+fn shard_report(shard: &Rebuilt, tally: &FlowTally) -> ShardReport {
     let number = shard.id.0;
     let counted = shard.counted.as_ref().unwrap_or(&shard.state);
     let mut found = ShardReport {

@@ -13,23 +13,23 @@ use qiang_engine::PromotionId;
 use qiang_engine::routing::{SHARDS, shard_of};
 use serde_json::Value;
 
-use super::change::Change;
+use super::change::CounterChange;
 use super::drift::{ShardReport, drift};
-use super::tally::{Counters, Tally};
-use crate::client::flow_reader::{Page, Reader, ends};
-use crate::client::url::{in_url, with_query};
+use super::tally::{Counters, FlowTally};
+use crate::client::flow_reader::{FlowPage, FlowReader, committed_indexes};
+use crate::client::url::{url_encode, with_query};
 use crate::client::{Client, ClusterView};
 use crate::program::Failure;
 
 /// How long counters that differ are read again, with the flows that come
 /// meanwhile, before they are called drift.
-const SETTLE_WITHIN: Duration = Duration::from_secs(10);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a page of flows is waited for while counters differ.
 const SETTLE_WAIT: Duration = Duration::from_millis(250);
 
 /// How long a node that follows well may take to come where another was.
-const CATCHES_UP_WITHIN: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Promotions asked for at a time.
 const PAGE: usize = 500;
@@ -42,15 +42,15 @@ const BEGINNING: u64 = 1;
 pub(crate) async fn verify(client: &Client) -> Result<Vec<ShardReport>, Failure> {
     let mut reports = Vec::new();
     for shard in 0..SHARDS {
-        reports.push(verify_shard(client, shard, SETTLE_WITHIN).await?);
+        reports.push(verify_shard(client, shard, SETTLE_TIMEOUT).await?);
     }
     Ok(reports)
 }
 
 /// The fold of one shard, and the counters still to be met by it.
-struct Shard {
-    reader: Reader,
-    tally: Tally,
+struct ShardCheck {
+    reader: FlowReader,
+    tally: FlowTally,
     open: BTreeMap<String, Option<Counters>>,
 }
 
@@ -61,16 +61,16 @@ async fn verify_shard(
 ) -> Result<ShardReport, Failure> {
     let whole = has_all_flows(client, number).await?;
     let tally = if whole {
-        Tally::default()
+        FlowTally::default()
     } else {
-        Tally::of_a_part()
+        FlowTally::partial()
     };
-    let mut shard = Shard {
-        reader: Reader::new(client, number, None),
+    let mut shard = ShardCheck {
+        reader: FlowReader::new(client, number, None),
         tally,
         open: BTreeMap::new(),
     };
-    shard.read_on(client).await?;
+    shard.read_committed(client).await?;
     shard.open = counters_of(client, number).await?;
     for (promotion, _) in shard.tally.promotions() {
         // A list need not have deleted promotions; they are asked for by name.
@@ -82,10 +82,10 @@ async fn verify_shard(
         }
     }
     let compared = shard.open.len();
-    shard.close_equal();
+    shard.remove_matching();
     // What the counters tell is committed by now.
-    shard.read_on(client).await?;
-    let too_old = shard.leave_out_too_old();
+    shard.read_committed(client).await?;
+    let too_old = shard.remove_too_old();
     shard.settle(client, settle_within).await?;
     if !shard.open.is_empty() {
         check_not_behind(client).await?;
@@ -107,41 +107,41 @@ async fn verify_shard(
     })
 }
 
-impl Shard {
+impl ShardCheck {
     /// Folds the next page; after each flow the counters of the promotions it touched may be met.
-    async fn read(&mut self, wait: Duration) -> Result<Page, Failure> {
+    async fn read(&mut self, wait: Duration) -> Result<FlowPage, Failure> {
         let page = self.reader.next(wait).await?;
         let shard = self.reader.shard();
         for line in page.lines() {
-            let change = Change::from_line(line);
-            if let Ok(Change::PromotionForgotten { promotion }) = &change {
+            let change = CounterChange::from_line(line);
+            if let Ok(CounterChange::PromotionForgotten { promotion }) = &change {
                 // It has no counters any more that could be met.
                 self.open.remove(promotion);
             }
-            let folded = change.and_then(|change| self.tally.fold(change));
-            folded.map_err(|error| {
+            let applied = change.and_then(|change| self.tally.apply(change));
+            applied.map_err(|error| {
                 Failure::Check(format!(
                     "the flows of shard {shard} contradict themselves: {error}"
                 ))
             })?;
             if !self.open.is_empty() {
-                self.close_equal();
+                self.remove_matching();
             }
         }
         Ok(page)
     }
 
     /// Reads all that is committed by now.
-    async fn read_on(&mut self, client: &Client) -> Result<(), Failure> {
-        let ends = ends(client).await?;
+    async fn read_committed(&mut self, client: &Client) -> Result<(), Failure> {
+        let ends = committed_indexes(client).await?;
         let end = ends.get(usize::from(self.reader.shard()));
         let end = end.copied().unwrap_or(u64::MAX);
-        while !self.read(Duration::ZERO).await?.is_last_to(end) {}
+        while !self.read(Duration::ZERO).await?.covers(end) {}
         Ok(())
     }
 
     /// Takes out the promotions whose counters are met by the fold as it is now.
-    fn close_equal(&mut self) {
+    fn remove_matching(&mut self) {
         let tally = &self.tally;
         self.open.retain(|promotion, counted| {
             counted.is_none() || tally.promotion(promotion) != *counted
@@ -149,7 +149,7 @@ impl Shard {
     }
 
     /// Takes out the promotions whose first flows are gone, and names them.
-    fn leave_out_too_old(&mut self) -> Vec<String> {
+    fn remove_too_old(&mut self) -> Vec<String> {
         if self.tally.is_whole() {
             return Vec::new();
         }
@@ -178,7 +178,7 @@ impl Shard {
                     let counted = counters_by_id(client, &promotion).await?;
                     self.open.insert(promotion, counted);
                 }
-                self.close_equal();
+                self.remove_matching();
             }
         }
         Ok(())
@@ -189,7 +189,7 @@ impl Shard {
 /// catch up with the others, they differ for no fault of either.
 async fn check_not_behind(client: &Client) -> Result<(), Failure> {
     let applied = async || {
-        let view = ClusterView::ask(client, false).await.ok()?;
+        let view = ClusterView::fetch(client, false).await.ok()?;
         let replicas = &view.shards.first()?.replicas;
         let own = replicas.iter().find(|own| own.node == view.told_by)?;
         let furthest = replicas.iter().map(|other| other.applied_index).max()?;
@@ -198,7 +198,7 @@ async fn check_not_behind(client: &Client) -> Result<(), Failure> {
     let Some((_, furthest)) = applied().await.filter(|(own, furthest)| own < furthest) else {
         return Ok(());
     };
-    tokio::time::sleep(CATCHES_UP_WITHIN).await;
+    tokio::time::sleep(CATCH_UP_TIMEOUT).await;
     match applied().await {
         Some((own, _)) if own < furthest => Err(Failure::Server(format!(
             "the node asked has the log only up to entry {own} of {furthest}, so its flows cannot be compared: ask another"
@@ -255,10 +255,10 @@ async fn counters_of(
 /// The counters of one promotion; `None` if there is no such promotion.
 async fn counters_by_id(client: &Client, promotion: &str) -> Result<Option<Counters>, Failure> {
     match client
-        .get(&format!("/v1/promotions/{}", in_url(promotion)))
+        .get(&format!("/v1/promotions/{}", url_encode(promotion)))
         .await
     {
-        Ok(answer) => counters(client, &answer.json()?).map(Some),
+        Ok(response) => counters(client, &response.json()?).map(Some),
         Err(Failure::Refused(_)) => Ok(None),
         Err(failure) => Err(failure),
     }

@@ -42,15 +42,15 @@ fn flows(bodies: &[Value]) -> Vec<String> {
 }
 
 /// What the node of a test answers to a path with its query.
-type Answers = dyn Fn(&str) -> (u16, String) + Send + Sync;
+type Responses = dyn Fn(&str) -> (u16, String) + Send + Sync;
 
 /// A node that answers as told, one connection for each request. No grab comes while it does.
-fn node(answers: Arc<Answers>) -> Client {
-    node_committed_to(None, answers)
+fn node(responses: Arc<Responses>) -> Client {
+    node_committed_to(None, responses)
 }
 
 /// The same, whose shards are committed up to this log index when asked.
-fn node_committed_to(index: Option<u64>, answers: Arc<Answers>) -> Client {
+fn node_committed_to(index: Option<u64>, responses: Arc<Responses>) -> Client {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
@@ -66,7 +66,7 @@ fn node_committed_to(index: Option<u64>, answers: Arc<Answers>) -> Client {
                     let shards = vec![shard; 16];
                     (200, json!({"shards": shards}).to_string())
                 }
-                path => answers(path),
+                path => responses(path),
             };
             let length = body.len();
             write!(
@@ -152,13 +152,13 @@ fn a_counter_that_no_flow_explains_is_drift() {
         _ => (200, list(&[view(2)])),
     }));
     let report = verify(&client, Duration::from_millis(300)).unwrap();
-    let told: Vec<_> = report
+    let found: Vec<_> = report
         .drift
         .iter()
         .map(|drift| (drift.counter, drift.counted, drift.flows))
         .collect();
     assert_eq!(
-        told,
+        found,
         [
             ("remaining", Some(8), Some(9)),
             ("granted", Some(2), Some(1))

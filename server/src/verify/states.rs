@@ -9,8 +9,8 @@ use qiang_engine::promotion::PromotionView;
 use qiang_engine::{Shard, UnixMs};
 use serde::Serialize;
 
-use crate::api::reply::order_view::OrderShape;
-use crate::api::reply::promotion_view::PromotionShape;
+use crate::api::reply::order_view::OrderJson;
+use crate::api::reply::promotion_view::PromotionJson;
 use crate::program::Failure;
 
 /// Writes a line of JSON for every promotion, then one for every order; how many.
@@ -18,7 +18,7 @@ pub(crate) fn write<'a>(
     file: &File,
     shards: impl Iterator<Item = &'a Shard> + Clone,
 ) -> Result<u64, Failure> {
-    let mut lines = Lines {
+    let mut lines = LineWriter {
         out: BufWriter::new(file),
         count: 0,
     };
@@ -29,27 +29,27 @@ pub(crate) fn write<'a>(
             promotion: promotion.clone(),
             attempts: 0,
         };
-        lines.write(&PromotionShape::new(&view, UnixMs(now)))?;
+        lines.write(&PromotionJson::new(&view, UnixMs(now)))?;
     }
-    for order in shards.flat_map(Shard::orders).filter(is_told_here) {
-        lines.write(&OrderShape::from(&order))?;
+    for order in shards.flat_map(Shard::orders).filter(is_primary) {
+        lines.write(&OrderJson::from(&order))?;
     }
     lines.out.flush()?;
     Ok(lines.count)
 }
 
 /// Of an order over several shards one has all items.
-fn is_told_here(order: &Order) -> bool {
+fn is_primary(order: &Order) -> bool {
     let role = order.cart.as_deref().map(|cart| &cart.role);
     !matches!(role, Some(CartRole::Guest { .. }))
 }
 
-struct Lines<'a> {
+struct LineWriter<'a> {
     out: BufWriter<&'a File>,
     count: u64,
 }
 
-impl Lines<'_> {
+impl LineWriter<'_> {
     fn write(&mut self, shape: &impl Serialize) -> io::Result<()> {
         serde_json::to_writer(&mut self.out, shape)?;
         self.count += 1;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde_json::Value;
 
-use super::change::{Change, Contradiction};
+use super::change::{Contradiction, CounterChange};
 
 /// A promotion's counters, in units.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -74,27 +74,27 @@ impl Counters {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum OrderStage {
+enum TalliedStage {
     Held,
     Confirmed,
     Returned,
 }
 
-impl OrderStage {
+impl TalliedStage {
     fn as_str(self) -> &'static str {
         match self {
-            OrderStage::Held => "held",
-            OrderStage::Confirmed => "confirmed",
-            OrderStage::Returned => "returned",
+            TalliedStage::Held => "held",
+            TalliedStage::Confirmed => "confirmed",
+            TalliedStage::Returned => "returned",
         }
     }
 }
 
 #[derive(Debug)]
-struct Order {
+struct TalliedOrder {
     /// Numbers of promotions, with units; most orders have one.
     items: Box<[(u32, i64)]>,
-    state: OrderStage,
+    state: TalliedStage,
 }
 
 /// The flows of one shard, folded so far.
@@ -102,59 +102,59 @@ struct Order {
 /// Where retention removed the first flows, only promotions created in the flows that are left can
 /// be told: all their orders are in them too.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
-    a_part: bool,
+pub(crate) struct FlowTally {
+    is_partial: bool,
     names: BTreeMap<String, u32>,
     counters: Vec<Counters>,
-    orders: HashMap<String, Order>,
+    orders: HashMap<String, TalliedOrder>,
     flows: u64,
 }
 
-impl Tally {
+impl FlowTally {
     /// A fold of flows whose beginning is gone.
-    pub(crate) fn of_a_part() -> Self {
+    pub(crate) fn partial() -> Self {
         Self {
-            a_part: true,
+            is_partial: true,
             ..Self::default()
         }
     }
 
     /// Whether the flows are folded from the first on.
     pub(crate) fn is_whole(&self) -> bool {
-        !self.a_part
+        !self.is_partial
     }
 
     /// Folds the next flow.
-    pub(crate) fn fold(&mut self, change: Change) -> Result<(), Contradiction> {
+    pub(crate) fn apply(&mut self, change: CounterChange) -> Result<(), Contradiction> {
         self.flows += 1;
         match change {
-            Change::Created {
+            CounterChange::Created {
                 promotion,
                 quantity,
             } => self.create(promotion, quantity),
-            Change::Added { promotion, units } => {
+            CounterChange::Added { promotion, units } => {
                 if let Some(number) = self.number(&promotion)? {
                     self.counters[number as usize].remaining += units;
                 }
                 Ok(())
             }
-            Change::Granted { order, items } => self.grant(order, &items),
-            Change::Confirmed { order } => self.confirm(order),
-            Change::Returned { order } => self.give_back(order),
-            Change::Reduced { order, items } => self.reduce(order, &items),
-            Change::Undone { order } => self.undo(order),
-            Change::Forgotten { orders } => {
+            CounterChange::Granted { order, items } => self.grant(order, &items),
+            CounterChange::Confirmed { order } => self.confirm(order),
+            CounterChange::Returned { order } => self.give_back(order),
+            CounterChange::Reduced { order, items } => self.reduce(order, &items),
+            CounterChange::Undone { order } => self.undo(order),
+            CounterChange::Forgotten { orders } => {
                 for order in orders {
                     self.orders.remove(&order);
                 }
                 Ok(())
             }
-            Change::PromotionForgotten { promotion } => {
+            CounterChange::PromotionForgotten { promotion } => {
                 self.number(&promotion)?;
                 self.names.remove(&promotion);
                 Ok(())
             }
-            Change::Nothing => Ok(()),
+            CounterChange::Nothing => Ok(()),
         }
     }
 
@@ -180,7 +180,7 @@ impl Tally {
     /// The promotion's number; `None` for one whose first flows are gone.
     fn number(&self, promotion: &str) -> Result<Option<u32>, Contradiction> {
         match self.names.get(promotion) {
-            None if !self.a_part => Err(Contradiction::NoPromotion(promotion.to_owned())),
+            None if !self.is_partial => Err(Contradiction::NoPromotion(promotion.to_owned())),
             found => Ok(found.copied()),
         }
     }
@@ -188,7 +188,7 @@ impl Tally {
     /// The order that a flow is about is not there: that is right only if its grant is
     /// among the flows that are gone.
     fn absent(&self, order: String) -> Result<(), Contradiction> {
-        if self.a_part {
+        if self.is_partial {
             Ok(())
         } else {
             Err(Contradiction::NoOrder(order))
@@ -228,9 +228,9 @@ impl Tally {
         }
         self.orders.insert(
             order,
-            Order {
+            TalliedOrder {
                 items,
-                state: OrderStage::Held,
+                state: TalliedStage::Held,
             },
         );
         Ok(())
@@ -240,14 +240,14 @@ impl Tally {
         let Some(found) = self.orders.get_mut(&order) else {
             return self.absent(order);
         };
-        if found.state != OrderStage::Held {
-            return Err(Contradiction::OutOfTurn {
+        if found.state != TalliedStage::Held {
+            return Err(Contradiction::OutOfOrder {
                 order,
                 verb: "confirmed",
                 state: found.state.as_str(),
             });
         }
-        found.state = OrderStage::Confirmed;
+        found.state = TalliedStage::Confirmed;
         for (number, units) in &found.items {
             self.counters[*number as usize].confirmed += units;
         }
@@ -260,16 +260,16 @@ impl Tally {
             // the order never grabs again.
             self.orders.insert(
                 order,
-                Order {
+                TalliedOrder {
                     items: Box::default(),
-                    state: OrderStage::Returned,
+                    state: TalliedStage::Returned,
                 },
             );
             return Ok(());
         };
-        let before = std::mem::replace(&mut found.state, OrderStage::Returned);
-        if before == OrderStage::Returned {
-            return Err(Contradiction::OutOfTurn {
+        let before = std::mem::replace(&mut found.state, TalliedStage::Returned);
+        if before == TalliedStage::Returned {
+            return Err(Contradiction::OutOfOrder {
                 order,
                 verb: "returned",
                 state: before.as_str(),
@@ -279,7 +279,7 @@ impl Tally {
             let counters = &mut self.counters[*number as usize];
             counters.remaining += units;
             counters.returned += units;
-            if before == OrderStage::Confirmed {
+            if before == TalliedStage::Confirmed {
                 counters.confirmed -= units;
             }
         }
@@ -290,8 +290,8 @@ impl Tally {
         let Some(found) = self.orders.get_mut(&order) else {
             return self.absent(order);
         };
-        if found.state == OrderStage::Returned {
-            return Err(Contradiction::OutOfTurn {
+        if found.state == TalliedStage::Returned {
+            return Err(Contradiction::OutOfOrder {
                 order,
                 verb: "changed",
                 state: found.state.as_str(),
@@ -305,7 +305,7 @@ impl Tally {
             let counters = &mut self.counters[*number as usize];
             counters.remaining += units;
             counters.returned += units;
-            if found.state == OrderStage::Confirmed {
+            if found.state == TalliedStage::Confirmed {
                 counters.confirmed -= units;
             }
         }
@@ -316,8 +316,8 @@ impl Tally {
         let Some(found) = self.orders.remove(&order) else {
             return self.absent(order);
         };
-        if found.state != OrderStage::Held {
-            return Err(Contradiction::OutOfTurn {
+        if found.state != TalliedStage::Held {
+            return Err(Contradiction::OutOfOrder {
                 order,
                 verb: "undone",
                 state: found.state.as_str(),

@@ -4,10 +4,10 @@
 use super::*;
 use serde_json::json;
 
-fn fold(flows: &[Value]) -> Result<Tally, Contradiction> {
-    let mut tally = Tally::default();
+fn apply(flows: &[Value]) -> Result<FlowTally, Contradiction> {
+    let mut tally = FlowTally::default();
     for flow in flows {
-        tally.fold(Change::from_line(&flow.to_string())?)?;
+        tally.apply(CounterChange::from_line(&flow.to_string())?)?;
     }
     Ok(tally)
 }
@@ -24,7 +24,7 @@ fn about(kind: &str, order: &str) -> Value {
     json!({"type": kind, "order_id": order})
 }
 
-fn counters(tally: &Tally, promotion: &str) -> [i64; 5] {
+fn counters(tally: &FlowTally, promotion: &str) -> [i64; 5] {
     tally.promotion(promotion).unwrap().values()
 }
 
@@ -43,11 +43,11 @@ fn every_kind_of_flow_moves_its_units() {
         json!({"type": "checkpoint", "digest": 1}),
         about("returned", "o-1"),
     ];
-    let tally = fold(&flows).unwrap();
+    let tally = apply(&flows).unwrap();
     // original, remaining, granted, returned, confirmed
     assert_eq!(counters(&tally, "A"), [10, 15, 5, 5, 0]);
     assert_eq!(tally.flows(), flows.len() as u64);
-    let before = fold(&flows[..6]).unwrap();
+    let before = apply(&flows[..6]).unwrap();
     assert_eq!(counters(&before, "A"), [10, 7, 6, 3, 2]);
 }
 
@@ -58,21 +58,21 @@ fn an_order_that_goes_on_may_have_given_units_back() {
         json!({"type": "order_changed", "order_id": "o-1", "items": items})
     };
     let mut flows = vec![created("A", 10), granted("o-1", "A", 4), changed(1)];
-    assert_eq!(counters(&fold(&flows).unwrap(), "A"), [10, 7, 4, 1, 0]);
+    assert_eq!(counters(&apply(&flows).unwrap(), "A"), [10, 7, 4, 1, 0]);
     flows.extend([about("confirmed", "o-1"), changed(2), changed(0)]);
-    assert_eq!(counters(&fold(&flows).unwrap(), "A"), [10, 9, 4, 3, 1]);
+    assert_eq!(counters(&apply(&flows).unwrap(), "A"), [10, 9, 4, 3, 1]);
     flows.push(about("returned", "o-1"));
-    assert_eq!(counters(&fold(&flows).unwrap(), "A"), [10, 10, 4, 4, 0]);
+    assert_eq!(counters(&apply(&flows).unwrap(), "A"), [10, 10, 4, 4, 0]);
     flows.push(changed(1));
-    let late = fold(&flows).unwrap_err();
-    assert!(matches!(late, Contradiction::OutOfTurn { .. }));
+    let late = apply(&flows).unwrap_err();
+    assert!(matches!(late, Contradiction::OutOfOrder { .. }));
 }
 
 #[test]
 fn a_cancel_before_its_grab_moves_nothing() {
-    let tally = fold(&[created("A", 10), about("returned", "o-1")]).unwrap();
+    let tally = apply(&[created("A", 10), about("returned", "o-1")]).unwrap();
     assert_eq!(counters(&tally, "A"), [10, 10, 0, 0, 0]);
-    let again = fold(&[
+    let again = apply(&[
         created("A", 10),
         about("returned", "o-1"),
         granted("o-1", "A", 1),
@@ -92,14 +92,14 @@ fn a_forgotten_order_id_may_come_again() {
         json!({"type": "forgotten", "order_ids": ["o-1"]}),
         granted("o-1", "A", 2),
     ];
-    assert_eq!(counters(&fold(&flows).unwrap(), "A"), [10, 7, 3, 0, 1]);
+    assert_eq!(counters(&apply(&flows).unwrap(), "A"), [10, 7, 3, 0, 1]);
 }
 
 #[test]
 fn flows_that_contradict_themselves_are_found() {
-    let twice = fold(&[created("A", 1), created("A", 1)]).unwrap_err();
+    let twice = apply(&[created("A", 1), created("A", 1)]).unwrap_err();
     assert_eq!(twice, Contradiction::Twice("A".into()));
-    let granted_twice = fold(&[
+    let granted_twice = apply(&[
         created("A", 9),
         granted("o-1", "A", 1),
         granted("o-1", "A", 1),
@@ -113,30 +113,30 @@ fn flows_that_contradict_themselves_are_found() {
         about("returned", "o-1"),
     ];
     assert!(matches!(
-        fold(&returned_twice),
-        Err(Contradiction::OutOfTurn { .. })
+        apply(&returned_twice),
+        Err(Contradiction::OutOfOrder { .. })
     ));
     assert_eq!(
-        fold(&[granted("o-1", "A", 1)]).unwrap_err(),
+        apply(&[granted("o-1", "A", 1)]).unwrap_err(),
         Contradiction::NoPromotion("A".into())
     );
     assert_eq!(
-        fold(&[about("confirmed", "o-1")]).unwrap_err(),
+        apply(&[about("confirmed", "o-1")]).unwrap_err(),
         Contradiction::NoOrder("o-1".into())
     );
     assert!(matches!(
-        fold(&[json!({"type": "granted"})]),
+        apply(&[json!({"type": "granted"})]),
         Err(Contradiction::Incomplete { .. })
     ));
     assert!(matches!(
-        fold(&[json!({})]),
+        apply(&[json!({})]),
         Err(Contradiction::Unreadable(_))
     ));
 }
 
 #[test]
 fn where_the_first_flows_are_gone_only_later_promotions_are_told() {
-    let mut tally = Tally::of_a_part();
+    let mut tally = FlowTally::partial();
     let both = json!({"type": "granted", "order_id": "o-2", "items": [
         {"promotion_id": "old", "quantity": 1}, {"promotion_id": "new", "quantity": 2}]});
     for flow in [
@@ -147,7 +147,7 @@ fn where_the_first_flows_are_gone_only_later_promotions_are_told() {
         about("confirmed", "o-2"),
     ] {
         tally
-            .fold(Change::from_line(&flow.to_string()).unwrap())
+            .apply(CounterChange::from_line(&flow.to_string()).unwrap())
             .unwrap();
     }
     assert_eq!(tally.promotion("old"), None);
@@ -164,6 +164,6 @@ fn the_id_of_a_forgotten_promotion_begins_anew() {
         json!({"type": "promotion_forgotten", "promotion_id": "A"}),
         created("A", 3),
     ];
-    assert_eq!(fold(&flows[..5]).unwrap().promotion("A"), None);
-    assert_eq!(counters(&fold(&flows).unwrap(), "A"), [3, 3, 0, 0, 0]);
+    assert_eq!(apply(&flows[..5]).unwrap().promotion("A"), None);
+    assert_eq!(counters(&apply(&flows).unwrap(), "A"), [3, 3, 0, 0, 0]);
 }

@@ -8,23 +8,23 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::idle::OpenConnection;
 
 /// What goes with a connection's stream.
-pub(crate) struct Client {
-    pub(crate) line: Arc<OpenConnection>,
+pub(crate) struct ClientInfo {
+    pub(crate) tracker: Arc<OpenConnection>,
     /// Its place among all connections.
     pub(crate) permit: OwnedSemaphorePermit,
     /// Whether it has sent a request.
-    pub(crate) has_asked: bool,
+    pub(crate) has_sent_request: bool,
     /// What was read of the stream and is still to be answered.
     pub(crate) read: Bytes,
 }
 
-impl Client {
+impl ClientInfo {
     /// One that has sent nothing yet.
-    pub(crate) fn new(line: Arc<OpenConnection>, permit: OwnedSemaphorePermit) -> Self {
-        Client {
-            line,
+    pub(crate) fn new(tracker: Arc<OpenConnection>, permit: OwnedSemaphorePermit) -> Self {
+        ClientInfo {
+            tracker,
             permit,
-            has_asked: false,
+            has_sent_request: false,
             read: Bytes::new(),
         }
     }

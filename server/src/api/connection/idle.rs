@@ -19,8 +19,8 @@ use tokio::sync::oneshot;
 use super::probes::Probes;
 
 /// How often connections are looked at, at least and at most, whatever the header timeout is.
-const LOOK_MIN: Duration = Duration::from_millis(10);
-const LOOK_MAX: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// No time that a look is made at.
 const NOT_SEEN: u64 = u64::MAX;
@@ -28,20 +28,20 @@ const NOT_SEEN: u64 = u64::MAX;
 /// All open connections.
 pub(crate) struct Connections {
     header_timeout: Duration,
-    began: Instant,
-    lines: Mutex<Vec<Weak<OpenConnection>>>,
+    started_at: Instant,
+    tracked: Mutex<Vec<Weak<OpenConnection>>>,
 }
 
 /// One open connection, as seen from outside.
 #[derive(Debug)]
 pub(crate) struct OpenConnection {
     /// Requests whose head was read and whose answer is not written yet.
-    under_way: AtomicU32,
+    in_flight: AtomicU32,
     /// The first look that found none, in milliseconds since the
     /// beginning; [`NOT_SEEN`] if none has yet.
     idle_since_ms: AtomicU64,
     /// It is to be closed at once.
-    is_late: AtomicBool,
+    is_timed_out: AtomicBool,
     /// The node is stopping.
     is_draining: AtomicBool,
     waker: Mutex<Option<Waker>>,
@@ -51,11 +51,11 @@ pub(crate) struct OpenConnection {
 
 /// How waiting for a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum ConnectionEnd {
     /// It ended by itself.
-    Itself,
+    Finished,
     /// No request came in time.
-    Late,
+    TimedOut,
     /// The node is stopping.
     Draining,
 }
@@ -65,43 +65,43 @@ impl Connections {
     pub(crate) fn new(header_timeout: Duration) -> Self {
         Connections {
             header_timeout,
-            began: Instant::now(),
-            lines: Mutex::default(),
+            started_at: Instant::now(),
+            tracked: Mutex::default(),
         }
     }
 
     /// How long it should be from one look to the next.
-    pub(crate) fn look_interval(&self) -> Duration {
-        (self.header_timeout / 8).clamp(LOOK_MIN, LOOK_MAX)
+    pub(crate) fn check_interval(&self) -> Duration {
+        (self.header_timeout / 8).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)
     }
 
     /// A new connection.
     pub(crate) fn open(&self) -> Arc<OpenConnection> {
-        let line = Arc::new(OpenConnection {
+        let connection = Arc::new(OpenConnection {
             idle_since_ms: AtomicU64::new(NOT_SEEN),
-            under_way: AtomicU32::new(0),
-            is_late: AtomicBool::new(false),
+            in_flight: AtomicU32::new(0),
+            is_timed_out: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
             waker: Mutex::default(),
             end: Mutex::default(),
         });
-        self.lock().push(Arc::downgrade(&line));
-        line
+        self.lock().push(Arc::downgrade(&connection));
+        connection
     }
 
     /// Looks at all: those that are late are called.
-    pub(crate) fn look(&self) {
+    pub(crate) fn check_idle(&self) {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let (now, timeout) = (ms(self.began.elapsed()), ms(self.header_timeout));
-        self.lock().retain(|line| {
-            let Some(line) = line.upgrade() else {
+        let (now, timeout) = (ms(self.started_at.elapsed()), ms(self.header_timeout));
+        self.lock().retain(|connection| {
+            let Some(connection) = connection.upgrade() else {
                 return false;
             };
-            if line.under_way.load(Ordering::Acquire) == 0 {
-                let since = &line.idle_since_ms;
+            if connection.in_flight.load(Ordering::Acquire) == 0 {
+                let since = &connection.idle_since_ms;
                 match since.load(Ordering::Relaxed) {
                     NOT_SEEN => since.store(now, Ordering::Relaxed),
-                    since if now - since > timeout => line.call(&line.is_late),
+                    since if now - since > timeout => connection.wake(&connection.is_timed_out),
                     _ => {}
                 }
             }
@@ -111,47 +111,47 @@ impl Connections {
 
     /// Calls all: the node is stopping.
     pub(crate) fn drain(&self) {
-        for line in self.lock().iter().filter_map(Weak::upgrade) {
-            line.call(&line.is_draining);
+        for connection in self.lock().iter().filter_map(Weak::upgrade) {
+            connection.wake(&connection.is_draining);
         }
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Weak<OpenConnection>>> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tracked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl OpenConnection {
     /// A request's head was read; it is under way until what is returned is dropped.
-    pub(crate) fn begin(self: &Arc<Self>) -> UnderWay {
-        self.under_way.fetch_add(1, Ordering::Relaxed);
-        UnderWay(self.clone())
+    pub(crate) fn begin(self: &Arc<Self>) -> InFlightRequest {
+        self.in_flight.fetch_add(1, Ordering::Relaxed);
+        InFlightRequest(self.clone())
     }
 
     /// The client has taken a part of an answer: it is not idle.
-    pub(crate) fn note_taken(&self) {
+    pub(crate) fn on_bytes_written(&self) {
         self.idle_since_ms.store(NOT_SEEN, Ordering::Relaxed);
     }
 
     /// For the request under way, which may wait for long: when to try whether its client is still
     /// there. To be called in the connection's task.
     pub(crate) fn probes(&self) -> Probes {
-        let (told, end) = oneshot::channel();
-        *self.end.lock().unwrap_or_else(PoisonError::into_inner) = Some(told);
+        let (sender, end) = oneshot::channel();
+        *self.end.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
         Probes::after(end)
     }
 
     /// If a request waits to hear that its client sends no more, tells it when `has_ended` says so.
-    pub(crate) fn look_for_end(&self, has_ended: impl FnOnce() -> bool) {
+    pub(crate) fn check_eof(&self, has_ended: impl FnOnce() -> bool) {
         let mut end = self.end.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(told) = end.take_if(|told| told.is_closed() || has_ended()) {
+        if let Some(sender) = end.take_if(|sender| sender.is_closed() || has_ended()) {
             // The request may be over.
-            let _ = told.send(());
+            let _ = sender.send(());
         }
     }
 
     /// Drives `connection`, always in the same task, until it ends or is called.
-    pub(crate) async fn drive(&self, connection: impl Future) -> Ended {
+    pub(crate) async fn drive(&self, connection: impl Future) -> ConnectionEnd {
         let mut connection = pin!(connection);
         let mut is_known = false;
         std::future::poll_fn(|context| {
@@ -161,27 +161,27 @@ impl OpenConnection {
             }
             // First what has come already: a request among it is to be answered.
             if connection.as_mut().poll(context).is_ready() {
-                return Poll::Ready(Ended::Itself);
+                return Poll::Ready(ConnectionEnd::Finished);
             }
-            self.called().map_or(Poll::Pending, Poll::Ready)
+            self.wake_reason().map_or(Poll::Pending, Poll::Ready)
         })
         .await
     }
 
     /// What it was called for, if it was and that still holds: for who looks by himself now and
     /// then, and is not to be woken.
-    pub(crate) fn called(&self) -> Option<Ended> {
+    pub(crate) fn wake_reason(&self) -> Option<ConnectionEnd> {
         if self.is_draining.load(Ordering::Acquire) {
-            return Some(Ended::Draining);
+            return Some(ConnectionEnd::Draining);
         }
-        let is_idle = self.under_way.load(Ordering::Acquire) == 0
+        let is_idle = self.in_flight.load(Ordering::Acquire) == 0
             && self.idle_since_ms.load(Ordering::Relaxed) != NOT_SEEN;
-        let is_late =
-            self.is_late.load(Ordering::Acquire) && self.is_late.swap(false, Ordering::AcqRel);
-        (is_late && is_idle).then_some(Ended::Late)
+        let is_timed_out = self.is_timed_out.load(Ordering::Acquire)
+            && self.is_timed_out.swap(false, Ordering::AcqRel);
+        (is_timed_out && is_idle).then_some(ConnectionEnd::TimedOut)
     }
 
-    fn call(&self, how: &AtomicBool) {
+    fn wake(&self, how: &AtomicBool) {
         how.store(true, Ordering::Release);
         let waker = self.lock().clone();
         if let Some(waker) = waker {
@@ -195,22 +195,22 @@ impl OpenConnection {
 }
 
 /// A request that is under way.
-pub(crate) struct UnderWay(Arc<OpenConnection>);
+pub(crate) struct InFlightRequest(Arc<OpenConnection>);
 
-impl Drop for UnderWay {
+impl Drop for InFlightRequest {
     fn drop(&mut self) {
         self.0.idle_since_ms.store(NOT_SEEN, Ordering::Relaxed);
-        self.0.under_way.fetch_sub(1, Ordering::Release);
+        self.0.in_flight.fetch_sub(1, Ordering::Release);
     }
 }
 
 /// The body of an answer, which is under way until all of it is written.
-pub(crate) struct Answering<B> {
+pub(crate) struct TrackedBody<B> {
     pub(crate) body: B,
-    pub(crate) _under_way: UnderWay,
+    pub(crate) _in_flight: InFlightRequest,
 }
 
-impl<B: Body + Unpin> Body for Answering<B> {
+impl<B: Body + Unpin> Body for TrackedBody<B> {
     type Data = B::Data;
     type Error = B::Error;
 
@@ -239,36 +239,37 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_millis(40);
 
-    /// Looks until `line` was called, or for three times as long as it may take.
-    fn look_on(connections: &Connections, line: &OpenConnection) -> Duration {
-        let began = Instant::now();
-        while !line.is_late.load(Ordering::Relaxed) && began.elapsed() < 6 * TIMEOUT {
-            connections.look();
+    /// Looks until `connection` was called, or for three times as long as it may take.
+    fn check_idle_after(connections: &Connections, connection: &OpenConnection) -> Duration {
+        let started_at = Instant::now();
+        while !connection.is_timed_out.load(Ordering::Relaxed) && started_at.elapsed() < 6 * TIMEOUT
+        {
+            connections.check_idle();
             sleep(Duration::from_millis(2));
         }
-        began.elapsed()
+        started_at.elapsed()
     }
 
     #[test]
     fn a_connection_without_a_request_is_late_after_the_timeout_and_not_before() {
         let connections = Connections::new(TIMEOUT);
-        let line = connections.open();
-        assert!(look_on(&connections, &line) >= TIMEOUT);
-        assert!(line.is_late.load(Ordering::Relaxed));
+        let connection = connections.open();
+        assert!(check_idle_after(&connections, &connection) >= TIMEOUT);
+        assert!(connection.is_timed_out.load(Ordering::Relaxed));
     }
 
     #[test]
     fn it_is_not_late_while_a_request_is_under_way_and_has_all_the_time_after_it() {
         let connections = Connections::new(TIMEOUT);
-        let line = connections.open();
-        let (first, second) = (line.begin(), line.begin());
-        look_on(&connections, &line);
+        let connection = connections.open();
+        let (first, second) = (connection.begin(), connection.begin());
+        check_idle_after(&connections, &connection);
         drop(first);
-        look_on(&connections, &line);
-        assert!(!line.is_late.load(Ordering::Relaxed));
+        check_idle_after(&connections, &connection);
+        assert!(!connection.is_timed_out.load(Ordering::Relaxed));
         drop(second);
-        assert!(look_on(&connections, &line) >= TIMEOUT);
-        assert!(line.is_late.load(Ordering::Relaxed));
+        assert!(check_idle_after(&connections, &connection) >= TIMEOUT);
+        assert!(connection.is_timed_out.load(Ordering::Relaxed));
     }
 
     #[test]
@@ -276,23 +277,26 @@ mod tests {
         let connections = Connections::new(TIMEOUT);
         let kept = connections.open();
         drop(connections.open());
-        connections.look();
+        connections.check_idle();
         assert_eq!(connections.lock().len(), 1);
         drop(kept);
-        connections.look();
+        connections.check_idle();
         assert!(connections.lock().is_empty());
     }
 
     #[tokio::test]
     async fn a_call_is_heard_whether_it_comes_before_the_waiting_or_in_it() {
         let connections = Connections::new(TIMEOUT);
-        let line = connections.open();
-        assert_eq!(line.drive(async {}).await, Ended::Itself);
-        let waiting = line.clone();
+        let connection = connections.open();
+        assert_eq!(connection.drive(async {}).await, ConnectionEnd::Finished);
+        let waiting = connection.clone();
         let waiting = tokio::spawn(async move { waiting.drive(pending::<()>()).await });
         tokio::task::yield_now().await;
         connections.drain();
-        assert_eq!(waiting.await.unwrap(), Ended::Draining);
-        assert_eq!(line.drive(pending::<()>()).await, Ended::Draining);
+        assert_eq!(waiting.await.unwrap(), ConnectionEnd::Draining);
+        assert_eq!(
+            connection.drive(pending::<()>()).await,
+            ConnectionEnd::Draining
+        );
     }
 }

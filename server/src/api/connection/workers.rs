@@ -25,7 +25,7 @@ struct Worker {
 }
 
 /// A connection's place on a worker, until it is dropped.
-struct Place(Arc<AtomicUsize>);
+struct WorkerSlot(Arc<AtomicUsize>);
 
 impl Workers {
     /// One worker for each of these runtimes, of which each should have one thread.
@@ -55,10 +55,10 @@ impl Workers {
         let open = |worker: &&Worker| worker.connections.load(Ordering::Relaxed);
         let worker = self.0.iter().min_by_key(open);
         let worker = worker.expect("there is at least one worker");
-        let place = Place::on(worker);
+        let slot = WorkerSlot::on(worker);
         worker.runtime.spawn(async move {
             connection.await;
-            drop(place);
+            drop(slot);
         });
     }
 }
@@ -69,14 +69,14 @@ async fn tick() {
     }
 }
 
-impl Place {
+impl WorkerSlot {
     fn on(worker: &Worker) -> Self {
         worker.connections.fetch_add(1, Ordering::Relaxed);
-        Place(worker.connections.clone())
+        WorkerSlot(worker.connections.clone())
     }
 }
 
-impl Drop for Place {
+impl Drop for WorkerSlot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -109,14 +109,14 @@ mod tests {
             let (end, ended) = oneshot::channel::<()>();
             let seen = seen.clone();
             workers.spawn(async move {
-                let told = |seen: &mpsc::Sender<String>| {
+                let report_thread = |seen: &mpsc::Sender<String>| {
                     let name = thread::current().name().unwrap_or_default().to_owned();
                     seen.send(name).expect("the test listens");
                 };
-                told(&seen);
+                report_thread(&seen);
                 // A sender that is gone ends the connection, too.
                 let _ = ended.await;
-                told(&seen);
+                report_thread(&seen);
             });
             ends.push(end);
             names.recv().expect("it began")

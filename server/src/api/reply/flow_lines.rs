@@ -14,7 +14,7 @@ use qiang_engine::{OrderId, Pin, PromotionId, Record, TryId};
 use qiang_raft::Flow;
 use serde::{Serialize, Serializer};
 
-use super::promotion_view::TermsShape;
+use super::promotion_view::TermsJson;
 use super::time::Time;
 
 /// Digits of a cursor: as many as 2⁶⁴ has.
@@ -22,15 +22,15 @@ const CURSOR_DIGITS: usize = 20;
 
 /// A cursor as text.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Cursor(pub(crate) u64);
+pub(crate) struct FlowCursor(pub(crate) u64);
 
-impl fmt::Display for Cursor {
+impl fmt::Display for FlowCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:0CURSOR_DIGITS$}", self.0)
     }
 }
 
-impl Serialize for Cursor {
+impl Serialize for FlowCursor {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
@@ -48,34 +48,34 @@ impl Serialize for Hex {
 
 #[derive(Debug, Serialize)]
 struct FlowLine<'a> {
-    cursor: Cursor,
+    cursor: FlowCursor,
     shard: u16,
     index: u64,
     at: Time,
     #[serde(rename = "type")]
     kind: &'static str,
     #[serde(flatten)]
-    body: Body<'a>,
+    body: FlowBody<'a>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
-enum Body<'a> {
-    Created(CreatedShape<'a>),
-    Changed(ChangedShape<'a>),
+enum FlowBody<'a> {
+    Created(CreatedJson<'a>),
+    Changed(ChangedJson<'a>),
     Closed {
         promotion_id: &'a PromotionId,
         reason: CloseReason,
     },
-    Granted(GrantedShape<'a>),
-    Sealed(SealedShape<'a>),
+    Granted(GrantedJson<'a>),
+    Sealed(SealedJson<'a>),
     Confirmed {
         order_id: &'a OrderId,
         from: &'static str,
         items: &'a [Item],
     },
-    Returned(ReturnedShape<'a>),
-    Undone(UndoneShape<'a>),
+    Returned(ReturnedJson<'a>),
+    Undone(UndoneJson<'a>),
     Told {
         order_id: &'a OrderId,
         before: &'static str,
@@ -91,11 +91,11 @@ enum Body<'a> {
     Checkpoint {
         digest: Hex,
     },
-    OrderChanged(OrderChangedShape<'a>),
+    OrderChanged(OrderChangedJson<'a>),
 }
 
 #[derive(Debug, Serialize)]
-struct OrderChangedShape<'a> {
+struct OrderChangedJson<'a> {
     order_id: &'a OrderId,
     /// Whether it is held or confirmed.
     from: &'static str,
@@ -109,25 +109,25 @@ struct OrderChangedShape<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct CreatedShape<'a> {
+struct CreatedJson<'a> {
     promotion_id: &'a PromotionId,
     quantity: u64,
     #[serde(flatten)]
-    terms: TermsShape<'a>,
+    terms: TermsJson<'a>,
 }
 
 #[derive(Debug, Serialize)]
-struct ChangedShape<'a> {
+struct ChangedJson<'a> {
     promotion_id: &'a PromotionId,
     add_quantity: i64,
     stopped: bool,
     /// The terms from now on; absent when they did not change.
     #[serde(flatten)]
-    terms: Option<TermsShape<'a>>,
+    terms: Option<TermsJson<'a>>,
 }
 
 #[derive(Debug, Serialize)]
-struct GrantedShape<'a> {
+struct GrantedJson<'a> {
     order_id: &'a OrderId,
     pin: &'a Pin,
     ip: IpAddr,
@@ -135,31 +135,31 @@ struct GrantedShape<'a> {
     items: &'a [Item],
     pay_within_ms: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
-    cart: Option<CartShape<'a>>,
+    cart: Option<CartJson<'a>>,
 }
 
 /// A part of an order over several shards. In old logs it was set aside until home sealed it.
 #[derive(Debug, Serialize)]
-struct CartShape<'a> {
+struct CartJson<'a> {
     try_id: Hex,
     tentative_until: Time,
     role: &'static str,
     /// At home: the whole order.
     #[serde(skip_serializing_if = "Option::is_none")]
-    order_items: Option<Vec<ItemShape<'a>>>,
+    order_items: Option<Vec<FlowItemJson<'a>>>,
     /// At a guest: the order's first promotion, whose shard is home.
     #[serde(skip_serializing_if = "Option::is_none")]
     home_promotion_id: Option<&'a PromotionId>,
 }
 
 #[derive(Debug, Serialize)]
-struct ItemShape<'a> {
+struct FlowItemJson<'a> {
     promotion_id: &'a PromotionId,
     quantity: u32,
 }
 
 #[derive(Debug, Serialize)]
-struct SealedShape<'a> {
+struct SealedJson<'a> {
     order_id: &'a OrderId,
     items: &'a [Item],
     pay_by: Time,
@@ -169,7 +169,7 @@ struct SealedShape<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct ReturnedShape<'a> {
+struct ReturnedJson<'a> {
     order_id: &'a OrderId,
     reason: &'static str,
     from: &'static str,
@@ -180,19 +180,19 @@ struct ReturnedShape<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct UndoneShape<'a> {
+struct UndoneJson<'a> {
     try_id: Hex,
     /// Absent when the undo came before the try.
     #[serde(skip_serializing_if = "Option::is_none")]
     order_id: Option<&'a OrderId>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    items: Option<Vec<ItemShape<'a>>>,
+    items: Option<Vec<FlowItemJson<'a>>>,
 }
 
 /// Appends one flow and its line end.
 pub(crate) fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
     let line = FlowLine {
-        cursor: Cursor(flow.cursor),
+        cursor: FlowCursor(flow.cursor),
         shard: flow.shard.0,
         index: flow.index,
         at: Time(flow.record.at()),
@@ -208,22 +208,22 @@ pub(crate) fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
     out.push(b'\n');
 }
 
-fn body_of(record: &Record) -> Body<'_> {
+fn body_of(record: &Record) -> FlowBody<'_> {
     match record {
-        Record::PromotionCreated { promotion } => Body::Created(created(promotion)),
+        Record::PromotionCreated { promotion } => FlowBody::Created(created(promotion)),
         Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
-            Body::Changed(changed_shape(changed))
+            FlowBody::Changed(changed_shape(changed))
         }
         Record::PromotionClosed {
             promotion_id,
             reason,
             ..
-        } => Body::Closed {
+        } => FlowBody::Closed {
             promotion_id,
             reason: *reason,
         },
         Record::Granted(granted) | Record::GrantedTogether(granted) => {
-            Body::Granted(granted_shape(granted))
+            FlowBody::Granted(granted_shape(granted))
         }
         Record::Sealed {
             order_id,
@@ -231,7 +231,7 @@ fn body_of(record: &Record) -> Body<'_> {
             pay_by,
             items,
             ..
-        } => Body::Sealed(SealedShape {
+        } => FlowBody::Sealed(SealedJson {
             order_id,
             items: lines,
             pay_by: Time(*pay_by),
@@ -242,7 +242,7 @@ fn body_of(record: &Record) -> Body<'_> {
             lines,
             from,
             ..
-        } => Body::Confirmed {
+        } => FlowBody::Confirmed {
             order_id,
             from: OrderState::as_str(*from),
             items: lines,
@@ -253,7 +253,7 @@ fn body_of(record: &Record) -> Body<'_> {
             reason,
             from,
             ..
-        } => Body::Returned(ReturnedShape {
+        } => FlowBody::Returned(ReturnedJson {
             order_id,
             reason: reason.as_str(),
             from: returned_from(from),
@@ -263,28 +263,28 @@ fn body_of(record: &Record) -> Body<'_> {
                 _ => None,
             },
         }),
-        Record::Undone { try_id, order, .. } => Body::Undone(undone(*try_id, order.as_deref())),
+        Record::Undone { try_id, order, .. } => FlowBody::Undone(undone(*try_id, order.as_deref())),
         Record::Told {
             order_id,
             before,
             after,
             ..
-        } => Body::Told {
+        } => FlowBody::Told {
             order_id,
-            before: told(*before),
-            after: told(*after),
+            before: told_name(*before),
+            after: told_name(*after),
         },
-        Record::Forgotten { orders, tries, .. } => Body::Forgotten {
+        Record::Forgotten { orders, tries, .. } => FlowBody::Forgotten {
             order_ids: orders.iter().map(|order| &order.order_id).collect(),
             try_ids: tries.iter().map(|(try_id, _)| Hex(try_id.0)).collect(),
         },
-        Record::PromotionForgotten { promotion, .. } => Body::PromotionForgotten {
+        Record::PromotionForgotten { promotion, .. } => FlowBody::PromotionForgotten {
             promotion_id: &promotion.id,
         },
-        Record::Checkpoint { digest, .. } => Body::Checkpoint {
+        Record::Checkpoint { digest, .. } => FlowBody::Checkpoint {
             digest: Hex(*digest),
         },
-        Record::OrderChanged(changed) => Body::OrderChanged(OrderChangedShape {
+        Record::OrderChanged(changed) => FlowBody::OrderChanged(OrderChangedJson {
             order_id: &changed.order_id,
             from: OrderState::as_str(changed.state),
             items: &changed.lines,
@@ -294,25 +294,25 @@ fn body_of(record: &Record) -> Body<'_> {
     }
 }
 
-fn created(promotion: &Promotion) -> CreatedShape<'_> {
-    CreatedShape {
+fn created(promotion: &Promotion) -> CreatedJson<'_> {
+    CreatedJson {
         promotion_id: &promotion.id,
         quantity: promotion.counters.original,
         terms: (&*promotion.terms).into(),
     }
 }
 
-fn changed_shape(changed: &PromotionChanged) -> ChangedShape<'_> {
-    ChangedShape {
+fn changed_shape(changed: &PromotionChanged) -> ChangedJson<'_> {
+    ChangedJson {
         promotion_id: &changed.promotion_id,
         add_quantity: changed.add_quantity,
         stopped: changed.stopped_after,
-        terms: changed.terms_after.as_deref().map(TermsShape::from),
+        terms: changed.terms_after.as_deref().map(TermsJson::from),
     }
 }
 
-fn granted_shape(granted: &Granted) -> GrantedShape<'_> {
-    GrantedShape {
+fn granted_shape(granted: &Granted) -> GrantedJson<'_> {
+    GrantedJson {
         order_id: &granted.order_id,
         pin: &granted.pin,
         ip: granted.ip,
@@ -323,12 +323,12 @@ fn granted_shape(granted: &Granted) -> GrantedShape<'_> {
     }
 }
 
-fn cart_shape(part: &CartPart) -> CartShape<'_> {
+fn cart_shape(part: &CartPart) -> CartJson<'_> {
     let (role, order_items, home_promotion_id) = match &part.role {
         CartRole::Home { items, .. } => ("home", Some(item_shapes(items)), None),
         CartRole::Guest { home } => ("guest", None, Some(home)),
     };
-    CartShape {
+    CartJson {
         try_id: Hex(part.try_id.0),
         tentative_until: Time(part.tentative_until),
         role,
@@ -337,16 +337,16 @@ fn cart_shape(part: &CartPart) -> CartShape<'_> {
     }
 }
 
-fn undone(try_id: TryId, order: Option<&Order>) -> UndoneShape<'_> {
-    UndoneShape {
+fn undone(try_id: TryId, order: Option<&Order>) -> UndoneJson<'_> {
+    UndoneJson {
         try_id: Hex(try_id.0),
         order_id: order.map(|order| &order.order_id),
         items: order.map(|order| item_shapes(&order.items)),
     }
 }
 
-fn item_shapes(items: &[GrantedItem]) -> Vec<ItemShape<'_>> {
-    let shapes = items.iter().map(|item| ItemShape {
+fn item_shapes(items: &[GrantedItem]) -> Vec<FlowItemJson<'_>> {
+    let shapes = items.iter().map(|item| FlowItemJson {
         promotion_id: &item.promotion_id,
         quantity: item.quantity,
     });
@@ -362,7 +362,7 @@ fn returned_from(from: &ReturnedFrom) -> &'static str {
     }
 }
 
-fn told(told: Told) -> &'static str {
+fn told_name(told: Told) -> &'static str {
     match told {
         Told::Nothing => "nothing",
         Told::Sealed => "sealed",

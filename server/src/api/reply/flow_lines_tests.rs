@@ -30,9 +30,9 @@ fn body(record: Record) -> Value {
     assert_eq!(line["cursor"], "00000000000000196608");
     assert_eq!((&line["shard"], &line["index"]), (&json!(5), &json!(3)));
     assert_eq!(line["at"], "1970-01-01T00:00:01.000Z");
-    let members = line.as_object_mut().unwrap();
+    let fields = line.as_object_mut().unwrap();
     for common in ["cursor", "shard", "index", "at"] {
-        members.remove(common);
+        fields.remove(common);
     }
     line
 }
@@ -295,7 +295,7 @@ fn every_other_kind_shows_what_it_moved() {
 
 #[test]
 fn cursors_grow_as_texts_too() {
-    let texts = [0, 1, 9, 10, u64::MAX].map(|cursor| Cursor(cursor).to_string());
+    let texts = [0, 1, 9, 10, u64::MAX].map(|cursor| FlowCursor(cursor).to_string());
     assert!(
         texts.is_sorted() && texts.iter().all(|text| text.len() == 20),
         "{texts:?}"

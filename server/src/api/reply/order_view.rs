@@ -15,13 +15,13 @@ use super::time::{Time, write_time};
 
 /// An order as the contract shows it.
 #[derive(Debug, Serialize)]
-pub(crate) struct OrderShape<'a> {
+pub(crate) struct OrderJson<'a> {
     order_id: &'a OrderId,
     state: &'static str,
     pin: Option<&'a Pin>,
     ip: Option<IpAddr>,
     channel: Option<&'static str>,
-    items: Vec<ItemShape<'a>>,
+    items: Vec<ItemJson<'a>>,
     granted_at: Option<Time>,
     pay_by: Option<Time>,
     closed_at: Option<Time>,
@@ -29,7 +29,7 @@ pub(crate) struct OrderShape<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct ItemShape<'a> {
+struct ItemJson<'a> {
     promotion_id: &'a PromotionId,
     quantity: u32,
     /// What one unit cost, and absent where there was no price.
@@ -39,21 +39,21 @@ struct ItemShape<'a> {
     currency: Option<&'a str>,
 }
 
-impl<'a> From<&'a Order> for OrderShape<'a> {
+impl<'a> From<&'a Order> for OrderJson<'a> {
     fn from(order: &'a Order) -> Self {
         let buyer = order.buyer.as_ref();
         let prices = order.prices.iter().map(Option::as_ref);
         let items = order.all_items().iter().zip(prices.chain(repeat(None)));
         let items = items.filter(|(item, _)| item.quantity > 0);
         let granted = |time| buyer.map(|_| Time(time));
-        OrderShape {
+        OrderJson {
             order_id: &order.order_id,
             state: order.state.as_str(),
             pin: buyer.map(|buyer| &buyer.pin),
             ip: buyer.map(|buyer| buyer.ip),
             channel: buyer.map(|buyer| buyer.channel.as_str()),
             items: items
-                .map(|(item, price)| ItemShape {
+                .map(|(item, price)| ItemJson {
                     promotion_id: &item.promotion_id,
                     quantity: item.quantity,
                     price_cents: price.map(|price| price.cents),
@@ -170,8 +170,8 @@ mod tests {
         }
     }
 
-    fn shown(order: &Order) -> Value {
-        serde_json::to_value(OrderShape::from(order)).unwrap()
+    fn to_json(order: &Order) -> Value {
+        serde_json::to_value(OrderJson::from(order)).unwrap()
     }
 
     #[test]
@@ -181,19 +181,19 @@ mod tests {
             "items": [{"promotion_id": "A", "quantity": 2}], "granted_at": "1970-01-01T00:00:01.000Z",
             "pay_by": "1970-01-01T00:01:01.000Z", "closed_at": null, "reason": null,
         });
-        assert_eq!(shown(&order(OrderState::Held)), expected);
+        assert_eq!(to_json(&order(OrderState::Held)), expected);
     }
 
     #[test]
     fn a_closed_order_shows_when_and_why() {
-        let confirmed = shown(&order(OrderState::Confirmed { at: UnixMs(2000) }));
+        let confirmed = to_json(&order(OrderState::Confirmed { at: UnixMs(2000) }));
         assert_eq!(confirmed["state"], "confirmed");
         assert_eq!(
             (&confirmed["closed_at"], &confirmed["reason"]),
             (&json!("1970-01-01T00:00:02.000Z"), &Value::Null)
         );
         let reason = ReturnReason::Expired;
-        let returned = shown(&order(OrderState::Returned {
+        let returned = to_json(&order(OrderState::Returned {
             at: UnixMs(2000),
             reason,
         }));
@@ -212,12 +212,12 @@ mod tests {
         });
         tombstone.buyer = None;
         tombstone.items = [item("A", 0, 0)].into_iter().collect();
-        let shown = shown(&tombstone);
-        for member in ["pin", "ip", "channel", "granted_at", "pay_by"] {
-            assert_eq!(shown[member], Value::Null, "{member}");
+        let to_json = to_json(&tombstone);
+        for field in ["pin", "ip", "channel", "granted_at", "pay_by"] {
+            assert_eq!(to_json[field], Value::Null, "{field}");
         }
         assert_eq!(
-            (&shown["items"], &shown["state"]),
+            (&to_json["items"], &to_json["state"]),
             (&json!([]), &json!("returned"))
         );
     }
@@ -235,7 +235,7 @@ mod tests {
             tentative_until: UnixMs(5),
             role,
         }));
-        let ids: Vec<_> = shown(&cart)["items"]
+        let ids: Vec<_> = to_json(&cart)["items"]
             .as_array()
             .unwrap()
             .iter()

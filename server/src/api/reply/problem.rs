@@ -10,15 +10,15 @@ use qiang_engine::order::Order;
 use qiang_engine::{OrderId, PromotionId};
 use serde::Serialize;
 
-use super::order_view::{OrderShape, write_number};
+use super::order_view::{OrderJson, write_number};
 use super::response::{Media, Reply};
 
 /// What a refusal says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Problem(Box<Parts>);
+pub(crate) struct Problem(Box<ProblemDetails>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Parts {
+struct ProblemDetails {
     title: &'static str,
     status: u16,
     code: &'static str,
@@ -55,7 +55,7 @@ impl Problem {
         title: &'static str,
         detail: impl Into<Cow<'static, str>>,
     ) -> Self {
-        Problem(Box::new(Parts {
+        Problem(Box::new(ProblemDetails {
             title,
             status,
             code,
@@ -158,17 +158,17 @@ impl Problem {
 
     /// 429: refused before anything was done.
     pub(crate) fn overloaded(detail: &'static str) -> Self {
-        Self::new(429, "overloaded", "Overloaded", detail).retrying(1)
+        Self::new(429, "overloaded", "Overloaded", detail).with_retry_after(1)
     }
 
     /// 503: nothing was done.
     pub(crate) fn unavailable() -> Self {
-        Self::unavailable_since("no leader or quorum just now; nothing was done, try again")
+        Self::unavailable_because("no leader or quorum just now; nothing was done, try again")
     }
 
     /// 503: nothing was done, for this reason.
-    pub(crate) fn unavailable_since(detail: impl Into<Cow<'static, str>>) -> Self {
-        Self::new(503, "unavailable", "Unavailable", detail).retrying(1)
+    pub(crate) fn unavailable_because(detail: impl Into<Cow<'static, str>>) -> Self {
+        Self::new(503, "unavailable", "Unavailable", detail).with_retry_after(1)
     }
 
     /// 503: this node should get no traffic.
@@ -235,7 +235,7 @@ impl Problem {
     }
 
     /// With `Retry-After`, in seconds.
-    pub(crate) fn retrying(mut self, after_s: u64) -> Self {
+    pub(crate) fn with_retry_after(mut self, after_s: u64) -> Self {
         self.0.retry_after_s = Some(after_s);
         self
     }
@@ -307,11 +307,11 @@ impl Problem {
     /// and codes need no escapes.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.push(b'{');
-        self.write_members(out);
+        self.write_fields(out);
     }
 
     /// Appends the members of the problem document and the closing brace.
-    pub(crate) fn write_members(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write_fields(&self, out: &mut Vec<u8>) {
         let parts = &*self.0;
         // Nothing resolves the type; a URN says so.
         out.extend_from_slice(b"\"type\":\"urn:problem-type:qiang:");
@@ -323,37 +323,37 @@ impl Problem {
         out.extend_from_slice(b",\"code\":\"");
         out.extend_from_slice(parts.code.as_bytes());
         out.push(b'"');
-        write_text("detail", &parts.detail, out);
+        write_string_field("detail", &parts.detail, out);
         if !parts.field.is_empty() {
-            write_member("field", &parts.field, out);
+            write_json_field("field", &parts.field, out);
         }
         if let Some(promotion_id) = &parts.promotion_id {
-            write_text("promotion_id", promotion_id.as_str(), out);
+            write_string_field("promotion_id", promotion_id.as_str(), out);
         }
         if let Some(remaining) = parts.remaining {
             out.extend_from_slice(b",\"remaining\":");
             write_number(remaining, out);
         }
         if let Some(order) = &parts.order {
-            write_member("order", &OrderShape::from(&**order), out);
+            write_json_field("order", &OrderJson::from(&**order), out);
         }
         if !parts.holders.is_empty() {
-            write_member("orders", &parts.holders, out);
+            write_json_field("orders", &parts.holders, out);
         }
         if let Some(version) = parts.version {
-            write_member("version", &version, out);
+            write_json_field("version", &version, out);
         }
         if let Some(oldest) = &parts.oldest {
-            write_member("oldest", oldest, out);
+            write_json_field("oldest", oldest, out);
         }
         if let Some(history) = &parts.history {
-            write_member("history", history, out);
+            write_json_field("history", history, out);
         }
         if !parts.shards.is_empty() {
-            write_member("shards", &parts.shards, out);
+            write_json_field("shards", &parts.shards, out);
         }
         if !parts.sheets.is_empty() {
-            write_member("sheets", &parts.sheets, out);
+            write_json_field("sheets", &parts.sheets, out);
         }
         out.push(b'}');
     }
@@ -382,14 +382,14 @@ impl Problem {
 }
 
 /// Appends a further member that is a text; most have nothing that needs an escape.
-fn write_text(name: &str, text: &str, out: &mut Vec<u8>) {
+fn write_string_field(name: &str, text: &str, out: &mut Vec<u8>) {
     let needs_escape = |byte: u8| matches!(byte, b'"' | b'\\' | 0..b' ');
     // All bytes are looked at, whatever the first ones say: that is done several at a time.
     if text
         .bytes()
         .fold(false, |any, byte| any | needs_escape(byte))
     {
-        return write_member(name, &text, out);
+        return write_json_field(name, &text, out);
     }
     for part in [",\"", name, "\":\"", text, "\""] {
         out.extend_from_slice(part.as_bytes());
@@ -397,7 +397,7 @@ fn write_text(name: &str, text: &str, out: &mut Vec<u8>) {
 }
 
 /// Appends a further member whose value may need escapes.
-fn write_member(name: &str, value: &impl Serialize, out: &mut Vec<u8>) {
+fn write_json_field(name: &str, value: &impl Serialize, out: &mut Vec<u8>) {
     out.extend_from_slice(b",\"");
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b"\":");

@@ -13,22 +13,22 @@ use super::time::Time;
 
 /// The terms of a promotion, as a promotion and its flows show them.
 #[derive(Debug, Serialize)]
-pub(crate) struct TermsShape<'a> {
+pub(crate) struct TermsJson<'a> {
     kind: u32,
     title: &'a str,
     sku_ids: &'a [String],
     starts_at: Option<Time>,
     ends_at: Option<Time>,
-    limits: LimitsShape,
+    limits: LimitsJson,
     rate: &'a Option<Rate>,
     payment_timeout_ms: u64,
     channels: ChannelNames,
     price: &'a Option<Price>,
 }
 
-impl<'a> From<&'a Terms> for TermsShape<'a> {
+impl<'a> From<&'a Terms> for TermsJson<'a> {
     fn from(terms: &'a Terms) -> Self {
-        TermsShape {
+        TermsJson {
             kind: terms.kind,
             title: &terms.title,
             sku_ids: &terms.sku_ids,
@@ -44,7 +44,7 @@ impl<'a> From<&'a Terms> for TermsShape<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct LimitsShape {
+struct LimitsJson {
     per_order: Option<u32>,
     per_pin: Option<u32>,
     per_ip: Option<u32>,
@@ -55,9 +55,9 @@ struct LimitsShape {
     ipv6_prefix: Option<u8>,
 }
 
-impl From<&Limits> for LimitsShape {
+impl From<&Limits> for LimitsJson {
     fn from(limits: &Limits) -> Self {
-        LimitsShape {
+        LimitsJson {
             per_order: limits.per_order,
             per_pin: limits.per_pin,
             per_ip: limits.per_ip,
@@ -79,10 +79,10 @@ impl Serialize for ChannelNames {
 
 /// A promotion as the contract shows it.
 #[derive(Debug, Serialize)]
-pub(crate) struct PromotionShape<'a> {
+pub(crate) struct PromotionJson<'a> {
     promotion_id: &'a PromotionId,
     #[serde(flatten)]
-    terms: TermsShape<'a>,
+    terms: TermsJson<'a>,
     quantity: u64,
     original: u64,
     added: i64,
@@ -100,7 +100,7 @@ pub(crate) struct PromotionShape<'a> {
     created_at: Time,
 }
 
-impl<'a> PromotionShape<'a> {
+impl<'a> PromotionJson<'a> {
     /// The promotion in the state that it is in at `now`.
     pub(crate) fn new(view: &'a PromotionView, now: UnixMs) -> Self {
         let promotion = &view.promotion;
@@ -115,7 +115,7 @@ impl<'a> PromotionShape<'a> {
                 price.original_cents
             }
         };
-        PromotionShape {
+        PromotionJson {
             promotion_id: &promotion.id,
             terms: terms.into(),
             quantity: counters.original,
@@ -170,8 +170,8 @@ mod tests {
         }
     }
 
-    fn shown(view: &PromotionView, now: u64) -> Value {
-        serde_json::to_value(PromotionShape::new(view, UnixMs(now))).unwrap()
+    fn to_json(view: &PromotionView, now: u64) -> Value {
+        serde_json::to_value(PromotionJson::new(view, UnixMs(now))).unwrap()
     }
 
     #[test]
@@ -209,7 +209,7 @@ mod tests {
             "shard": shard_of(&PromotionId::new("A").unwrap()).0, "version": 3,
             "created_at": "1970-01-01T00:00:01.000Z",
         });
-        assert_eq!(shown(&view(terms, 40), 3000), expected);
+        assert_eq!(to_json(&view(terms, 40), 3000), expected);
     }
 
     #[test]
@@ -231,11 +231,11 @@ mod tests {
             (0, 2000, "sold_out", "original", 2),
             (40, 9000, "ended", "original", 2),
         ] {
-            let shown = shown(&view(terms.clone(), remaining), now);
+            let to_json = to_json(&view(terms.clone(), remaining), now);
             let seen = (
-                &shown["state"],
-                &shown["price_state"],
-                &shown["current_price_cents"],
+                &to_json["state"],
+                &to_json["price_state"],
+                &to_json["current_price_cents"],
             );
             assert_eq!(seen, (&json!(state), &json!(price_state), &json!(cents)));
         }
@@ -243,15 +243,15 @@ mod tests {
 
     #[test]
     fn what_a_promotion_does_not_have_is_null() {
-        let shown = shown(&view(Terms::default(), 40), 0);
-        for member in [
+        let to_json = to_json(&view(Terms::default(), 40), 0);
+        for field in [
             "starts_at",
             "ends_at",
             "rate",
             "price",
             "current_price_cents",
         ] {
-            assert_eq!(shown.get(member), Some(&Value::Null), "{member}");
+            assert_eq!(to_json.get(field), Some(&Value::Null), "{field}");
         }
     }
 }

@@ -30,7 +30,7 @@ impl From<Rejection> for Problem {
         let problem = of_code(code, name);
         let problem = match code {
             Code::RateLimited { retry_after_ms } => {
-                problem.retrying(retry_after_ms.div_ceil(1000).max(1))
+                problem.with_retry_after(retry_after_ms.div_ceil(1000).max(1))
             }
             Code::SoldOut { remaining } | Code::InsufficientRemaining { remaining } => {
                 problem.with_remaining(remaining)

@@ -61,9 +61,9 @@ fn every_code_has_the_status_of_the_contract() {
         assert_eq!(document["code"], name, "{document}");
         assert_eq!(document["promotion_id"], "A", "{document}");
         assert_eq!(document["type"], format!("urn:problem-type:qiang:{name}"));
-        for member in ["title", "detail"] {
+        for field in ["title", "detail"] {
             assert!(
-                document[member]
+                document[field]
                     .as_str()
                     .is_some_and(|text| !text.is_empty()),
                 "{document}"

@@ -22,7 +22,7 @@ pub(crate) const HISTORY: &str = "qiang-history";
 const LEADER: &str = "qiang-leader";
 
 /// What a route answers.
-pub(crate) type Outcome = Result<Reply, Problem>;
+pub(crate) type ApiResult = Result<Reply, Problem>;
 
 /// What a body is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,7 +125,7 @@ impl Reply {
         });
         response.map(|()| match self.streamed {
             Some(streamed) => ReplyBody::Streamed(streamed),
-            None => ReplyBody::Whole(Full::new(self.body)),
+            None => ReplyBody::Buffered(Full::new(self.body)),
         })
     }
 

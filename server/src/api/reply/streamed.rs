@@ -1,7 +1,7 @@
 //! Bodies of answers: whole in memory, or streamed by a thread that may block.
 //!
 //! Invariant: of a streamed body only a few blocks are in memory at a time, and whoever
-//! does not read for [`STALLED_AFTER`] is given up; a body that breaks off is not
+//! does not read for [`STALL_TIMEOUT`] is given up; a body that breaks off is not
 //! ended, so that its reader notices.
 
 use std::io;
@@ -21,7 +21,7 @@ const BLOCK_BYTES: usize = 64 << 10;
 const BLOCKS_MAX: usize = 4;
 
 /// After so long without room for a block the reader counts as gone.
-pub(crate) const STALLED_AFTER: Duration = Duration::from_mins(1);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// What comes out of a stream.
 pub(crate) type Block = io::Result<Bytes>;
@@ -29,7 +29,7 @@ pub(crate) type Block = io::Result<Bytes>;
 /// A body.
 pub(crate) enum ReplyBody {
     /// In memory.
-    Whole(Full<Bytes>),
+    Buffered(Full<Bytes>),
     /// Still being made. An empty block ends it; without one it has broken off.
     Streamed(mpsc::Receiver<Block>),
 }
@@ -43,7 +43,7 @@ impl Body for ReplyBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         match self.get_mut() {
-            ReplyBody::Whole(whole) => Pin::new(whole)
+            ReplyBody::Buffered(whole) => Pin::new(whole)
                 .poll_frame(context)
                 .map_err(|never| match never {}),
             ReplyBody::Streamed(blocks) => blocks.poll_recv(context).map(|block| match block {
@@ -56,14 +56,14 @@ impl Body for ReplyBody {
 
     fn is_end_stream(&self) -> bool {
         match self {
-            ReplyBody::Whole(whole) => whole.is_end_stream(),
+            ReplyBody::Buffered(whole) => whole.is_end_stream(),
             ReplyBody::Streamed(_) => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            ReplyBody::Whole(whole) => whole.size_hint(),
+            ReplyBody::Buffered(whole) => whole.size_hint(),
             ReplyBody::Streamed(_) => SizeHint::default(),
         }
     }
@@ -102,7 +102,7 @@ pub(crate) struct BlockWriter {
 
 impl BlockWriter {
     fn send(&self, block: Block) -> io::Result<()> {
-        let sent = self.blocks.send_timeout(block, STALLED_AFTER);
+        let sent = self.blocks.send_timeout(block, STALL_TIMEOUT);
         self.runtime.block_on(sent).map_err(|_| {
             io::Error::new(
                 io::ErrorKind::BrokenPipe,
@@ -167,7 +167,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_reader_that_leaves_ends_the_writing() {
-        let (told, ended) = std::sync::mpsc::channel();
+        let (sender, ended) = std::sync::mpsc::channel();
         let body = stream(move |out| {
             let block = vec![1; BLOCK_BYTES];
             let written = loop {
@@ -175,7 +175,7 @@ mod tests {
                     break error;
                 }
             };
-            told.send(written.kind()).unwrap();
+            sender.send(written.kind()).unwrap();
             Err(written)
         });
         drop(body);

@@ -3,8 +3,8 @@
 //! Invariant: items that name the same promotion are summed before anything is checked, and an
 //! address written in two ways is one address.
 
+mod args;
 mod plain;
-mod words;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -17,12 +17,12 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::json::{ChannelName, List, Object, Whole, parse};
+use super::json::{BoundedUint, ChannelName, List, Object, parse};
 use super::query::check_in_path;
 use crate::api::Problem;
 use crate::service::BATCH_GRABS_MAX;
 
-pub(crate) use words::{Words, id_of_word, parse_words};
+pub(crate) use args::{GrabFields, parse_grab_fields, parse_id_arg};
 
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -38,7 +38,7 @@ struct GrabBody {
 #[serde(deny_unknown_fields)]
 struct ItemBody {
     promotion_id: PromotionId,
-    quantity: Whole<1, QUANTITY_MAX>,
+    quantity: BoundedUint<1, QUANTITY_MAX>,
 }
 
 /// 1 to 32 items; most grabs have one, which needs no list.
@@ -47,8 +47,8 @@ struct ItemsBody(Items);
 
 impl<'de> Deserialize<'de> for ItemsBody {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Elements;
-        impl<'de> Visitor<'de> for Elements {
+        struct ItemsVisitor;
+        impl<'de> Visitor<'de> for ItemsVisitor {
             type Value = ItemsBody;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a list of 1 to {ITEMS_MAX} items")
@@ -72,7 +72,7 @@ impl<'de> Deserialize<'de> for ItemsBody {
                 Ok(ItemsBody(items))
             }
         }
-        deserializer.deserialize_seq(Elements)
+        deserializer.deserialize_seq(ItemsVisitor)
     }
 }
 
@@ -121,23 +121,23 @@ fn grab_of(body: GrabBody) -> Result<Grab, Problem> {
 
 /// The elements of a batch: grabs, and those that are none.
 #[derive(Debug)]
-pub(crate) struct Batch {
+pub(crate) struct ParsedBatch {
     /// In their order.
     pub(crate) grabs: Vec<Grab>,
     /// What is wrong with each of the others, and its position among all, ascending.
-    pub(crate) wrong: Vec<(usize, Problem)>,
+    pub(crate) invalid: Vec<(usize, Problem)>,
 }
 
-impl Batch {
+impl ParsedBatch {
     fn of(elements: impl ExactSizeIterator<Item = Result<Grab, Problem>>) -> Self {
-        let mut batch = Batch {
+        let mut batch = ParsedBatch {
             grabs: Vec::with_capacity(elements.len()),
-            wrong: Vec::new(),
+            invalid: Vec::new(),
         };
         for (position, element) in elements.enumerate() {
             match element {
                 Ok(grab) => batch.grabs.push(grab),
-                Err(problem) => batch.wrong.push((position, problem)),
+                Err(problem) => batch.invalid.push((position, problem)),
             }
         }
         batch
@@ -145,7 +145,7 @@ impl Batch {
 
     /// How many elements there are.
     pub(crate) fn len(&self) -> usize {
-        self.grabs.len() + self.wrong.len()
+        self.grabs.len() + self.invalid.len()
     }
 }
 
@@ -153,14 +153,14 @@ impl Batch {
 ///
 /// # Errors
 /// 400 `invalid_request` where the batch itself is wrong.
-pub(crate) fn parse_batch(body: &[u8]) -> Result<Batch, Problem> {
+pub(crate) fn parse_batch(body: &[u8]) -> Result<ParsedBatch, Problem> {
     if let Some(grabs) = plain::read_batch(body) {
-        return Ok(Batch::of(grabs.into_iter().map(grab_of)));
+        return Ok(ParsedBatch::of(grabs.into_iter().map(grab_of)));
     }
     // Elements are read one by one, so that a wrong one fails alone.
     let Object(batch) = parse::<Object<BatchBody<'_>>>(body)?;
     let grabs = batch.grabs.0.into_iter();
-    Ok(Batch::of(
+    Ok(ParsedBatch::of(
         grabs.map(|grab| parse_grab(grab.get().as_bytes())),
     ))
 }

@@ -18,15 +18,15 @@ fn read(body: &Value) -> Result<Grab, Problem> {
 /// The grab with the member at `pointer` set.
 fn with(pointer: &str, value: Value) -> Value {
     let mut body = grab();
-    let (parent, member) = pointer.rsplit_once('/').unwrap();
-    body.pointer_mut(parent).unwrap()[member] = value;
+    let (parent, field) = pointer.rsplit_once('/').unwrap();
+    body.pointer_mut(parent).unwrap()[field] = value;
     body
 }
 
-fn without(parent: &str, member: &str) -> Value {
+fn without(parent: &str, field: &str) -> Value {
     let mut body = grab();
     let parent = body.pointer_mut(parent).unwrap();
-    parent.as_object_mut().unwrap().remove(member);
+    parent.as_object_mut().unwrap().remove(field);
     body
 }
 
@@ -54,16 +54,19 @@ fn ids_are_kept_as_given() {
 
 #[test]
 fn a_number_for_a_text_is_told_how_to_be_written() {
-    let told = |value| read(&with("/order_id", value)).unwrap_err();
-    assert_eq!(told(json!(1001)).detail(), "order_id: write \"1001\"");
-    assert_eq!(told(json!(-5)).detail(), "order_id: write \"-5\"");
+    let problem_for = |value| read(&with("/order_id", value)).unwrap_err();
+    assert_eq!(
+        problem_for(json!(1001)).detail(),
+        "order_id: write \"1001\""
+    );
+    assert_eq!(problem_for(json!(-5)).detail(), "order_id: write \"-5\"");
     // The number of a payment, with more digits than a number keeps.
-    let long = told(json!(4_200_001_234_202_606_181_234_567_890.0));
+    let long = problem_for(json!(4_200_001_234_202_606_181_234_567_890.0));
     assert_eq!(
         long.detail(),
         "order_id: is a number, expected a text: write it in quotation marks"
     );
-    assert!(told(json!(1.5)).detail().contains("expected a text"));
+    assert!(problem_for(json!(1.5)).detail().contains("expected a text"));
 }
 
 #[test]
@@ -177,8 +180,8 @@ fn a_member_given_twice_is_named() {
 fn the_most_of_everything_is_taken() {
     let id = format!("{:-<128}", "abcXYZ019._:-");
     let mut body = with("/items/0/quantity", json!(1_u64 << 31));
-    for member in ["order_id", "pin"] {
-        body[member] = json!(id);
+    for field in ["order_id", "pin"] {
+        body[field] = json!(id);
     }
     body["items"][0]["promotion_id"] = json!(id);
     assert_eq!(read(&body).unwrap().items[0].quantity, 1 << 31);
@@ -221,7 +224,7 @@ fn a_wrong_element_of_a_batch_fails_alone() {
         json!({"grabs": [grab(), {"order_id": 5}, "text", with("/colour", json!(1)), grab()]});
     let read = parse_batch(batch.to_string().as_bytes()).unwrap();
     let fields: Vec<_> = read
-        .wrong
+        .invalid
         .iter()
         .map(|(position, problem)| (*position, problem.field()))
         .collect();
@@ -320,13 +323,13 @@ proptest! {
         ];
         let mut text = grab().to_string();
         for (at, how, piece) in spots {
-            let places: Vec<usize> = text.char_indices().map(|(place, _)| place).collect();
-            let place = places[at.index(places.len())];
+            let places: Vec<usize> = text.char_indices().map(|(slot, _)| slot).collect();
+            let slot = places[at.index(places.len())];
             if how > 0 {
-                text.remove(place);
+                text.remove(slot);
             }
             if how != 1 {
-                text.insert_str(place, PIECES[piece.index(PIECES.len())]);
+                text.insert_str(slot, PIECES[piece.index(PIECES.len())]);
             }
         }
         if let Some(grab) = plain::read_grab(text.as_bytes()) {

@@ -38,7 +38,7 @@ fn explain<'de, T: Deserialize<'de>>(bytes: &'de [u8], error: serde_json::Error)
         }
     };
     if error.classify() == Category::Data {
-        let (field, what) = told(&path, &error.to_string());
+        let (field, what) = split_error(&path, &error.to_string());
         Problem::invalid(&field, &what)
     } else if bytes.trim_ascii().is_empty() {
         Problem::invalid("", "the body is empty: it is to be a JSON object")
@@ -48,21 +48,21 @@ fn explain<'de, T: Deserialize<'de>>(bytes: &'de [u8], error: serde_json::Error)
 }
 
 /// The member that is wrong, and what is wrong with it, from serde's words.
-fn told(path: &str, message: &str) -> (String, String) {
+fn split_error(path: &str, message: &str) -> (String, String) {
     // Line and column say less than the path does.
     let message = message
         .rsplit_once(" at line ")
         .map_or(message, |(message, _)| message);
     let quoted = |start: &str| message.strip_prefix(start)?.strip_suffix('`');
-    let member = |name: &str| match path {
+    let field_path = |name: &str| match path {
         "" => name.to_owned(),
         _ => format!("{path}.{name}"),
     };
     if let Some(name) = quoted("missing field `") {
-        return (member(name), "is missing".to_owned());
+        return (field_path(name), "is missing".to_owned());
     }
     if let Some(name) = quoted("duplicate field `") {
-        return (member(name), "is given twice".to_owned());
+        return (field_path(name), "is given twice".to_owned());
     }
     if let Some((name, known)) = message
         .strip_prefix("unknown field `")
@@ -73,7 +73,7 @@ fn told(path: &str, message: &str) -> (String, String) {
         let field = if before.is_some_and(|before| before.is_empty() || before.ends_with('.')) {
             path.to_owned()
         } else {
-            member(name)
+            field_path(name)
         };
         return (field, format!("is not known here: {known}"));
     }
@@ -96,8 +96,8 @@ pub(crate) struct Object<T>(pub(crate) T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Members<T>(PhantomData<T>);
-        impl<'de, T: Deserialize<'de>> Visitor<'de> for Members<T> {
+        struct ObjectVisitor<T>(PhantomData<T>);
+        impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
             type Value = Object<T>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a JSON object")
@@ -106,24 +106,24 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
                 T::deserialize(MapAccessDeserializer::new(map)).map(Object)
             }
         }
-        deserializer.deserialize_map(Members(PhantomData))
+        deserializer.deserialize_map(ObjectVisitor(PhantomData))
     }
 }
 
 /// The whole number that one with a point or an exponent is, as JSON Schema has it: `5.0` is 5.
 /// Those that a float does not tell from their neighbours are none.
-fn whole(number: f64) -> Option<i64> {
+fn float_to_integer(number: f64) -> Option<i64> {
     const EXACT: f64 = 9_007_199_254_740_991.0;
-    let is_whole = number.fract() == 0.0 && number.abs() <= EXACT;
+    let is_integer = number.fract() == 0.0 && number.abs() <= EXACT;
     #[expect(clippy::cast_possible_truncation, reason = "it is whole, and fits")]
-    is_whole.then_some(number as i64)
+    is_integer.then_some(number as i64)
 }
 
 /// A whole number from `MIN` to `MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Whole<const MIN: u64, const MAX: u64>(pub(crate) u64);
+pub(crate) struct BoundedUint<const MIN: u64, const MAX: u64>(pub(crate) u64);
 
-impl<const MIN: u64, const MAX: u64> Whole<MIN, MAX> {
+impl<const MIN: u64, const MAX: u64> BoundedUint<MIN, MAX> {
     /// The number in 32 bits; for bounds that fit them.
     pub(crate) fn u32(self) -> u32 {
         const { assert!(MAX <= u32::MAX as u64) };
@@ -131,17 +131,17 @@ impl<const MIN: u64, const MAX: u64> Whole<MIN, MAX> {
     }
 }
 
-impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for Whole<MIN, MAX> {
+impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for BoundedUint<MIN, MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Bounds<const MIN: u64, const MAX: u64>;
         impl<const MIN: u64, const MAX: u64> Visitor<'_> for Bounds<MIN, MAX> {
-            type Value = Whole<MIN, MAX>;
+            type Value = BoundedUint<MIN, MAX>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a whole number from {MIN} to {MAX}")
             }
             fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
                 if (MIN..=MAX).contains(&number) {
-                    Ok(Whole(number))
+                    Ok(BoundedUint(number))
                 } else {
                     Err(E::invalid_value(Unexpected::Unsigned(number), &self))
                 }
@@ -153,7 +153,7 @@ impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for Whole<MIN, MAX> {
                 }
             }
             fn visit_f64<E: Error>(self, number: f64) -> Result<Self::Value, E> {
-                match whole(number) {
+                match float_to_integer(number) {
                     Some(whole) => self.visit_i64(whole),
                     None => Err(E::invalid_value(Unexpected::Float(number), &self)),
                 }
@@ -165,19 +165,19 @@ impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for Whole<MIN, MAX> {
 
 /// A whole number of either sign, at most `MAX` away from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Signed<const MAX: u64>(pub(crate) i64);
+pub(crate) struct BoundedInt<const MAX: u64>(pub(crate) i64);
 
-impl<'de, const MAX: u64> Deserialize<'de> for Signed<MAX> {
+impl<'de, const MAX: u64> Deserialize<'de> for BoundedInt<MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Bounds<const MAX: u64>;
         impl<const MAX: u64> Visitor<'_> for Bounds<MAX> {
-            type Value = Signed<MAX>;
+            type Value = BoundedInt<MAX>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a whole number from -{MAX} to {MAX}")
             }
             fn visit_i64<E: Error>(self, number: i64) -> Result<Self::Value, E> {
                 if number.unsigned_abs() <= MAX {
-                    Ok(Signed(number))
+                    Ok(BoundedInt(number))
                 } else {
                     Err(E::invalid_value(Unexpected::Signed(number), &self))
                 }
@@ -189,7 +189,7 @@ impl<'de, const MAX: u64> Deserialize<'de> for Signed<MAX> {
                 }
             }
             fn visit_f64<E: Error>(self, number: f64) -> Result<Self::Value, E> {
-                match whole(number) {
+                match float_to_integer(number) {
                     Some(whole) => self.visit_i64(whole),
                     None => Err(E::invalid_value(Unexpected::Float(number), &self)),
                 }
@@ -207,9 +207,9 @@ impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Deserialize<'
     for List<T, MIN, MAX>
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Elements<T, const MIN: usize, const MAX: usize>(PhantomData<T>);
+        struct ListVisitor<T, const MIN: usize, const MAX: usize>(PhantomData<T>);
         impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Visitor<'de>
-            for Elements<T, MIN, MAX>
+            for ListVisitor<T, MIN, MAX>
         {
             type Value = List<T, MIN, MAX>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -234,7 +234,7 @@ impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Deserialize<'
                 }
             }
         }
-        deserializer.deserialize_seq(Elements(PhantomData))
+        deserializer.deserialize_seq(ListVisitor(PhantomData))
     }
 }
 
@@ -244,8 +244,8 @@ pub(crate) struct Text<const MAX: usize>(pub(crate) String);
 
 impl<'de, const MAX: usize> Deserialize<'de> for Text<MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Bound<const MAX: usize>;
-        impl<const MAX: usize> Visitor<'_> for Bound<MAX> {
+        struct TextVisitor<const MAX: usize>;
+        impl<const MAX: usize> Visitor<'_> for TextVisitor<MAX> {
             type Value = Text<MAX>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a text of at most {MAX} bytes")
@@ -261,7 +261,7 @@ impl<'de, const MAX: usize> Deserialize<'de> for Text<MAX> {
                 }
             }
         }
-        deserializer.deserialize_str(Bound::<MAX>)
+        deserializer.deserialize_str(TextVisitor::<MAX>)
     }
 }
 
@@ -299,8 +299,8 @@ impl ChannelName {
 
 impl<'de> Deserialize<'de> for ChannelName {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Name;
-        impl Visitor<'_> for Name {
+        struct ChannelVisitor;
+        impl Visitor<'_> for ChannelVisitor {
             type Value = ChannelName;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("one of \"app\", \"wechat\", \"qq\", \"web\"")
@@ -309,7 +309,7 @@ impl<'de> Deserialize<'de> for ChannelName {
                 ChannelName::of(text).ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
             }
         }
-        deserializer.deserialize_str(Name)
+        deserializer.deserialize_str(ChannelVisitor)
     }
 }
 
@@ -338,7 +338,7 @@ mod tests {
     #[derive(Debug, Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Inner {
-        number: Whole<1, 5>,
+        number: BoundedUint<1, 5>,
         #[serde(default, deserialize_with = "present")]
         text: Option<Text<4>>,
     }
@@ -350,7 +350,7 @@ mod tests {
         #[serde(default, deserialize_with = "present")]
         time: Option<Nullable<TimeText>>,
         #[serde(default)]
-        signed: Option<Signed<9>>,
+        signed: Option<BoundedInt<9>>,
     }
 
     fn refused(body: &str) -> (String, String) {
@@ -438,7 +438,7 @@ mod tests {
         assert_eq!((absent.time, absent.signed), (None, None));
         assert_eq!(
             (absent.list.0[0].0.number, &absent.list.0[0].0.text),
-            (Whole(5), &None)
+            (BoundedUint(5), &None)
         );
         let null = read(r#"{"list":[{"number":5}],"time":null}"#);
         assert_eq!(null.time, Some(Nullable(None)));
@@ -446,7 +446,7 @@ mod tests {
             r#"{"list":[{"number":1,"text":"1234"}],"time":"1970-01-01T00:00:00Z","signed":-9}"#,
         );
         let time = Some(Nullable(Some(TimeText(UnixMs(0)))));
-        assert_eq!((given.time, given.signed), (time, Some(Signed(-9))));
+        assert_eq!((given.time, given.signed), (time, Some(BoundedInt(-9))));
         assert_eq!(given.list.0[0].0.text, Some(Text("1234".to_owned())));
     }
 

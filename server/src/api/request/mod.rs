@@ -14,12 +14,12 @@ use super::connection::idle::OpenConnection;
 
 /// A request that has been read.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asked<'a> {
+pub(crate) struct ApiRequest<'a> {
     pub(crate) method: &'a Method,
     pub(crate) path: &'a str,
     pub(crate) query: Option<&'a str>,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) body: &'a [u8],
     /// The connection that it came on.
-    pub(crate) line: &'a OpenConnection,
+    pub(crate) tracker: &'a OpenConnection,
 }

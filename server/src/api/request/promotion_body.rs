@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 
 use super::json::{
-    ChannelName, List, Nullable, Object, Signed, Text, TimeText, Whole, parse, present,
+    BoundedInt, BoundedUint, ChannelName, List, Nullable, Object, Text, TimeText, parse, present,
 };
 use super::query::check_in_path;
 use crate::api::Problem;
@@ -30,9 +30,9 @@ const VERSION_MAX: u64 = CENTS_MAX;
 #[serde(deny_unknown_fields)]
 struct CreateBody {
     promotion_id: PromotionId,
-    quantity: Whole<1, QUANTITY_MAX>,
+    quantity: BoundedUint<1, QUANTITY_MAX>,
     #[serde(default, deserialize_with = "present")]
-    kind: Option<Whole<0, { u32::MAX as u64 }>>,
+    kind: Option<BoundedUint<0, { u32::MAX as u64 }>>,
     #[serde(default, deserialize_with = "present")]
     title: Option<Text<TITLE_BYTES_MAX>>,
     #[serde(default, deserialize_with = "present")]
@@ -45,7 +45,7 @@ struct CreateBody {
     limits: Option<Object<LimitsBody>>,
     rate: Option<Object<RateBody>>,
     #[serde(default, deserialize_with = "present")]
-    payment_timeout_ms: Option<Whole<1, PAYMENT_TIMEOUT_MS_MAX>>,
+    payment_timeout_ms: Option<BoundedUint<1, PAYMENT_TIMEOUT_MS_MAX>>,
     #[serde(default, deserialize_with = "present")]
     channels: Option<ChannelSet>,
     price: Option<Object<PriceBody>>,
@@ -55,9 +55,9 @@ struct CreateBody {
 #[serde(deny_unknown_fields)]
 struct ChangeBody {
     #[serde(default, deserialize_with = "present")]
-    expected_version: Option<Whole<1, VERSION_MAX>>,
+    expected_version: Option<BoundedUint<1, VERSION_MAX>>,
     #[serde(default, deserialize_with = "present")]
-    add_quantity: Option<Signed<QUANTITY_MAX>>,
+    add_quantity: Option<BoundedInt<QUANTITY_MAX>>,
     #[serde(default, deserialize_with = "present")]
     title: Option<Text<TITLE_BYTES_MAX>>,
     #[serde(default, deserialize_with = "present")]
@@ -69,7 +69,7 @@ struct ChangeBody {
     #[serde(default, deserialize_with = "present")]
     rate: Option<Nullable<Object<RateBody>>>,
     #[serde(default, deserialize_with = "present")]
-    payment_timeout_ms: Option<Whole<1, PAYMENT_TIMEOUT_MS_MAX>>,
+    payment_timeout_ms: Option<BoundedUint<1, PAYMENT_TIMEOUT_MS_MAX>>,
     #[serde(default, deserialize_with = "present")]
     channels: Option<ChannelSet>,
     #[serde(default, deserialize_with = "present")]
@@ -79,25 +79,25 @@ struct ChangeBody {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LimitsBody {
-    per_order: Option<Whole<1, QUANTITY_MAX>>,
-    per_pin: Option<Whole<1, QUANTITY_MAX>>,
-    per_ip: Option<Whole<1, QUANTITY_MAX>>,
-    unpaid_per_pin: Option<Whole<1, QUANTITY_MAX>>,
-    ipv6_prefix: Option<Whole<1, 128>>,
+    per_order: Option<BoundedUint<1, QUANTITY_MAX>>,
+    per_pin: Option<BoundedUint<1, QUANTITY_MAX>>,
+    per_ip: Option<BoundedUint<1, QUANTITY_MAX>>,
+    unpaid_per_pin: Option<BoundedUint<1, QUANTITY_MAX>>,
+    ipv6_prefix: Option<BoundedUint<1, 128>>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RateBody {
-    window_ms: Whole<1, WINDOW_MS_MAX>,
-    attempts: Whole<0, ATTEMPTS_MAX>,
+    window_ms: BoundedUint<1, WINDOW_MS_MAX>,
+    attempts: BoundedUint<0, ATTEMPTS_MAX>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PriceBody {
-    original_cents: Whole<0, CENTS_MAX>,
-    promotion_cents: Whole<0, CENTS_MAX>,
+    original_cents: BoundedUint<0, CENTS_MAX>,
+    promotion_cents: BoundedUint<0, CENTS_MAX>,
     currency: Currency,
 }
 
@@ -142,10 +142,10 @@ impl<'de> Deserialize<'de> for ChannelSet {
 impl From<Object<LimitsBody>> for Limits {
     fn from(Object(body): Object<LimitsBody>) -> Self {
         Limits {
-            per_order: body.per_order.map(Whole::u32),
-            per_pin: body.per_pin.map(Whole::u32),
-            per_ip: body.per_ip.map(Whole::u32),
-            unpaid_per_pin: body.unpaid_per_pin.map(Whole::u32),
+            per_order: body.per_order.map(BoundedUint::u32),
+            per_pin: body.per_pin.map(BoundedUint::u32),
+            per_ip: body.per_ip.map(BoundedUint::u32),
+            unpaid_per_pin: body.unpaid_per_pin.map(BoundedUint::u32),
             ipv6_prefix: body
                 .ipv6_prefix
                 .map(|bits| u8::try_from(bits.0).expect("at most 128")),
@@ -179,7 +179,7 @@ impl From<Object<PriceBody>> for Price {
 pub(crate) fn parse_create(body: &[u8]) -> Result<Offer, Problem> {
     let Object(body) = parse::<Object<CreateBody>>(body)?;
     let terms = Terms {
-        kind: body.kind.map_or(0, Whole::u32),
+        kind: body.kind.map_or(0, BoundedUint::u32),
         title: body.title.map(|title| title.0).unwrap_or_default(),
         sku_ids: body.sku_ids.map_or_else(Vec::new, |skus| {
             skus.0.into_iter().map(|sku| sku.0).collect()

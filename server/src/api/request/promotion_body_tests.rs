@@ -13,9 +13,9 @@ fn change(body: &Value) -> Result<PromotionChange, Problem> {
 }
 
 /// The least promotion with one more member.
-fn with(member: &str, value: Value) -> Value {
+fn with(field: &str, value: Value) -> Value {
     let mut body = json!({"promotion_id": "B", "quantity": 1});
-    body[member] = value;
+    body[field] = value;
     body
 }
 

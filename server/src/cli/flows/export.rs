@@ -10,13 +10,13 @@ use qiang_raft::Flow;
 use qiang_raft::offline::Missing;
 use serde::Deserialize;
 
-use super::rebuild::tell_missing;
+use super::rebuild::report_missing;
 use super::{ExportArgs, shards};
 use crate::cli::output::Output;
 use crate::client::Client;
-use crate::client::flow_reader::{Reader, ends};
-use crate::program::terminal::tell;
-use crate::program::{Failure, Unfinished};
+use crate::client::flow_reader::{FlowReader, committed_indexes};
+use crate::program::terminal::print_stderr;
+use crate::program::{AtomicFile, Failure};
 use crate::verify::offline;
 use crate::verify::online::has_all_flows;
 
@@ -29,60 +29,60 @@ pub(crate) async fn run(
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    let mut sink = Sink {
+    let mut writer = ExportWriter {
         buffer: Vec::new(),
         to: out,
-        file: args.out.as_deref().map(Unfinished::begin).transpose()?,
+        file: args.out.as_deref().map(AtomicFile::begin).transpose()?,
         lines: 0,
         begins_at: None,
     };
-    let mut lacks = Lacks::default();
+    let mut gaps = Gaps::default();
     match &args.data_dir {
-        Some(dir) => from_directory(args, dir, &mut sink, &mut lacks)?,
-        None => from_node(args, client, &mut sink, &mut lacks).await?,
+        Some(dir) => from_directory(args, dir, &mut writer, &mut gaps)?,
+        None => from_node(args, client, &mut writer, &mut gaps).await?,
     }
-    let (lines, unfinished) = sink.finish()?;
-    if let (Some(file), Some(unfinished)) = (&args.out, unfinished) {
-        unfinished.finish(file)?;
-        tell(format_args!("{lines} flows written to {}", file.display()));
+    let (lines, atomic_file) = writer.finish()?;
+    if let (Some(file), Some(atomic_file)) = (&args.out, atomic_file) {
+        atomic_file.finish(file)?;
+        print_stderr(format_args!("{lines} flows written to {}", file.display()));
     }
-    lacks.tell()
+    gaps.report()
 }
 
 /// What an export is without.
 #[derive(Default)]
-struct Lacks {
+struct Gaps {
     /// Whether earlier flows are gone.
     begins_late: bool,
     /// The latest time at which what is left of a shard's flows begins.
-    whole_from: Option<String>,
+    complete_from: Option<String>,
     missing: Vec<Missing>,
     /// The last flow written of each shard, where the end of the log is lost.
     ends: Vec<(u16, u64)>,
     is_damaged: bool,
 }
 
-impl Lacks {
+impl Gaps {
     /// The first flows of a shard, whose others begin at this time, are gone.
-    fn beginning(&mut self, begins_at: Option<String>) {
+    fn note_truncated_start(&mut self, begins_at: Option<String>) {
         self.begins_late = true;
         // Times in UTC are in the order of their texts.
-        self.whole_from = self.whole_from.take().max(begins_at);
+        self.complete_from = self.complete_from.take().max(begins_at);
     }
 
-    fn tell(self) -> Result<(), Failure> {
+    fn report(self) -> Result<(), Failure> {
         if self.begins_late {
-            let from = self.whole_from.map_or_else(
+            let from = self.complete_from.map_or_else(
                 || "none are left".to_owned(),
                 |from| format!("the export is whole from {from} on"),
             );
-            tell(format_args!(
+            print_stderr(format_args!(
                 "earlier flows are not there any more, as after `flow_retention_ms` or a restore: {from}"
             ));
         }
-        tell_missing(self.missing.iter());
+        report_missing(self.missing.iter());
         for (shard, cursor) in &self.ends {
-            tell(format_args!(
+            print_stderr(format_args!(
                 "shard {shard}: the last flow that is left has cursor {cursor}"
             ));
         }
@@ -98,26 +98,26 @@ impl Lacks {
 async fn from_node(
     args: &ExportArgs,
     client: &Client,
-    sink: &mut Sink<'_>,
-    lacks: &mut Lacks,
+    writer: &mut ExportWriter<'_>,
+    gaps: &mut Gaps,
 ) -> Result<(), Failure> {
-    let ends = ends(client).await?;
+    let ends = committed_indexes(client).await?;
     for shard in shards(args.shard) {
         let end = ends.get(usize::from(shard)).copied().unwrap_or(u64::MAX);
         let is_whole = args.after.is_some() || has_all_flows(client, shard).await?;
-        let mut reader = Reader::new(client, shard, args.after);
-        sink.begins_at = None;
+        let mut reader = FlowReader::new(client, shard, args.after);
+        writer.begins_at = None;
         loop {
             let page = reader.next(Duration::ZERO).await?;
             for line in page.lines() {
-                sink.line(line)?;
+                writer.line(line)?;
             }
-            if page.is_last_to(end) {
+            if page.covers(end) {
                 break;
             }
         }
         if !is_whole {
-            lacks.beginning(sink.begins_at.take());
+            gaps.note_truncated_start(writer.begins_at.take());
         }
     }
     Ok(())
@@ -126,23 +126,23 @@ async fn from_node(
 fn from_directory(
     args: &ExportArgs,
     dir: &Path,
-    sink: &mut Sink<'_>,
-    lacks: &mut Lacks,
+    writer: &mut ExportWriter<'_>,
+    gaps: &mut Gaps,
 ) -> Result<(), Failure> {
     let offline = if args.salvage {
         let (offline, is_damaged) = offline::open_damaged(dir)?;
         offline::check_flows_are_left(&offline, dir)?;
-        lacks.is_damaged = is_damaged;
+        gaps.is_damaged = is_damaged;
         offline
     } else {
         offline::open(dir)?
     };
     for shard in shards(args.shard) {
         let (mut failure, mut last) = (None, None);
-        sink.begins_at = None;
+        writer.begins_at = None;
         let read = offline.flows(ShardId(shard), args.after.unwrap_or(0), |flow| {
             last = Some((shard, flow.cursor));
-            sink.flow(&flow).map_err(|why| {
+            writer.flow(&flow).map_err(|why| {
                 failure = Some(why);
                 std::io::Error::other("the output cannot be written")
             })
@@ -153,20 +153,20 @@ fn from_directory(
         }
         let read = read.map_err(|error| offline::unreadable(dir, &error))?;
         if read.begins_late {
-            lacks.beginning(sink.begins_at.take());
+            gaps.note_truncated_start(writer.begins_at.take());
         }
         if read.missing.iter().any(|missing| missing.last.is_none()) {
-            lacks.ends.extend(last);
+            gaps.ends.extend(last);
         }
-        lacks.missing.extend(read.missing);
+        gaps.missing.extend(read.missing);
     }
     Ok(())
 }
 
-struct Sink<'a> {
+struct ExportWriter<'a> {
     buffer: Vec<u8>,
     to: &'a mut Output,
-    file: Option<Unfinished>,
+    file: Option<AtomicFile>,
     lines: u64,
     /// When the first flow came of the shard that is written.
     begins_at: Option<String>,
@@ -174,11 +174,11 @@ struct Sink<'a> {
 
 /// When a flow came, as its line tells it.
 #[derive(Deserialize)]
-struct At {
+struct FlowTime {
     at: String,
 }
 
-impl Sink<'_> {
+impl ExportWriter<'_> {
     fn line(&mut self, line: &str) -> Result<(), Failure> {
         let begins = self.buffer.len();
         self.buffer.extend_from_slice(line.as_bytes());
@@ -197,7 +197,7 @@ impl Sink<'_> {
     fn counted(&mut self, begins: usize) -> Result<(), Failure> {
         self.lines += 1;
         if self.begins_at.is_none() {
-            let line: Result<At, _> = serde_json::from_slice(&self.buffer[begins..]);
+            let line: Result<FlowTime, _> = serde_json::from_slice(&self.buffer[begins..]);
             self.begins_at = line.ok().map(|line| line.at);
         }
         if self.buffer.len() >= BUFFER_BYTES {
@@ -217,7 +217,7 @@ impl Sink<'_> {
     }
 
     /// Writes what is left, and says how many lines there were.
-    fn finish(mut self) -> Result<(u64, Option<Unfinished>), Failure> {
+    fn finish(mut self) -> Result<(u64, Option<AtomicFile>), Failure> {
         self.write()?;
         Ok((self.lines, self.file))
     }

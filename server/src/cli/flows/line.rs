@@ -18,17 +18,18 @@ pub(crate) fn line(flow: &Value, shard: u16) -> String {
         cell(&flow["at"]),
         cell(&flow["type"]),
         cell(&flow["order_id"]),
-        what(flow),
+        details(flow),
     ])
 }
 
-fn columns([cursor, shard, at, kind, order, what]: [String; 6]) -> String {
-    let line = format!("{cursor:<20}   {shard:>5}   {at:<24}   {kind:<17}   {order:<20}   {what}");
+fn columns([cursor, shard, at, kind, order, details]: [String; 6]) -> String {
+    let line =
+        format!("{cursor:<20}   {shard:>5}   {at:<24}   {kind:<17}   {order:<20}   {details}");
     line.trim_end().to_owned()
 }
 
 /// What moved: items, quantities, buyer and reason, as far as the flow has them.
-fn what(flow: &Value) -> String {
+fn details(flow: &Value) -> String {
     let mut parts = Vec::new();
     if let Some(promotion) = flow["promotion_id"].as_str() {
         parts.push(cell(&Value::from(promotion)));
@@ -43,7 +44,7 @@ fn what(flow: &Value) -> String {
         };
         parts.push(items.iter().map(item).collect::<Vec<_>>().join(" "));
     }
-    for member in [
+    for field in [
         "quantity",
         "add_quantity",
         "pin",
@@ -52,9 +53,9 @@ fn what(flow: &Value) -> String {
         "reason",
         "stopped",
     ] {
-        let value = &flow[member];
+        let value = &flow[field];
         if !value.is_null() && value.as_i64() != Some(0) {
-            parts.push(format!("{member}={}", cell(value)));
+            parts.push(format!("{field}={}", cell(value)));
         }
     }
     if parts.is_empty() {

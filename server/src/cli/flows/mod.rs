@@ -115,7 +115,7 @@ pub(crate) struct RebuildArgs {
     data_dir: PathBuf,
     /// Make that directory from the tables that `qiang sink` keeps in this database
     #[arg(long, value_name = "DATABASE", conflicts_with_all = ["ignore_snapshots", "out"])]
-    from_sql: Option<sink::Address>,
+    from_sql: Option<sink::DatabaseUrl>,
     /// The file that the database's password is in, unless it is in `QIANG_DATABASE_PASSWORD`
     #[arg(long, value_name = "FILE", requires = "from_sql")]
     password_file: Option<PathBuf>,

@@ -9,20 +9,20 @@ use serde_json::{Value, json};
 
 use super::{RebuildArgs, report};
 use crate::cli::output::Output;
-use crate::program::terminal::tell;
-use crate::program::{Failure, Unfinished};
+use crate::program::terminal::print_stderr;
+use crate::program::{AtomicFile, Failure};
 use crate::verify::drift::{Drift, verdict};
 use crate::verify::offline::{drift_between, open_damaged, rebuild_part, unreadable};
 use crate::verify::states;
 
 /// What rebuilding one shard yielded, beside what the others of its part did.
-struct Row<'a> {
+struct RebuiltShard<'a> {
     shard: &'a Rebuilt,
     part: &'a Replayed,
     drift: Vec<Drift>,
 }
 
-impl Row<'_> {
+impl RebuiltShard<'_> {
     /// The counters agree, and something else of the state does not.
     fn differs(&self) -> bool {
         self.drift.is_empty() && self.shard.counted.is_some()
@@ -38,19 +38,19 @@ impl Row<'_> {
 pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let fail = |error: OfflineError| unreadable(dir, &error);
-    let file = args.out.as_deref().map(Unfinished::begin).transpose()?;
+    let file = args.out.as_deref().map(AtomicFile::begin).transpose()?;
     let (offline, is_damaged) = open_damaged(dir)?;
     let parts = offline.parts().map_err(fail)?.into_iter();
     let parts = parts.map(|part| rebuild_part(&offline, part, is_damaged, args.ignore_snapshots));
     let parts: Vec<Replayed> = parts.collect::<Result<_, _>>().map_err(fail)?;
     let rows = parts.iter().flat_map(|part| {
-        part.shards.iter().map(move |shard| Row {
+        part.shards.iter().map(move |shard| RebuiltShard {
             shard,
             part,
             drift: drift_between(shard),
         })
     });
-    let mut rows: Vec<Row<'_>> = rows.collect();
+    let mut rows: Vec<RebuiltShard<'_>> = rows.collect();
     rows.sort_unstable_by_key(|row| row.shard.id);
     out.outlive_reader();
     if out.is_json() {
@@ -62,7 +62,7 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
         let lines = states::write(file.file(), rows.iter().map(|row| &row.shard.state))?;
         file.finish(target)?;
         let target = target.display();
-        tell(format_args!(
+        print_stderr(format_args!(
             "{lines} promotions and orders written to {target}"
         ));
     }
@@ -74,9 +74,9 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
             row.shard.id
         )));
     }
-    tell_missing(parts.iter().flat_map(|part| &part.missing));
+    report_missing(parts.iter().flat_map(|part| &part.missing));
     for part in parts.iter().filter(|part| !part.missing.is_empty()) {
-        tell_reached(part);
+        report_reached(part);
     }
     if is_damaged || parts.iter().any(|part| !part.missing.is_empty()) {
         let dir = dir.display();
@@ -88,28 +88,28 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 /// Says how far the counters of a part go of which something is missing.
-fn tell_reached(part: &Replayed) {
-    let mut told = format!("their counters are as of log entry {}", part.last_index);
+fn report_reached(part: &Replayed) {
+    let mut report = format!("their counters are as of log entry {}", part.last_index);
     if let Some(snapshot) = part.snapshot_index.filter(|_| !part.is_whole) {
-        let _ = write!(told, ", from the snapshot of entry {snapshot} on");
+        let _ = write!(report, ", from the snapshot of entry {snapshot} on");
     }
     if part.left_out > 0 {
         let behind = part.left_out;
         let _ = write!(
-            told,
+            report,
             ": {behind} entries behind what is missing are whole and were not counted"
         );
     }
-    tell(told);
+    print_stderr(report);
 }
 
 /// Says what is missing, each once.
-pub(crate) fn tell_missing<'a>(missing: impl Iterator<Item = &'a Missing>) {
-    let mut told: Vec<&Missing> = Vec::new();
+pub(crate) fn report_missing<'a>(missing: impl Iterator<Item = &'a Missing>) {
+    let mut report: Vec<&Missing> = Vec::new();
     for missing in missing {
-        if !told.contains(&missing) {
-            tell(format_args!("{missing}"));
-            told.push(missing);
+        if !report.contains(&missing) {
+            print_stderr(format_args!("{missing}"));
+            report.push(missing);
         }
     }
 }
@@ -129,7 +129,11 @@ fn counters_of(promotion: &Promotion) -> [(&'static str, i64); 7] {
     ]
 }
 
-fn print_rebuilt(shards: &[Row<'_>], parts: &[Replayed], out: &mut Output) -> Result<(), Failure> {
+fn print_rebuilt(
+    shards: &[RebuiltShard<'_>],
+    parts: &[Replayed],
+    out: &mut Output,
+) -> Result<(), Failure> {
     let mut rows = Vec::new();
     for row in shards {
         for promotion in row.shard.state.promotions() {
@@ -167,8 +171,8 @@ fn print_rebuilt(shards: &[Row<'_>], parts: &[Replayed], out: &mut Output) -> Re
         report::print_drift(&drift, out)?;
     }
     let entries: u64 = parts.iter().map(|part| part.entries).sum();
-    let is_compared = |row: &&Row<'_>| row.part.is_compared();
-    tell(format_args!(
+    let is_compared = |row: &&RebuiltShard<'_>| row.part.is_compared();
+    print_stderr(format_args!(
         "{} shards rebuilt from {entries} log entries; {} compared with a snapshot",
         shards.len(),
         shards.iter().filter(is_compared).count()
@@ -176,13 +180,13 @@ fn print_rebuilt(shards: &[Row<'_>], parts: &[Replayed], out: &mut Output) -> Re
     Ok(())
 }
 
-fn rebuilt_json(rows: &[Row<'_>]) -> Value {
-    let promotion = |row: &Row<'_>, promotion: &Promotion| {
-        let mut told = json!({"promotion_id": promotion.id.as_str(), "shard": row.shard.id});
+fn rebuilt_json(rows: &[RebuiltShard<'_>]) -> Value {
+    let promotion = |row: &RebuiltShard<'_>, promotion: &Promotion| {
+        let mut report = json!({"promotion_id": promotion.id.as_str(), "shard": row.shard.id});
         for (name, units) in counters_of(promotion) {
-            told[name] = json!(units);
+            report[name] = json!(units);
         }
-        told
+        report
     };
     let missing = |missing: &Missing| {
         let (first_cursor, last_cursor) = missing.cursors();
@@ -193,7 +197,7 @@ fn rebuilt_json(rows: &[Row<'_>]) -> Value {
             "last_cursor": last_cursor.map(|cursor| cursor.to_string()),
         })
     };
-    let shard = |row: &Row<'_>| {
+    let shard = |row: &RebuiltShard<'_>| {
         json!({
             "shard": row.shard.id,
             "first_index": row.part.first_index,
@@ -215,7 +219,7 @@ fn rebuilt_json(rows: &[Row<'_>]) -> Value {
         .flat_map(|row| &row.drift)
         .map(report::drift_json);
     json!({
-        "ok": rows.iter().all(Row::is_ok),
+        "ok": rows.iter().all(RebuiltShard::is_ok),
         "promotions": promotions.collect::<Vec<_>>(),
         "shards": rows.iter().map(shard).collect::<Vec<_>>(),
         "drift": drift.collect::<Vec<_>>(),

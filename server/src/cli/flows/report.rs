@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cli::output::Output;
 use crate::program::Failure;
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr;
 use crate::verify::drift::{Drift, ShardReport, verdict};
 
 /// Prints what `verify` found and turns drift into its failure.
@@ -40,7 +40,7 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
     }
     if !too_old.is_empty() {
         let names: Vec<&str> = too_old.iter().map(|name| name.as_str()).collect();
-        tell(format_args!(
+        print_stderr(format_args!(
             "not compared, because their first flows are not there any more, as after `flow_retention_ms` or a restore: {}",
             names.join(", ")
         ));
@@ -59,14 +59,14 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
 
 /// Prints counters that differ.
 pub(crate) fn print_drift(drift: &[&Drift], out: &mut Output) -> Result<(), Failure> {
-    let told = |value: Option<i64>| value.map_or("-".to_owned(), |value| value.to_string());
+    let display = |value: Option<i64>| value.map_or("-".to_owned(), |value| value.to_string());
     let row = |drift: &&Drift| {
         vec![
             drift.promotion.clone(),
             drift.shard.to_string(),
             drift.counter.to_owned(),
-            told(drift.counted),
-            told(drift.flows),
+            display(drift.counted),
+            display(drift.flows),
         ]
     };
     let rows: Vec<_> = drift.iter().map(row).collect();

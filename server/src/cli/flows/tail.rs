@@ -11,9 +11,9 @@ use serde_json::Value;
 use super::{TailArgs, line, shards};
 use crate::cli::output::Output;
 use crate::client::Client;
-use crate::client::flow_reader::{Page, Reader, ends};
+use crate::client::flow_reader::{FlowPage, FlowReader, committed_indexes};
 use crate::program::Failure;
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr;
 
 /// How long a node may hold back a page for flows to come. Longer saves requests; the node answers
 /// at once when there is something.
@@ -36,22 +36,22 @@ pub(crate) async fn run(args: &TailArgs, client: &Client, out: &mut Output) -> R
     }
     let reader = |shard| {
         let promotion = args.promotion.as_ref().map(ToString::to_string);
-        Reader::new(client, shard, args.after)
+        FlowReader::new(client, shard, args.after)
             .filtered(promotion, args.order.as_ref().map(ToString::to_string))
     };
-    let mut readers: Vec<Reader> = shards(shard).map(reader).collect();
+    let mut readers: Vec<FlowReader> = shards(shard).map(reader).collect();
     let mut printer = Printer {
         left: args.limit.unwrap_or(u64::MAX),
         out,
     };
     printer.head()?;
-    let ends = ends(client).await?;
+    let ends = committed_indexes(client).await?;
     for reader in &mut readers {
         let end = ends.get(usize::from(reader.shard()));
         let end = end.copied().unwrap_or(u64::MAX);
         loop {
             let page = reader.next(Duration::ZERO).await?;
-            if printer.print(&page, reader.shard())? || page.is_last_to(end) {
+            if printer.print(&page, reader.shard())? || page.covers(end) {
                 break;
             }
         }
@@ -65,7 +65,7 @@ pub(crate) async fn run(args: &TailArgs, client: &Client, out: &mut Output) -> R
 
 /// Waits on all shards at once. A node that goes away is asked again:
 /// the readers keep their cursors.
-async fn follow(readers: Vec<Reader>, printer: &mut Printer<'_>) -> Result<(), Failure> {
+async fn follow(readers: Vec<FlowReader>, printer: &mut Printer<'_>) -> Result<(), Failure> {
     let mut waiting: FuturesUnordered<_> = readers.into_iter().map(next).collect();
     let mut silent = BTreeSet::new();
     while printer.left > 0 {
@@ -80,7 +80,7 @@ async fn follow(readers: Vec<Reader>, printer: &mut Printer<'_>) -> Result<(), F
             Err(failure @ (Failure::Connect(_) | Failure::Server(_))) => {
                 // They mostly fail together.
                 if silent.insert(reader.shard()) && silent.len() == 1 {
-                    tell(format_args!("{failure}; asking again until it answers"));
+                    print_stderr(format_args!("{failure}; asking again until it answers"));
                 }
             }
             Err(failure) => return Err(failure),
@@ -90,7 +90,7 @@ async fn follow(readers: Vec<Reader>, printer: &mut Printer<'_>) -> Result<(), F
     Ok(())
 }
 
-async fn next(mut reader: Reader) -> (Reader, Result<Page, Failure>) {
+async fn next(mut reader: FlowReader) -> (FlowReader, Result<FlowPage, Failure>) {
     let page = reader.next(FOLLOW_WAIT).await;
     if matches!(page, Err(Failure::Connect(_) | Failure::Server(_))) {
         tokio::time::sleep(RETRY_AFTER).await;
@@ -113,7 +113,7 @@ impl Printer<'_> {
     }
 
     /// Prints a page as far as the limit allows, and says whether that was the end.
-    fn print(&mut self, page: &Page, shard: u16) -> Result<bool, Failure> {
+    fn print(&mut self, page: &FlowPage, shard: u16) -> Result<bool, Failure> {
         for text in page.lines() {
             if self.left == 0 {
                 break;

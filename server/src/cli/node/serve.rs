@@ -13,7 +13,7 @@ use crate::cli::config::unusable;
 use crate::cli::output::Output;
 use crate::program::Failure;
 use crate::serve;
-use crate::settings::node_config::{Effective, FlagSetting, LogFormat, NodeConfig};
+use crate::settings::node_config::{EffectiveConfig, FlagSetting, LogFormat, NodeConfig};
 
 /// How a node is started.
 #[derive(Debug, Args)]
@@ -64,7 +64,7 @@ pub(crate) struct ServeArgs {
 /// Runs the node until it is told to stop.
 pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(parent) = args.parent {
-        end_with(parent)?;
+        exit_with_parent(parent)?;
     }
     // Variables that are not text cannot be settings: theirs have plain names and values.
     let environment = std::env::vars_os().filter_map(|(name, value)| {
@@ -73,16 +73,16 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
             value.to_string_lossy().into_owned(),
         ))
     });
-    let effective = Effective::load(args.config.as_deref(), environment, &args.flags()?)
+    let effective = EffectiveConfig::load(args.config.as_deref(), environment, &args.flags()?)
         .map_err(|error| unusable(&error))?;
     if args.print_config {
         return print(&effective, out);
     }
-    let is_numbered = effective.is_given("node.id");
+    let is_numbered = effective.is_set("node.id");
     let mut config = effective.config;
-    start_log(&config);
-    make_room_for_connections(&mut config);
-    keep_pages_small();
+    init_logging(&config);
+    raise_file_limit(&mut config);
+    disable_huge_pages();
     let log = runtime("log", 1)?;
     let connections: Vec<Runtime> = (0..config.connection_threads())
         .map(|_| runtime("http", 1))
@@ -149,7 +149,7 @@ impl ServeArgs {
     }
 }
 
-fn print(effective: &Effective, out: &mut Output) -> Result<(), Failure> {
+fn print(effective: &EffectiveConfig, out: &mut Output) -> Result<(), Failure> {
     if out.is_json() {
         let json = serde_json::to_string(&effective.config);
         return out.json(&json.map_err(|error| Failure::Server(error.to_string()))?);
@@ -158,7 +158,7 @@ fn print(effective: &Effective, out: &mut Output) -> Result<(), Failure> {
 }
 
 /// The log for people, on stderr.
-fn start_log(config: &NodeConfig) {
+fn init_logging(config: &NodeConfig) {
     let filter = config
         .log
         .filter()
@@ -180,11 +180,11 @@ fn no_colour() -> bool {
 }
 
 /// Files that a node has open beside its clients' connections: peers', tables, logs, snapshots.
-const OTHER_FILES: u64 = 2_048;
+const RESERVED_FILE_DESCRIPTORS: u64 = 2_048;
 
 /// Lets this process open as many files as it may, and serves no more connections than leave room
 /// for its own: a node that cannot open its next log file stops.
-fn make_room_for_connections(config: &mut NodeConfig) {
+fn raise_file_limit(config: &mut NodeConfig) {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,
@@ -196,7 +196,7 @@ fn make_room_for_connections(config: &mut NodeConfig) {
     let Some(files) = getrlimit(Resource::Nofile).current else {
         return;
     };
-    let room = files - OTHER_FILES.min(files / 2);
+    let room = files - RESERVED_FILE_DESCRIPTORS.min(files / 2);
     let room = usize::try_from(room).unwrap_or(usize::MAX);
     if room < config.http.connections_max {
         tracing::warn!(
@@ -212,7 +212,7 @@ fn make_room_for_connections(config: &mut NodeConfig) {
 /// whole megabytes are then resident of which little is used. Before there are other threads, so
 /// that it holds for all of them.
 #[cfg(target_os = "linux")]
-fn keep_pages_small() {
+fn disable_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "huge pages stay allowed; more memory is used");
     }
@@ -220,11 +220,11 @@ fn keep_pages_small() {
 
 /// Elsewhere the allocator is left to itself.
 #[cfg(not(target_os = "linux"))]
-fn keep_pages_small() {}
+fn disable_huge_pages() {}
 
 /// Has the system stop this process as soon as `parent` is gone, however it goes.
 #[cfg(target_os = "linux")]
-fn end_with(parent: u32) -> Result<(), Failure> {
+fn exit_with_parent(parent: u32) -> Result<(), Failure> {
     use rustix::process::{Signal, getppid, set_parent_process_death_signal};
     set_parent_process_death_signal(Some(Signal::TERM)).map_err(|error| {
         Failure::Server(format!(
@@ -244,6 +244,6 @@ fn end_with(parent: u32) -> Result<(), Failure> {
 
 /// Elsewhere the parent stops its children itself, whenever it ends in order.
 #[cfg(not(target_os = "linux"))]
-fn end_with(_parent: u32) -> Result<(), Failure> {
+fn exit_with_parent(_parent: u32) -> Result<(), Failure> {
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::client::url::with_query;
 use crate::http::{IMPORT_BYTES_MAX, IMPORT_LINES_MAX};
 use crate::program::Failure;
-use crate::program::terminal::{printable, tell};
+use crate::program::terminal::{print_stderr as tell, printable};
 
 /// Imports the lines, and prints the result of each.
 pub(super) async fn import(

@@ -8,9 +8,9 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use crate::cli::output::Output;
-use crate::cli::values::Ask;
+use crate::cli::values::Prompt as Ask;
 use crate::program::Failure;
-use crate::program::terminal::{cell, tell};
+use crate::program::terminal::{cell, print_stderr as tell};
 use crate::sheets::cell::money::amount;
 use crate::sheets::cell::time::{time_of, written};
 use crate::sheets::warnings::Warning;

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use crate::cli::grab::ChannelArg;
 use crate::cli::values::{LimitArg, TimeArg, read_json};
 use crate::program::Failure;
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr as tell;
 use crate::sheets::cell::time::time_of;
 use crate::sheets::cell::{COMMAS, money, sku_ids};
 

@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use super::progress::{Progress, Stage};
 use super::wait::wait;
-use super::{Waiting, done, revision};
+use super::{WaitArgs, done, revision};
 use crate::cli::output::{Output, table};
 use crate::client::{Client, ClusterView, GroupView};
 use crate::program::Failure;
-use crate::program::terminal::{cell, printable, tell};
+use crate::program::terminal::{cell, print_stderr, printable};
 
 /// Who is to lead the shards.
 #[derive(Debug, Args)]
@@ -23,7 +23,7 @@ pub(crate) struct TransferArgs {
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     node: u64,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
 /// Where leaders are to be.
@@ -33,7 +33,7 @@ pub(crate) struct MoveArgs {
     #[arg(long, value_name = "NAME")]
     dc: String,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
 /// Whether to do it.
@@ -43,7 +43,7 @@ pub(crate) struct RebalanceArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
 pub(super) async fn transfer(
@@ -53,14 +53,14 @@ pub(super) async fn transfer(
 ) -> Result<(), Failure> {
     let (shard, node) = (args.shard, args.node);
     let path = format!("/v1/cluster/shards/{shard}/leader");
-    let answer = client.post(&path, Some(&json!({"node_id": node}))).await?;
-    let revision = revision(&answer)?;
+    let response = client.post(&path, Some(&json!({"node_id": node}))).await?;
+    let revision = revision(&response)?;
     let title = format!("the shards go to node {node}");
     if args.waiting.no_wait {
         // The change is made, whatever becomes of this look.
-        let view = ClusterView::ask(client, false).await.ok();
+        let view = ClusterView::fetch(client, false).await.ok();
         if let Some(absence) = view.and_then(|view| view.absence_of_leader(node)) {
-            tell(absence);
+            print_stderr(absence);
         }
         return done(out, revision, &title);
     }
@@ -88,7 +88,7 @@ pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<S
     let own = shards.filter(|group| group.planned_leader == Some(node));
     let led = own.clone().filter(|group| group.is_led_as_planned());
     Ok(Stage {
-        held_up: view.absence_of_leader(node),
+        blocked_by: view.absence_of_leader(node),
         ..Stage::of(led.count(), own.count())
     })
 }
@@ -99,15 +99,15 @@ pub(super) async fn move_all(
     out: &mut Output,
 ) -> Result<(), Failure> {
     let dc = &args.dc;
-    let before = ClusterView::ask(client, false).await?;
+    let before = ClusterView::fetch(client, false).await?;
     // Asked for a second time, there is nothing to change, but perhaps still to wait for.
-    let revision = if is_moved_on_paper(&before, dc) {
+    let revision = if is_move_planned(&before, dc) {
         before.revision
     } else {
-        let answer = client
+        let response = client
             .post("/v1/cluster/preferred-dc", Some(&json!({"dc": dc})))
             .await?;
-        revision(&answer)?
+        revision(&response)?
     };
     if args.waiting.no_wait {
         return done(out, revision, &format!("leaders go to data centre {dc}"));
@@ -118,7 +118,7 @@ pub(super) async fn move_all(
 }
 
 /// Whether the document has all leaders in `dc` already.
-pub(super) fn is_moved_on_paper(view: &ClusterView, dc: &str) -> bool {
+pub(super) fn is_move_planned(view: &ClusterView, dc: &str) -> bool {
     let in_dc = |id: u64| view.node(id).is_some_and(|node| node.dc == dc);
     let planned = |group: &GroupView| group.planned_leader.is_some_and(in_dc);
     view.preferred_dc == dc && view.shards.iter().all(planned)
@@ -128,7 +128,7 @@ pub(super) fn is_moved_on_paper(view: &ClusterView, dc: &str) -> bool {
 pub(super) fn moved(view: &ClusterView) -> Stage {
     let moved = view.shards.iter().filter(|shard| shard.is_led_as_planned());
     Stage {
-        held_up: absent_leader(view),
+        blocked_by: absent_leader(view),
         ..Stage::of(moved.count(), view.shards.len())
     }
 }
@@ -144,24 +144,24 @@ pub(super) async fn rebalance(
     out: &mut Output,
 ) -> Result<(), Failure> {
     let planned = client.get("/v1/cluster/moves").await?;
-    let told = planned.json()?;
-    let moves = told["moves"].as_array().map_or(&[][..], Vec::as_slice);
+    let json = planned.json()?;
+    let moves = json["moves"].as_array().map_or(&[][..], Vec::as_slice);
     if args.dry_run || moves.is_empty() {
         if out.is_json() {
             return out.json(planned.text()?);
         }
-        let view = ClusterView::ask(client, false).await?;
-        return out.text(&outlook(moves, &view));
+        let view = ClusterView::fetch(client, false).await?;
+        return out.text(&describe_plan(moves, &view));
     }
-    let answer = client.post("/v1/cluster/rebalance", None).await?;
-    let revision = revision(&answer)?;
+    let response = client.post("/v1/cluster/rebalance", None).await?;
+    let revision = revision(&response)?;
     if args.waiting.no_wait {
         return done(out, revision, "replicas and leaders are being moved");
     }
     let progress = Progress::new("replicas and leaders move".to_owned(), "groups");
     wait(client, revision, progress, |view| {
         Ok(Stage {
-            held_up: absent_leader(view),
+            blocked_by: absent_leader(view),
             ..Stage::of(view.groups_as_planned(), view.groups_count())
         })
     })
@@ -175,8 +175,8 @@ pub(super) async fn rebalance(
 
 /// What would be moved, and what is amiss besides. Moves follow from the cluster's document alone,
 /// which does not know who answers or leads.
-pub(super) fn outlook(moves: &[Value], view: &ClusterView) -> String {
-    let away = view.nodes.iter().filter(|node| node.is_away());
+pub(super) fn describe_plan(moves: &[Value], view: &ClusterView) -> String {
+    let away = view.nodes.iter().filter(|node| node.is_absent());
     let away = away.map(|node| format!("node {} is {}", node.id, printable(&node.state)));
     let groups = view.groups().filter_map(|group| {
         let what = if group.has_quorum == Some(false) {
@@ -190,7 +190,7 @@ pub(super) fn outlook(moves: &[Value], view: &ClusterView) -> String {
         };
         Some(format!("group {} {what}", view.name_of(group)))
     });
-    let amiss: Vec<String> = match view.told_from_outside() {
+    let amiss: Vec<String> = match view.outsider_warning() {
         Some(outside) => vec![outside],
         None => away.chain(groups).collect(),
     };

@@ -19,8 +19,8 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::output::Output;
-use super::values::Ask;
-use crate::client::{Answer, Client};
+use super::values::Prompt;
+use crate::client::{Client, ClientResponse};
 use crate::program::Failure;
 
 /// What to do with the cluster.
@@ -82,7 +82,7 @@ pub(crate) enum RaftCommand {
 
 /// Whether to wait until the nodes have done what the document says.
 #[derive(Debug, Clone, Copy, Args)]
-struct Waiting {
+struct WaitArgs {
     /// Do not wait until it is brought about
     #[arg(long)]
     no_wait: bool,
@@ -94,46 +94,46 @@ pub(crate) fn restore(
     data_dir: &std::path::Path,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    snapshot::restore_first(file, data_dir, out)
+    snapshot::restore_default(file, data_dir, out)
 }
 
 /// Runs the command.
 pub(crate) async fn run(
     command: RaftCommand,
-    ask: Ask,
+    prompt: Prompt,
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
     match command {
         RaftCommand::Status(args) => status::run(args, client, out).await,
         RaftCommand::AddNode(args) => nodes::add(&args, client, out).await,
-        RaftCommand::RemoveNode(args) => nodes::remove(&args, ask, client, out).await,
+        RaftCommand::RemoveNode(args) => nodes::remove(&args, prompt, client, out).await,
         RaftCommand::Drain(args) => nodes::drain(&args, client, out).await,
         RaftCommand::TransferLeader(args) => leaders::transfer(&args, client, out).await,
         RaftCommand::MoveLeaders(args) => leaders::move_all(&args, client, out).await,
         RaftCommand::Rebalance(args) => leaders::rebalance(args, client, out).await,
-        RaftCommand::Recover(args) => recovery::run(&args, ask, client, out).await,
-        RaftCommand::Snapshot(command) => snapshot::run(command, ask, client, out).await,
+        RaftCommand::Recover(args) => recovery::run(&args, prompt, client, out).await,
+        RaftCommand::Snapshot(command) => snapshot::run(command, prompt, client, out).await,
     }
 }
 
 /// The document's revision that made a change.
-fn revision(answer: &Answer) -> Result<u64, Failure> {
-    let answer = answer.json()?;
-    answer["revision"].as_u64().ok_or_else(|| {
+fn revision(response: &ClientResponse) -> Result<u64, Failure> {
+    let response = response.json()?;
+    response["revision"].as_u64().ok_or_else(|| {
         Failure::Server(format!(
-            "the node's answer has no revision, so it is not known what was done: {answer}"
+            "the node's answer has no revision, so it is not known what was done: {response}"
         ))
     })
 }
 
 /// Says what was done: for people in words, for programs the revision.
-fn done(out: &mut Output, revision: u64, told: &str) -> Result<(), Failure> {
+fn done(out: &mut Output, revision: u64, message: &str) -> Result<(), Failure> {
     if out.is_json() {
-        let answer: Value = json!({"revision": revision});
-        return out.json(&answer.to_string());
+        let response: Value = json!({"revision": revision});
+        return out.json(&response.to_string());
     }
-    out.text(told)
+    out.text(message)
 }
 
 /// Numbers as they are read: `1, 2 and 5`.

@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::progress::{Progress, Stage};
 use super::wait::wait;
-use super::{Waiting, done, revision};
+use super::{WaitArgs, done, revision};
 use crate::cli::output::Output;
-use crate::cli::values::Ask;
-use crate::client::url::{in_url, with_query};
+use crate::cli::values::Prompt;
+use crate::client::url::{url_encode, with_query};
 use crate::client::{Client, ClusterView, GroupView};
 use crate::program::Failure;
 
@@ -29,7 +29,7 @@ pub(crate) struct AddArgs {
     #[arg(long)]
     learner: bool,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
 /// The node to remove.
@@ -42,7 +42,7 @@ pub(crate) struct RemoveArgs {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
 /// The node that is to lead nothing.
@@ -55,7 +55,7 @@ pub(crate) struct DrainArgs {
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
 pub(super) async fn add(args: &AddArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
@@ -64,8 +64,8 @@ pub(super) async fn add(args: &AddArgs, client: &Client, out: &mut Output) -> Re
     if args.learner {
         body["learner"] = json!(true);
     }
-    let answer = client.post("/v1/cluster/nodes", Some(&body)).await?;
-    let revision = revision(&answer)?;
+    let response = client.post("/v1/cluster/nodes", Some(&body)).await?;
+    let revision = revision(&response)?;
     if args.waiting.no_wait {
         return done(out, revision, &format!("node {node} is being added"));
     }
@@ -75,14 +75,14 @@ pub(super) async fn add(args: &AddArgs, client: &Client, out: &mut Output) -> Re
     })
     .await?;
     let votes = view.node(node).is_some_and(|node| node.voter);
-    let told = if args.learner {
+    let message = if args.learner {
         format!("node {node} listens; add it again without --learner to let it serve")
     } else if votes {
         format!("node {node} serves and votes")
     } else {
         format!("node {node} serves: it follows, and votes when another is gone")
     };
-    done(out, revision, &told)
+    done(out, revision, &message)
 }
 
 /// In how many of the groups that it should be in a node is what it should be.
@@ -116,23 +116,23 @@ pub(super) fn joined(view: &ClusterView, node: u64, learner: bool) -> Result<Sta
 
 pub(super) async fn remove(
     args: &RemoveArgs,
-    ask: Ask,
+    prompt: Prompt,
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
     let node = args.node;
-    let before = ClusterView::ask(client, true).await?;
+    let before = ClusterView::fetch(client, true).await?;
     if before.told_by == node {
         return Err(Failure::Usage(format!(
             "{} is node {node} itself, which will not hear of its end: ask another with --server",
             client.server()
         )));
     }
-    ask.confirm(&format!(
+    prompt.confirm(&format!(
         "Remove node {node} from the cluster? It comes back only with an empty data directory."
     ))?;
     let path = with_query(
-        &format!("/v1/cluster/nodes/{}", in_url(&node.to_string())),
+        &format!("/v1/cluster/nodes/{}", url_encode(&node.to_string())),
         &[("force", args.force.then(|| "true".to_owned()))],
     );
     let revision = revision(&client.delete(&path).await?)?;

@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr;
 
 /// How far something is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(super) struct Stage {
     /// Changes while a step is under way; for telling slow from stuck.
     pub(super) moved: u64,
     /// Why it does not go on, where that is known.
-    pub(super) held_up: Option<String>,
+    pub(super) blocked_by: Option<String>,
 }
 
 impl Stage {
@@ -27,7 +27,7 @@ impl Stage {
             done,
             total,
             moved: 0,
-            held_up: None,
+            blocked_by: None,
         }
     }
 
@@ -65,7 +65,7 @@ impl Progress {
             return;
         }
         if let Some(line) = self.line(stage) {
-            tell(line);
+            print_stderr(line);
         }
     }
 
@@ -89,7 +89,7 @@ impl Progress {
 
     /// What the steps are, and what holds them up.
     fn steps_of(&self, stage: &Stage) -> String {
-        match &stage.held_up {
+        match &stage.blocked_by {
             Some(why) => format!("{} ({why})", self.steps),
             None => self.steps.to_owned(),
         }
@@ -125,14 +125,14 @@ mod tests {
             bar: None,
             shown: None,
         };
-        let told = |progress: &mut Progress, done| progress.line(&Stage::of(done, 17));
+        let line_at = |progress: &mut Progress, done| progress.line(&Stage::of(done, 17));
         assert_eq!(
-            told(&mut progress, 0).as_deref(),
+            line_at(&mut progress, 0).as_deref(),
             Some("node 5 joins: 0 of 17 groups")
         );
-        assert_eq!(told(&mut progress, 0), None);
+        assert_eq!(line_at(&mut progress, 0), None);
         assert_eq!(
-            told(&mut progress, 3).as_deref(),
+            line_at(&mut progress, 3).as_deref(),
             Some("node 5 joins: 3 of 17 groups")
         );
     }

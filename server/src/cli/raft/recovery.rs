@@ -9,7 +9,7 @@ use super::listed;
 use super::progress::{Progress, Stage};
 use super::wait::wait;
 use crate::cli::output::Output;
-use crate::cli::values::Ask;
+use crate::cli::values::Prompt;
 use crate::client::{Client, ClusterView, NodeView};
 use crate::program::Failure;
 
@@ -33,30 +33,33 @@ pub(crate) struct RecoverArgs {
 
 pub(super) async fn run(
     args: &RecoverArgs,
-    ask: Ask,
+    prompt: Prompt,
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    let before = ClusterView::ask(client, true).await?;
-    ask.confirm(&question(&before, args))?;
-    let answer = client
+    let before = ClusterView::fetch(client, true).await?;
+    prompt.confirm(&confirmation_text(&before, args))?;
+    let response = client
         .post_waiting(
             "/v1/cluster/recover",
             &json!({"dc": args.dc, "lost_nodes": args.lost_nodes, "force": args.force}),
             RECOVERY_TIMEOUT,
         )
         .await?;
-    let recovered = answer.json()?;
+    let recovered = response.json()?;
     let progress = Progress::new("groups elect their leaders".to_owned(), "groups");
-    wait(client, before.revision, progress, |view| Ok(decided(view))).await?;
+    wait(client, before.revision, progress, |view| {
+        Ok(writable_groups(view))
+    })
+    .await?;
     if out.is_json() {
-        return out.json(answer.text()?);
+        return out.json(response.text()?);
     }
-    out.text(&told(&recovered))
+    out.text(&summary(&recovered))
 }
 
 /// What is asked before: who is out, how they come back, and what may be lost with them.
-pub(super) fn question(view: &ClusterView, args: &RecoverArgs) -> String {
+pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> String {
     let RecoverArgs {
         dc,
         lost_nodes,
@@ -70,7 +73,7 @@ pub(super) fn question(view: &ClusterView, args: &RecoverArgs) -> String {
     } else {
         ""
     };
-    let outside = view.told_from_outside();
+    let outside = view.outsider_warning();
     let outside = outside.map_or_else(String::new, |outside| format!("Mind that {outside}. "));
     format!(
         "{outside}Go on with data centre {dc} alone? What is not left (nodes {}) is out of the cluster for good: should such a \
@@ -80,15 +83,15 @@ pub(super) fn question(view: &ClusterView, args: &RecoverArgs) -> String {
 }
 
 /// How many groups decide again.
-pub(super) fn decided(view: &ClusterView) -> Stage {
+pub(super) fn writable_groups(view: &ClusterView) -> Stage {
     let decide = view.groups().filter(|group| group.has_quorum == Some(true));
     Stage::of(decide.count(), view.groups_count())
 }
 
 /// What recovery came to.
-pub(super) fn told(recovered: &Value) -> String {
-    let numbers = |member: &str| {
-        let items = recovered[member].as_array();
+pub(super) fn summary(recovered: &Value) -> String {
+    let numbers = |field: &str| {
+        let items = recovered[field].as_array();
         let numbers: Vec<u64> = items
             .into_iter()
             .flatten()

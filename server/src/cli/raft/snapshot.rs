@@ -26,10 +26,10 @@ use tokio::time::timeout;
 
 use super::progress::{Progress, Stage};
 use crate::cli::output::Output;
-use crate::cli::values::Ask;
+use crate::cli::values::Prompt;
 use crate::client::Client;
 use crate::program::terminal::printable;
-use crate::program::{Failure, Unfinished};
+use crate::program::{AtomicFile, Failure};
 use crate::settings::node_config::NodeConfig;
 
 /// How long the node may take, beyond any other answer, to choose where to cut and to
@@ -38,7 +38,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// After so long without a byte the node counts as gone. It may fold a
 /// large shard before the next byte.
-const SILENCE_MAX: Duration = Duration::from_mins(2);
+const READ_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Blocks between the connection and the disk.
 const BLOCKS_MAX: usize = 16;
@@ -62,7 +62,7 @@ pub(crate) enum SnapshotCommand {
     #[command(after_help = "Example:\n  qiang raft snapshot status backup.qiang\n\n\
         Offline: no node is asked. BYTES is the size of a group's state; the file has a header and checksums besides.\n\
         An order with items on several shards counts on each.")]
-    Status(StatusArgs),
+    Status(SnapshotStatusArgs),
     /// Make the data directory of a new one-node cluster from a file
     #[command(
         after_help = "Example:\n  qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new\n  \
@@ -84,7 +84,7 @@ pub(crate) struct SaveArgs {
 
 /// What to look at.
 #[derive(Debug, Args)]
-pub(crate) struct StatusArgs {
+pub(crate) struct SnapshotStatusArgs {
     /// The file
     file: PathBuf,
 }
@@ -111,19 +111,23 @@ pub(crate) struct RestoreArgs {
 /// Runs the command.
 pub(super) async fn run(
     command: SnapshotCommand,
-    ask: Ask,
+    prompt: Prompt,
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
     match command {
-        SnapshotCommand::Save(args) => save(&args.file, ask, client, out).await,
+        SnapshotCommand::Save(args) => save(&args.file, prompt, client, out).await,
         SnapshotCommand::Status(args) => status(&args.file, out),
         SnapshotCommand::Restore(args) => make(&args, out),
     }
 }
 
 /// Restores into the data directory of a node with the default settings.
-pub(super) fn restore_first(file: &Path, data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
+pub(super) fn restore_default(
+    file: &Path,
+    data_dir: &Path,
+    out: &mut Output,
+) -> Result<(), Failure> {
     let NodeConfig { node, .. } = NodeConfig::default();
     let args = RestoreArgs {
         file: file.to_owned(),
@@ -135,38 +139,46 @@ pub(super) fn restore_first(file: &Path, data_dir: &Path, out: &mut Output) -> R
     make(&args, out)
 }
 
-async fn save(file: &Path, ask: Ask, client: &Client, out: &mut Output) -> Result<(), Failure> {
+async fn save(
+    file: &Path,
+    prompt: Prompt,
+    client: &Client,
+    out: &mut Output,
+) -> Result<(), Failure> {
     let shown = file.display();
     if file.is_dir() || file.file_name().is_none() {
         return Err(Failure::Usage(format!("{shown} is not the name of a file")));
     }
     if file.exists() {
-        ask.confirm(&format!("{shown} exists. Replace it?"))?;
+        prompt.confirm(&format!("{shown} exists. Replace it?"))?;
     }
-    let unfinished = Unfinished::create(file)?;
+    let atomic_file = AtomicFile::create(file)?;
     let body = client
         .post_streamed("/v1/cluster/snapshot", BEGIN_TIMEOUT)
         .await?;
-    let (header, bytes) = receive(body, &unfinished, client).await?;
-    unfinished.replace(file)?;
+    let (header, bytes) = receive(body, &atomic_file, client).await?;
+    atomic_file.replace(file)?;
     if out.is_json() {
-        let mut told = header_json(&header);
-        told["file"] = json!(file.to_string_lossy());
-        told["bytes"] = json!(bytes);
-        return out.json(&told.to_string());
+        let mut summary = header_json(&header);
+        summary["file"] = json!(file.to_string_lossy());
+        summary["bytes"] = json!(bytes);
+        return out.json(&summary.to_string());
     }
-    out.text(&format!("{}: {bytes} bytes in {shown}", whose(&header)))
+    out.text(&format!(
+        "{}: {bytes} bytes in {shown}",
+        describe_backup(&header)
+    ))
 }
 
 /// Writes what the node sends, and verifies it on the way. Its header and the bytes of the file.
 async fn receive(
     mut body: Incoming,
-    unfinished: &Unfinished,
+    atomic_file: &AtomicFile,
     client: &Client,
 ) -> Result<(Header, u64), Failure> {
-    let file = unfinished.file().try_clone()?;
+    let file = atomic_file.file().try_clone()?;
     let (blocks, incoming) = mpsc::channel(BLOCKS_MAX);
-    let mut copy = Copy {
+    let mut copy = TeeReader {
         incoming,
         block: Bytes::new(),
         file: BufWriter::new(file),
@@ -184,7 +196,7 @@ async fn receive(
         copy.file.flush()?;
         Ok::<_, BackupError>((header, copy.bytes))
     });
-    let sent = pass_on(&mut body, &blocks, client).await;
+    let sent = forward_body(&mut body, &blocks, client).await;
     drop(blocks);
     let written = written
         .await
@@ -194,7 +206,7 @@ async fn receive(
     written.map_err(|error| {
         Failure::Server(match error {
             BackupError::Io(error) => {
-                format!("cannot write {}: {error}", unfinished.path().display())
+                format!("cannot write {}: {error}", atomic_file.path().display())
             }
             error => format!("what {} sent cannot be used: {error}", client.server()),
         })
@@ -202,14 +214,14 @@ async fn receive(
 }
 
 /// Hands on what comes until it ends or nobody takes it.
-async fn pass_on(
+async fn forward_body(
     body: &mut Incoming,
     blocks: &mpsc::Sender<Bytes>,
     client: &Client,
 ) -> Result<(), Failure> {
     loop {
-        let Ok(frame) = timeout(SILENCE_MAX, body.frame()).await else {
-            let (server, seconds) = (client.server(), SILENCE_MAX.as_secs());
+        let Ok(frame) = timeout(READ_TIMEOUT, body.frame()).await else {
+            let (server, seconds) = (client.server(), READ_TIMEOUT.as_secs());
             return Err(Failure::Server(format!(
                 "{server} sent nothing for {seconds} s"
             )));
@@ -217,7 +229,7 @@ async fn pass_on(
         let Some(frame) = frame else {
             return Ok(());
         };
-        let frame = frame.map_err(|error| client.broken_off(&error))?;
+        let frame = frame.map_err(|error| client.interrupted(&error))?;
         if let Ok(block) = frame.into_data()
             && blocks.send(block).await.is_err()
         {
@@ -228,14 +240,14 @@ async fn pass_on(
 }
 
 /// Reads what comes, and writes it to the file.
-struct Copy {
+struct TeeReader {
     incoming: mpsc::Receiver<Bytes>,
     block: Bytes,
     file: BufWriter<File>,
     bytes: u64,
 }
 
-impl Read for Copy {
+impl Read for TeeReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.block.is_empty() {
             let Some(block) = self.incoming.blocking_recv() else {
@@ -256,7 +268,7 @@ fn status(file: &Path, out: &mut Output) -> Result<(), Failure> {
     if out.is_json() {
         return out.json(&contents_json(&contents).to_string());
     }
-    out.text(&whose(&contents.header))?;
+    out.text(&describe_backup(&contents.header))?;
     let logs = logs(&contents).map(|(name, log)| {
         let numbers = [log.cut.index, log.cut.term, log.bytes].map(|number| number.to_string());
         [name].into_iter().chain(numbers).collect()
@@ -289,10 +301,10 @@ fn logs(contents: &Contents) -> impl Iterator<Item = (String, &GroupContents)> {
 
 /// What a file is no use for is a failed check; that it cannot be read is this machine's error.
 fn unusable(file: &Path, error: &BackupError) -> Failure {
-    let told = format!("{}: {error}", file.display());
+    let summary = format!("{}: {error}", file.display());
     match error {
-        BackupError::Io(_) => Failure::Server(told),
-        _ => Failure::Check(told),
+        BackupError::Io(_) => Failure::Server(summary),
+        _ => Failure::Check(summary),
     }
 }
 
@@ -337,7 +349,7 @@ fn make(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
         args.data_dir.display(),
         args.node_id,
         restored.cluster_id,
-        whose(restored.header()),
+        describe_backup(restored.header()),
         args.data_dir.display(),
         args.node_id,
         args.dc,
@@ -346,7 +358,7 @@ fn make(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 /// The backup in words.
-fn whose(header: &Header) -> String {
+fn describe_backup(header: &Header) -> String {
     format!(
         "backup of cluster {}, incarnation {}, taken {} from node {}",
         printable(&header.cluster_id),
@@ -382,12 +394,12 @@ fn contents_json(contents: &Contents) -> Value {
             "bytes": group.bytes,
         })
     };
-    let mut told = header_json(&contents.header);
-    told["revision"] = json!(contents.meta.cluster.revision);
-    told["groups"] = contents.groups.iter().map(group).collect();
+    let mut summary = header_json(&contents.header);
+    summary["revision"] = json!(contents.meta.cluster.revision);
+    summary["groups"] = contents.groups.iter().map(group).collect();
     let log = |(name, log): (String, &GroupContents)| json!({"group": name, "index": log.cut.index, "term": log.cut.term, "bytes": log.bytes});
-    told["logs"] = logs(contents).map(log).collect();
-    told
+    summary["logs"] = logs(contents).map(log).collect();
+    summary
 }
 
 fn restored_json(restored: &Restored, args: &RestoreArgs) -> Value {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::cli::output::{Output, table};
 use crate::client::{Client, ClusterView};
 use crate::program::Failure;
-use crate::program::terminal::{printable, tell};
+use crate::program::terminal::{print_stderr, printable};
 
 /// Whom to ask.
 #[derive(Debug, Clone, Copy, Args)]
@@ -39,34 +39,34 @@ pub(super) async fn run(
     } else {
         "/v1/cluster"
     };
-    let answer = client.get(path).await?;
-    let told: Value = answer.json()?;
-    let view = ClusterView::parse(told)?;
+    let response = client.get(path).await?;
+    let json: Value = response.json()?;
+    let view = ClusterView::parse(json)?;
     out.outlive_reader();
     if out.is_json() {
-        out.json(answer.text()?)?;
+        out.json(response.text()?)?;
     } else {
         out.text(&rows(&view))?;
-        for line in troubles(&view) {
-            tell(&line);
+        for line in node_problems(&view) {
+            print_stderr(&line);
         }
         if args.stale {
-            tell(format_args!(
+            print_stderr(format_args!(
                 "this is what node {} knows by itself",
                 view.told_by
             ));
-            if let Some(outside) = view.told_from_outside() {
-                tell(outside);
+            if let Some(outside) = view.outsider_warning() {
+                print_stderr(outside);
             }
         }
     }
     // A side that fences itself when it meets the other has no quorum either, for that reason.
-    check_one_life(&view)?;
+    check_split_brain(&view)?;
     check_quorum(&view)
 }
 
 /// Whether the cluster lives but once, as far as the node asked has seen.
-pub(super) fn check_one_life(view: &ClusterView) -> Result<(), Failure> {
+pub(super) fn check_split_brain(view: &ClusterView) -> Result<(), Failure> {
     let Some(other) = &view.second_life else {
         return Ok(());
     };
@@ -104,7 +104,7 @@ pub(super) fn rows(view: &ClusterView) -> String {
 }
 
 /// Why nodes are faulted or fenced, and whose clocks are off, a line for each.
-pub(super) fn troubles(view: &ClusterView) -> Vec<String> {
+pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
     let reasons = view.nodes.iter().filter_map(|node| {
         let why = node.fenced.as_ref().or(node.fault.as_ref())?;
         Some(format!("node {}: {}", node.id, printable(why)))
@@ -132,7 +132,7 @@ pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
     if lost.is_empty() {
         return Ok(());
     }
-    if let Some(outside) = view.told_from_outside() {
+    if let Some(outside) = view.outsider_warning() {
         return Err(Failure::Check(outside));
     }
     Err(Failure::Check(format!(

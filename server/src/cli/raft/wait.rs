@@ -10,11 +10,11 @@ use crate::client::{Client, ClusterView};
 use crate::program::Failure;
 
 /// Pause between two looks at the cluster.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// After so long without a step, nobody is kept waiting any longer. A failover takes a second,
 /// a snapshot moves all the while.
-const STUCK_AFTER: Duration = Duration::from_mins(1);
+const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Looks at the cluster until `judge` says that all is done; the cluster as it then is. `revision`
 /// is the one that made the change: what a node tells that has not heard of it does not count.
@@ -24,10 +24,10 @@ pub(super) async fn wait(
     mut progress: Progress,
     judge: impl Fn(&ClusterView) -> Result<Stage, Failure>,
 ) -> Result<ClusterView, Failure> {
-    let mut patience = Patience::new(Instant::now());
+    let mut detector = StallDetector::new(Instant::now());
     let mut trouble = None;
     loop {
-        match ClusterView::ask(client, false).await {
+        match ClusterView::fetch(client, false).await {
             Ok(view) if view.revision >= revision => {
                 trouble = None;
                 let stage = judge(&view)?;
@@ -36,19 +36,19 @@ pub(super) async fn wait(
                     progress.end();
                     return Ok(view);
                 }
-                patience.saw(stage, Instant::now());
+                detector.observe(stage, Instant::now());
             }
             Ok(_) => {}
             // A node may be busy or restart: what was asked for goes on meanwhile.
             Err(failure @ (Failure::Server(_) | Failure::Connect(_))) => trouble = Some(failure),
             Err(failure) => return Err(failure),
         }
-        if patience.is_over(Instant::now()) {
+        if detector.is_over(Instant::now()) {
             progress.end();
-            let reached = patience.last.as_ref().map(|stage| progress.text(stage));
+            let reached = detector.last.as_ref().map(|stage| progress.text(stage));
             return Err(Failure::Check(stuck(reached, trouble)));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -59,25 +59,25 @@ fn stuck(reached: Option<String>, trouble: Option<Failure>) -> String {
     format!(
         "{reached}, and no step for {} s{trouble}. The change is made and the cluster goes on with it by itself; \
          `qiang raft status` shows how far it is",
-        STUCK_AFTER.as_secs()
+        STALL_TIMEOUT.as_secs()
     )
 }
 
 /// How long nothing has moved.
-struct Patience {
+struct StallDetector {
     last: Option<Stage>,
     moved_at: Instant,
 }
 
-impl Patience {
+impl StallDetector {
     fn new(now: Instant) -> Self {
-        Patience {
+        StallDetector {
             last: None,
             moved_at: now,
         }
     }
 
-    fn saw(&mut self, stage: Stage, now: Instant) {
+    fn observe(&mut self, stage: Stage, now: Instant) {
         // Another reason to stand still is no step.
         let reached = |stage: &Stage| (stage.done, stage.total, stage.moved);
         if self.last.as_ref().map(reached) != Some(reached(&stage)) {
@@ -87,7 +87,7 @@ impl Patience {
     }
 
     fn is_over(&self, now: Instant) -> bool {
-        now.duration_since(self.moved_at) >= STUCK_AFTER
+        now.duration_since(self.moved_at) >= STALL_TIMEOUT
     }
 }
 
@@ -98,34 +98,34 @@ mod tests {
     #[test]
     fn patience_ends_when_nothing_moves_and_not_before() {
         let start = Instant::now();
-        let mut patience = Patience::new(start);
-        patience.saw(Stage::of(3, 17), start);
-        let later = start + STUCK_AFTER / 2;
+        let mut detector = StallDetector::new(start);
+        detector.observe(Stage::of(3, 17), start);
+        let later = start + STALL_TIMEOUT / 2;
         let moved = Stage {
             moved: 9,
             ..Stage::of(3, 17)
         };
-        patience.saw(moved.clone(), later);
-        assert!(!patience.is_over(start + STUCK_AFTER));
-        let held_up = Stage {
-            held_up: Some("node 4 is unreachable".to_owned()),
+        detector.observe(moved.clone(), later);
+        assert!(!detector.is_over(start + STALL_TIMEOUT));
+        let blocked_by = Stage {
+            blocked_by: Some("node 4 is unreachable".to_owned()),
             ..moved
         };
-        patience.saw(held_up, start + STUCK_AFTER);
-        assert!(patience.is_over(later + STUCK_AFTER));
+        detector.observe(blocked_by, start + STALL_TIMEOUT);
+        assert!(detector.is_over(later + STALL_TIMEOUT));
     }
 
     #[test]
     fn whoever_waited_in_vain_learns_how_far_it_came_and_why() {
-        let told = stuck(
+        let message = stuck(
             Some("node 5 joins: 3 of 17 groups".to_owned()),
             Some(Failure::Connect("cannot connect".to_owned())),
         );
         assert!(
-            told.starts_with(
+            message.starts_with(
                 "node 5 joins: 3 of 17 groups, and no step for 60 s; at last: cannot connect."
             ),
-            "{told}"
+            "{message}"
         );
     }
 }

@@ -13,99 +13,105 @@ use serde::de::{
 };
 use serde_json::Value;
 
-use crate::api::reply::response::{Outcome, Reply};
+use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::reply::time::Time;
-use crate::api::request::json::{Object, Whole, parse};
+use crate::api::request::json::{BoundedUint, Object, parse};
 use crate::api::request::query::Query;
-use crate::api::{Http, Problem};
+use crate::api::{Problem, ServerContext};
 use crate::service::{ConfigRefusal, ConfigVersion};
-use crate::settings::cluster_config::{ClusterConfig, Later};
+use crate::settings::cluster_config::{ClusterConfig, UnknownFields};
 
 /// The name of the member that is not of the document itself.
 const VERSION: &str = "version";
 
 /// A document with its version, as it is shown and as it is put.
 #[derive(Debug, Serialize)]
-struct VersionShape<'a> {
+struct VersionJson<'a> {
     version: u64,
     #[serde(flatten)]
     document: &'a ClusterConfig,
     #[serde(flatten)]
-    later: &'a Later,
+    later: &'a UnknownFields,
 }
 
 #[derive(Debug, Serialize)]
-struct HistoryShape<'a> {
-    versions: Vec<PastShape<'a>>,
+struct HistoryJson<'a> {
+    versions: Vec<PastVersionJson<'a>>,
 }
 
 #[derive(Debug, Serialize)]
-struct PastShape<'a> {
+struct PastVersionJson<'a> {
     version: u64,
     at: Option<Time>,
     #[serde(flatten)]
     document: &'a ClusterConfig,
     #[serde(flatten)]
-    later: &'a Later,
+    later: &'a UnknownFields,
 }
 
 #[derive(Debug, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RollbackBody {
-    version: Whole<0, { u64::MAX }>,
-    expected_version: Option<Whole<0, { u64::MAX }>>,
+    version: BoundedUint<0, { u64::MAX }>,
+    expected_version: Option<BoundedUint<0, { u64::MAX }>>,
 }
 
 /// Shows the document in force.
-pub(crate) fn get(http: &Http, query: Option<&str>) -> Outcome {
+pub(crate) fn get(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Query::parse(query)?.finish()?;
-    Ok(show(&http.service.config()))
+    Ok(show(&context.service.config()))
 }
 
 /// Puts a document in the place of the version that it names.
-pub(crate) async fn put(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+pub(crate) async fn put(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
-    let body = without_later(body, &http.service.config().later);
+    let body = strip_unknown_fields(body, &context.service.config().later);
     let (expected, document) = parse_put(&body)?;
-    let put = http.service.put_config(expected, document).await;
-    told(expected, put)
+    let put = context.service.put_config(expected, document).await;
+    put_reply(expected, put)
 }
 
 /// Lists the versions that are kept, newest first.
-pub(crate) fn history(http: &Http, query: Option<&str>) -> Outcome {
+pub(crate) fn history(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Query::parse(query)?.finish()?;
-    let versions = http.service.config_history();
-    let versions = versions.iter().map(|past| PastShape {
+    let versions = context.service.config_history();
+    let versions = versions.iter().map(|past| PastVersionJson {
         version: past.version,
         // The default document was put by nobody.
         at: (past.version > 0).then_some(Time(past.at)),
         document: &past.document,
         later: &past.later,
     });
-    let shape = HistoryShape {
+    let shape = HistoryJson {
         versions: versions.collect(),
     };
     Ok(Reply::json(200, &shape))
 }
 
 /// Puts the document of an earlier version in force again, as a new version.
-pub(crate) async fn rollback(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+pub(crate) async fn rollback(
+    context: &ServerContext,
+    query: Option<&str>,
+    body: &[u8],
+) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(body) = parse::<Object<RollbackBody>>(body)?;
     let wanted = body.version.0;
-    let history = http.service.config_history();
+    let history = context.service.config_history();
     let Some(past) = history.iter().find(|past| past.version == wanted) else {
         return Err(Problem::version_not_found(wanted));
     };
     let expected = body
         .expected_version
-        .map_or_else(|| http.service.config().version, |expected| expected.0);
+        .map_or_else(|| context.service.config().version, |expected| expected.0);
     let (document, later) = (past.document, past.later.clone());
-    let put = http.service.put_whole_config(expected, document, later);
-    told(expected, put.await)
+    let put = context
+        .service
+        .put_config_with_unknown_fields(expected, document, later);
+    put_reply(expected, put.await)
 }
 
-fn told(expected: u64, put: Result<ConfigVersion, ConfigRefusal>) -> Outcome {
+fn put_reply(expected: u64, put: Result<ConfigVersion, ConfigRefusal>) -> ApiResult {
     put.map(|version| show(&version))
         .map_err(|refusal| match refusal {
             ConfigRefusal::Conflict { current } => Problem::version_conflict(expected, current),
@@ -115,7 +121,7 @@ fn told(expected: u64, put: Result<ConfigVersion, ConfigRefusal>) -> Outcome {
 }
 
 fn show(version: &ConfigVersion) -> Reply {
-    let shape = VersionShape {
+    let shape = VersionJson {
         version: version.version,
         document: &version.document,
         later: &version.later,
@@ -125,20 +131,20 @@ fn show(version: &ConfigVersion) -> Reply {
 
 /// What is to be put, without what the present document has for `later` versions of qiang: that is
 /// shown, so it may come back as it is, and stays.
-fn without_later<'a>(body: &'a [u8], later: &Later) -> Cow<'a, [u8]> {
+fn strip_unknown_fields<'a>(body: &'a [u8], later: &UnknownFields) -> Cow<'a, [u8]> {
     if later.is_empty() {
         return body.into();
     }
-    let Ok(mut members) = serde_json::from_slice::<Later>(body) else {
+    let Ok(mut fields) = serde_json::from_slice::<UnknownFields>(body) else {
         return body.into();
     };
-    members.retain(|name, value| later.get(name) != Some(value));
-    Value::Object(members).to_string().into_bytes().into()
+    fields.retain(|name, value| later.get(name) != Some(value));
+    Value::Object(fields).to_string().into_bytes().into()
 }
 
 fn parse_put(body: &[u8]) -> Result<(u64, ClusterConfig), Problem> {
     let Versioned { version, document } = parse(body)?;
-    let wrong = |invalid: crate::settings::cluster_config::Invalid| {
+    let wrong = |invalid: crate::settings::cluster_config::InvalidConfig| {
         Problem::invalid(invalid.field, &invalid.detail)
     };
     document.validate().map_err(wrong)?;
@@ -155,8 +161,8 @@ struct Versioned {
 
 impl<'de> Deserialize<'de> for Versioned {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Members;
-        impl<'de> Visitor<'de> for Members {
+        struct VersionedVisitor;
+        impl<'de> Visitor<'de> for VersionedVisitor {
             type Value = Versioned;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a JSON object")
@@ -173,7 +179,7 @@ impl<'de> Deserialize<'de> for Versioned {
                 Ok(Versioned { version, document })
             }
         }
-        deserializer.deserialize_map(Members)
+        deserializer.deserialize_map(VersionedVisitor)
     }
 }
 
@@ -195,7 +201,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for WithoutVersion<'_, A> {
                 let key: StrDeserializer<'_, A::Error> = key.as_str().into_deserializer();
                 return seed.deserialize(key).map(Some);
             }
-            let version = self.map.next_value::<Whole<0, { u64::MAX }>>()?;
+            let version = self.map.next_value::<BoundedUint<0, { u64::MAX }>>()?;
             if self.version.replace(version.0).is_some() {
                 return Err(A::Error::duplicate_field(VERSION));
             }
@@ -224,10 +230,10 @@ mod tests {
             degraded: true,
             ..ClusterConfig::default()
         };
-        let shown = serde_json::to_value(VersionShape {
+        let shown = serde_json::to_value(VersionJson {
             version: 7,
             document: &document,
-            later: &Later::new(),
+            later: &UnknownFields::new(),
         })
         .unwrap();
         assert_eq!(
@@ -246,7 +252,8 @@ mod tests {
         let later = json!({"colour": "red"}).as_object().unwrap().clone();
         let put = |body: &Value| {
             let body = body.to_string().into_bytes();
-            parse_put(&without_later(&body, &later)).map_err(|problem| problem.field().to_owned())
+            parse_put(&strip_unknown_fields(&body, &later))
+                .map_err(|problem| problem.field().to_owned())
         };
         let as_shown = json!({"version": 1, "colour": "red"});
         assert_eq!(put(&as_shown), Ok((1, ClusterConfig::default())));

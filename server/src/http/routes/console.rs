@@ -22,7 +22,7 @@ static HEADERS: [(&str, &str); 4] = [
 ];
 
 /// Sends a file, or the way to the page.
-pub(crate) fn answer(route: ConsoleRoute) -> Reply {
+pub(crate) fn dispatch(route: ConsoleRoute) -> Reply {
     let ConsoleRoute::File(at) = route else {
         return Reply {
             // Relative, so that it holds below a gateway's path, too.

@@ -15,44 +15,49 @@ use tokio::sync::Semaphore;
 
 use super::promotions::sheets::take_zone;
 use super::{orders, promotions};
-use crate::api::reply::order_view::OrderShape;
-use crate::api::reply::promotion_view::PromotionShape;
-use crate::api::reply::response::{Media, Outcome, Reply};
+use crate::api::reply::order_view::OrderJson;
+use crate::api::reply::promotion_view::PromotionJson;
+use crate::api::reply::response::{ApiResult, Media, Reply};
 use crate::api::reply::streamed::stream;
 use crate::api::request::query::Query;
-use crate::api::{Http, Problem};
+use crate::api::{Problem, ServerContext};
 use crate::service::Service;
-use crate::service::order_list::Cursor;
+use crate::service::order_list::OrderCursor;
 use crate::sheets::write::{Language, Table};
 
 /// Promotions or orders that are fetched at a time.
-const PAGE: usize = 256;
+const PAGE_SIZE: usize = 256;
 
 /// Downloads at a time: each has a thread.
-static DOWNLOADS: Semaphore = Semaphore::const_new(4);
+static DOWNLOAD_PERMITS: Semaphore = Semaphore::const_new(4);
 
 /// A list, and where it goes on.
-enum Rest {
+enum ListPosition {
     Promotions(Option<PromotionState>, Option<PromotionId>),
-    Orders(OrderFilter, Option<Cursor>),
+    Orders(OrderFilter, Option<OrderCursor>),
 }
 
 /// All promotions, or those in one state.
-pub(crate) async fn promotions(http: &Http, query: Option<&str>) -> Outcome {
+pub(crate) async fn promotions(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
-    let all = Rest::Promotions(promotions::take_state(&mut query)?, None);
-    download(http, query, Table::Promotions, all).await
+    let all = ListPosition::Promotions(promotions::take_state(&mut query)?, None);
+    download(context, query, Table::Promotions, all).await
 }
 
 /// All orders that a filter finds.
-pub(crate) async fn orders(http: &Http, query: Option<&str>) -> Outcome {
+pub(crate) async fn orders(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let filter = orders::take_filter(&mut query)?;
     let table = Table::Orders(filter.promotion_id.as_ref().map(ToString::to_string));
-    download(http, query, table, Rest::Orders(filter, None)).await
+    download(context, query, table, ListPosition::Orders(filter, None)).await
 }
 
-async fn download(http: &Http, mut query: Query, table: Table, all: Rest) -> Outcome {
+async fn download(
+    context: &ServerContext,
+    mut query: Query,
+    table: Table,
+    all: ListPosition,
+) -> ApiResult {
     let zone = take_zone(&mut query)?.unwrap_or(TimeZone::UTC);
     let language = match query.take("language").as_deref() {
         None | Some("en") => Language::English,
@@ -61,12 +66,12 @@ async fn download(http: &Http, mut query: Query, table: Table, all: Rest) -> Out
     };
     query.finish()?;
     let busy = |_| Problem::overloaded("other lists are being downloaded; try again");
-    let place = DOWNLOADS.try_acquire().map_err(busy)?;
-    let (service, runtime) = (http.service.clone(), Handle::current());
+    let permit = DOWNLOAD_PERMITS.try_acquire().map_err(busy)?;
+    let (service, runtime) = (context.service.clone(), Handle::current());
     // Before the answer begins, a refusal can still be told.
     let (mut page, mut rest) = all.next_page(&service).await?;
     let body = stream(move |out| {
-        let _place = place;
+        let _permit = permit;
         out.write_all(&table.head(language))?;
         loop {
             out.write_all(&table.rows(&page, &zone))?;
@@ -78,27 +83,34 @@ async fn download(http: &Http, mut query: Query, table: Table, all: Rest) -> Out
     Ok(Reply::streamed(200, Media::Csv, body))
 }
 
-impl Rest {
-    async fn next_page(self, service: &Service) -> Result<(Vec<Value>, Option<Rest>), Problem> {
+impl ListPosition {
+    async fn next_page(
+        self,
+        service: &Service,
+    ) -> Result<(Vec<Value>, Option<ListPosition>), Problem> {
         match self {
-            Rest::Promotions(state, after) => {
-                let views = service.list_promotions(state, after, PAGE).await?;
+            ListPosition::Promotions(state, after) => {
+                let views = service.list_promotions(state, after, PAGE_SIZE).await?;
                 let now = service.now();
                 let page = views
                     .iter()
-                    .map(|view| json!(PromotionShape::new(view, now)));
-                let last = views.get(PAGE - 1).map(|view| view.promotion.id.clone());
+                    .map(|view| json!(PromotionJson::new(view, now)));
+                let last = views
+                    .get(PAGE_SIZE - 1)
+                    .map(|view| view.promotion.id.clone());
                 Ok((
                     page.collect(),
-                    last.map(|id| Rest::Promotions(state, Some(id))),
+                    last.map(|id| ListPosition::Promotions(state, Some(id))),
                 ))
             }
-            Rest::Orders(filter, after) => {
-                let (orders, next) = service.list_orders(filter.clone(), after, PAGE).await?;
-                let page = orders.iter().map(|order| json!(OrderShape::from(order)));
+            ListPosition::Orders(filter, after) => {
+                let (orders, next) = service
+                    .list_orders(filter.clone(), after, PAGE_SIZE)
+                    .await?;
+                let page = orders.iter().map(|order| json!(OrderJson::from(order)));
                 Ok((
                     page.collect(),
-                    next.map(|next| Rest::Orders(filter, Some(next))),
+                    next.map(|next| ListPosition::Orders(filter, Some(next))),
                 ))
             }
         }

@@ -14,50 +14,50 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use crate::api::connection::probes::Probes;
-use crate::api::news::{LastStates, MESSAGES_MAX, News};
-use crate::api::reply::response::{Media, Outcome, Reply};
-use crate::api::reply::streamed::{Block, STALLED_AFTER};
-use crate::api::request::Asked;
+use crate::api::event_feed::{EventFeed, LastStates, MESSAGES_MAX};
+use crate::api::reply::response::{ApiResult, Media, Reply};
+use crate::api::reply::streamed::{Block, STALL_TIMEOUT};
+use crate::api::request::ApiRequest;
 use crate::api::request::query::Query;
-use crate::api::{Http, Phase, past};
+use crate::api::{Phase, ServerContext, wait_past_phase};
 
 /// How often states are looked at, which is how late a message may be.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How many times as long as a look took there is none: with very many promotions looks are rarer,
 /// and cost a twentieth of a core.
-const PAUSE_TO_LOOK: u32 = 19;
+const SCAN_PAUSE_FACTOR: u32 = 19;
 
 /// The longest pause: a look takes long also where another node is slow to answer.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// How often a listener gets a comment where there is nothing to tell: proxies
 /// close what is silent for a minute.
-const BEAT_EVERY: Duration = Duration::from_secs(15);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// What says nothing to a listener.
-const COMMENT: Bytes = Bytes::from_static(b":\n\n");
+const HEARTBEAT: Bytes = Bytes::from_static(b":\n\n");
 
 /// The header in which a listener that comes back says what it has heard.
 const LAST_EVENT_ID: &str = "last-event-id";
 
 /// Begins to tell a listener what it has not heard yet.
-pub(crate) fn listen(http: &Http, asked: Asked<'_>) -> Outcome {
-    Query::parse(asked.query)?.finish()?;
-    let news = http.news.subscribe();
-    let id = asked.headers.get(LAST_EVENT_ID);
+pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
+    Query::parse(request.query)?.finish()?;
+    let feed = context.event_feed.subscribe();
+    let id = request.headers.get(LAST_EVENT_ID);
     let id = id.and_then(|id| id.to_str().ok());
-    let heard = id.map_or(0, |id| news.borrow().number_of(id));
+    let last_sent = id.map_or(0, |id| feed.borrow().number_of(id));
     let (to, body) = mpsc::channel(1);
-    let mut phase = http.phase.clone();
+    let mut phase = context.phase.clone();
     let end = to.clone();
-    let probes = asked.line.probes();
+    let probes = request.tracker.probes();
     tokio::spawn(async move {
         tokio::select! {
-            () = tell(news, heard, to) => {}
+            () = send_events(feed, last_sent, to) => {}
             () = probe(probes, &end) => {}
-            () = past(&mut phase, Phase::Serving) => {
-                let _ = end.send_timeout(Ok(Bytes::new()), STALLED_AFTER).await;
+            () = wait_past_phase(&mut phase, Phase::Serving) => {
+                let _ = end.send_timeout(Ok(Bytes::new()), STALL_TIMEOUT).await;
             }
         }
     });
@@ -68,72 +68,77 @@ pub(crate) fn listen(http: &Http, asked: Asked<'_>) -> Outcome {
 async fn probe(mut probes: Probes, to: &mpsc::Sender<Block>) {
     loop {
         probes.next().await;
-        if to.send(Ok(COMMENT)).await.is_err() {
+        if to.send(Ok(HEARTBEAT)).await.is_err() {
             return;
         }
     }
 }
 
-/// Tells a listener what comes after number `heard`, until it leaves or reads nothing any more.
-async fn tell(mut news: watch::Receiver<News>, mut heard: u64, to: mpsc::Sender<Block>) {
+/// Tells a listener what comes after number `last_sent`, until it leaves or reads nothing any more.
+async fn send_events(
+    mut feed: watch::Receiver<EventFeed>,
+    mut last_sent: u64,
+    to: mpsc::Sender<Block>,
+) {
     // Nothing is looked at while nobody listens, so the news may be of long ago.
-    let (came, mut looked_at) = (Instant::now(), news.borrow().looked_at.subscribe());
-    if looked_at.wait_for(|at| *at >= came).await.is_err() {
+    let (came, mut scanned_at) = (Instant::now(), feed.borrow().scanned_at.subscribe());
+    if scanned_at.wait_for(|at| *at >= came).await.is_err() {
         return;
     }
-    let since = if heard == 0 {
-        news.borrow().last()
+    let since = if last_sent == 0 {
+        feed.borrow().last()
     } else {
-        heard
+        last_sent
     };
     loop {
-        let next = news.borrow_and_update().after(heard, since);
+        let next = feed.borrow_and_update().after(last_sent, since);
         let block = if let Some((block, last)) = next {
-            heard = last;
+            last_sent = last;
             block
         } else {
             tokio::select! {
-                Ok(()) = news.changed() => continue,
-                () = sleep(BEAT_EVERY) => COMMENT,
+                Ok(()) = feed.changed() => continue,
+                () = sleep(HEARTBEAT_INTERVAL) => HEARTBEAT,
                 () = to.closed() => return,
             }
         };
-        if to.send_timeout(Ok(block), STALLED_AFTER).await.is_err() {
+        if to.send_timeout(Ok(block), STALL_TIMEOUT).await.is_err() {
             return;
         }
     }
 }
 
 /// Looks at promotions for whoever listens, until the node stops.
-pub(crate) async fn run_looks(http: Arc<Http>) {
-    let mut phase = http.phase.clone();
+pub(crate) async fn run_scanner(context: Arc<ServerContext>) {
+    let mut phase = context.phase.clone();
     tokio::select! {
-        () = look_on(&http) => {}
-        () = past(&mut phase, Phase::Serving) => {}
+        () = scan_loop(&context) => {}
+        () = wait_past_phase(&mut phase, Phase::Serving) => {}
     }
 }
 
-async fn look_on(http: &Http) {
+async fn scan_loop(context: &ServerContext) {
     let mut known = LastStates::default();
     loop {
-        let began = Instant::now();
-        if http.news.receiver_count() > 0
-            && let Some(states) = http.service.node().promotion_states().await
+        let started_at = Instant::now();
+        if context.event_feed.receiver_count() > 0
+            && let Some(states) = context.service.node().promotion_states().await
         {
-            let now = http.service.now();
-            let state_of = |id: &_| Some(http.service.read_view().get(id)?.state(now));
-            let (changes, past) = known.look(states, state_of);
+            let now = context.service.now();
+            let state_of = |id: &_| Some(context.service.read_view().get(id)?.state(now));
+            let (changes, closed) = known.scan(states, state_of);
             // Part by part, for whoever reads waits meanwhile.
             for part in changes.chunks(MESSAGES_MAX) {
-                let add = |news: &mut News| part.iter().for_each(|change| news.add(change, now));
-                http.news.send_modify(add);
+                let add =
+                    |feed: &mut EventFeed| part.iter().for_each(|change| feed.add(change, now));
+                context.event_feed.send_modify(add);
             }
-            http.news.send_if_modified(|news| {
-                news.end_look(&past, began);
+            context.event_feed.send_if_modified(|feed| {
+                feed.end_scan(&closed, started_at);
                 false
             });
         }
-        let pause = PAUSE_MAX.min(PAUSE_TO_LOOK * began.elapsed());
-        sleep(LOOK_EVERY.max(pause)).await;
+        let pause = PAUSE_MAX.min(SCAN_PAUSE_FACTOR * started_at.elapsed());
+        sleep(SCAN_INTERVAL.max(pause)).await;
     }
 }

@@ -11,10 +11,10 @@ use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{OrderId, PromotionId, ShardId};
 use qiang_raft::FlowError;
 
-use crate::api::reply::flow_lines::{Cursor, write_flow};
-use crate::api::reply::response::{Media, Outcome, Reply};
+use crate::api::reply::flow_lines::{FlowCursor, write_flow};
+use crate::api::reply::response::{ApiResult, Media, Reply};
 use crate::api::request::query::{Query, parse_number};
-use crate::api::{Http, Phase, Problem, past};
+use crate::api::{Phase, Problem, ServerContext, wait_past_phase};
 use crate::service::FlowQuery;
 
 /// Flows in one answer, at most: it is built in memory.
@@ -30,17 +30,17 @@ const WAIT_MS_MAX: u64 = 60_000;
 const LINE_BYTES: usize = 256;
 
 /// Reads flows, and waits for the first one where asked.
-pub(crate) async fn read(http: &Http, query: Option<&str>) -> Outcome {
+pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let (query, known_history) = parse_flows(query)?;
     let known = known_history.as_deref();
-    let mut phase = http.phase.clone();
+    let mut phase = context.phase.clone();
     let at_once = FlowQuery {
         wait: Duration::ZERO,
         ..query.clone()
     };
     let flows = tokio::select! {
-        flows = http.service.flows(known, query) => flows,
-        () = past(&mut phase, Phase::Serving) => http.service.flows(known, at_once).await,
+        flows = context.service.flows(known, query) => flows,
+        () = wait_past_phase(&mut phase, Phase::Serving) => context.service.flows(known, at_once).await,
     };
     let (history, flows) = flows.map_err(problem_of)?;
     let mut out = Vec::with_capacity(LINE_BYTES * flows.len());
@@ -86,12 +86,12 @@ fn parse_flows(query: Option<&str>) -> Result<(FlowQuery, Option<String>), Probl
 
 fn problem_of(error: FlowError) -> Problem {
     match error {
-        FlowError::Forgotten { oldest } => Problem::flows_forgotten(Cursor(oldest).to_string()),
+        FlowError::Forgotten { oldest } => Problem::flows_forgotten(FlowCursor(oldest).to_string()),
         FlowError::Unavailable => Problem::unavailable(),
         FlowError::OtherHistory { ref history } => {
             Problem::other_history(error.to_string(), history.clone())
         }
-        FlowError::NodeUnreachable { .. } => Problem::unavailable_since(error.to_string()),
+        FlowError::NodeUnreachable { .. } => Problem::unavailable_because(error.to_string()),
         FlowError::Storage(detail) => {
             tracing::error!(detail, "reading flows for a caller failed");
             Problem::internal(format!("the flows cannot be read: {detail}"))

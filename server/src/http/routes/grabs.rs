@@ -6,63 +6,63 @@
 use qiang_engine::Refusal;
 use qiang_engine::command::{Grab, Granted};
 
-use crate::api::grabs::{as_told, enter, reply_to_grab, word};
+use crate::api::grabs::{admit, redact, reply_to_grab, result_label};
 use crate::api::reply::order_view::write_granted;
-use crate::api::reply::response::{Media, Outcome, Reply};
-use crate::api::request::Asked;
+use crate::api::reply::response::{ApiResult, Media, Reply};
+use crate::api::request::ApiRequest;
 use crate::api::request::grab_body::{parse_batch, parse_grab};
 use crate::api::request::query::Query;
-use crate::api::{Http, Problem};
+use crate::api::{Problem, ServerContext};
 use crate::auth::Caller;
 
 /// Bytes of the answer to one grab, roughly: what the buffer starts with.
 const RESULT_BYTES: usize = 256;
 
 /// One grab.
-pub(crate) async fn grab(http: &Http, asked: Asked<'_>) -> Outcome {
+pub(crate) async fn grab(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     let read = || {
-        Query::parse(asked.query)?.finish()?;
-        parse_grab(asked.body)
+        Query::parse(request.query)?.finish()?;
+        parse_grab(request.body)
     };
     let outcome = match read() {
-        Ok(grab) => grant_one(http, grab).await,
+        Ok(grab) => grab_one(context, grab).await,
         Err(problem) => Err(problem),
     };
-    let to_admin = || http.door.is_admin(&Caller::of(asked.headers));
+    let to_admin = || context.auth.is_admin(&Caller::of(request.headers));
     let mut body = Vec::with_capacity(RESULT_BYTES);
-    let reply = reply_to_grab(http, outcome, to_admin, &mut body);
+    let reply = reply_to_grab(context, outcome, to_admin, &mut body);
     let body = body.into();
     Ok(Reply { body, ..reply })
 }
 
 /// Asks for a grab that came alone, if there is room for it.
-async fn grant_one(http: &Http, grab: Grab) -> Result<Granted, Problem> {
-    let _permit = enter(http, 1)?;
-    Ok(http.service.grab(grab).await?)
+async fn grab_one(context: &ServerContext, grab: Grab) -> Result<Granted, Problem> {
+    let _permit = admit(context, 1)?;
+    Ok(context.service.grab(grab).await?)
 }
 
 /// Up to 8,192 independent grabs.
-pub(crate) async fn grab_batch(http: &Http, asked: Asked<'_>) -> Outcome {
-    Query::parse(asked.query)?.finish()?;
-    let batch = parse_batch(asked.body)?;
-    let to_admin = http.door.is_admin(&Caller::of(asked.headers));
+pub(crate) async fn grab_batch(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
+    Query::parse(request.query)?.finish()?;
+    let batch = parse_batch(request.body)?;
+    let to_admin = context.auth.is_admin(&Caller::of(request.headers));
     let count = batch.len();
-    let _permit = enter(http, batch.grabs.len()).inspect_err(|problem| {
-        (0..count).for_each(|_| http.metrics.on_grab(problem.code()));
+    let _permit = admit(context, batch.grabs.len()).inspect_err(|problem| {
+        (0..count).for_each(|_| context.metrics.on_grab(problem.code()));
     })?;
-    let mut wrong = batch.wrong.into_iter().peekable();
-    let mut results = http.service.grab_batch(batch.grabs).await;
+    let mut invalid = batch.invalid.into_iter().peekable();
+    let mut results = context.service.grab_batch(batch.grabs).await;
     let mut out = Vec::with_capacity(16 + RESULT_BYTES * count);
     out.extend_from_slice(b"{\"results\":[");
     for position in 0..count {
         if position > 0 {
             out.push(b',');
         }
-        let result = match wrong.next_if(|(at, _)| *at == position) {
+        let result = match invalid.next_if(|(at, _)| *at == position) {
             Some((_, problem)) => Err(problem),
-            None => result_of(results.next()).map_err(|problem| as_told(problem, to_admin)),
+            None => result_of(results.next()).map_err(|problem| redact(problem, to_admin)),
         };
-        http.metrics.on_grab(write_result(result, &mut out));
+        context.metrics.on_grab(write_result(result, &mut out));
     }
     out.extend_from_slice(b"]}");
     Ok(Reply::new(200, Media::Json, out))
@@ -80,7 +80,7 @@ fn write_result(result: Result<Granted, Problem>, out: &mut Vec<u8>) -> &'static
         Ok(granted) => {
             out.extend_from_slice(b"{\"status\":200,");
             write_granted(&granted, out);
-            word(&granted)
+            result_label(&granted)
         }
         Err(problem) => {
             problem.write(out);

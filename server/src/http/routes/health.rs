@@ -9,8 +9,8 @@ use qiang_raft::{GroupStatus, NodeReport};
 use qiang_storage::node_number;
 
 use crate::api::reply::problem::ShardProblem;
-use crate::api::reply::response::{Media, Outcome, Reply};
-use crate::api::{Http, Problem};
+use crate::api::reply::response::{ApiResult, Media, Reply};
+use crate::api::{Problem, ServerContext};
 
 /// What the group of the cluster's own state is called.
 pub(crate) const META: &str = "meta";
@@ -21,17 +21,17 @@ pub(crate) fn livez() -> Reply {
 }
 
 /// The node should get traffic, or not and why.
-pub(crate) fn readyz(http: &Http) -> Outcome {
-    let status = http.service.status();
-    let cluster = http.service.node().cluster();
+pub(crate) fn readyz(context: &ServerContext) -> ApiResult {
+    let status = context.service.status();
+    let cluster = context.service.node().cluster();
     check_not_removed(&cluster.removed, status.node_id)?;
     readiness(&status)?;
     Ok(Reply::new(200, Media::Text, &b"ready\n"[..]))
 }
 
 /// The page that Prometheus scrapes.
-pub(crate) fn metrics(http: &Http) -> Reply {
-    Reply::new(200, Media::OpenMetrics, http.metrics.page())
+pub(crate) fn metrics(context: &ServerContext) -> Reply {
+    Reply::new(200, Media::OpenMetrics, context.metrics.render())
 }
 
 /// Whether a node should get traffic.
@@ -199,12 +199,12 @@ mod tests {
     fn a_node_outside_the_cluster_says_whether_it_waits_or_was_left_behind() {
         let mut waiting = status();
         waiting.groups[2].hosted = false;
-        let told = unready(&waiting)["detail"].to_string();
-        assert!(told.contains("add-node"), "{told}");
+        let message = unready(&waiting)["detail"].to_string();
+        assert!(message.contains("add-node"), "{message}");
         let mut fenced = status();
         fenced.fenced = Some("incarnation 2 has begun".to_owned());
-        let told = unready(&fenced)["detail"].to_string();
-        assert!(told.contains("out of the cluster"), "{told}");
+        let message = unready(&fenced)["detail"].to_string();
+        assert!(message.contains("out of the cluster"), "{message}");
     }
 
     #[test]

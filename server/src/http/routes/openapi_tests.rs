@@ -197,7 +197,7 @@ fn every_problem_code_is_in_the_document_with_its_status_and_no_other_is() {
             .map(|code| code.as_str().expect("a text").to_owned())
             .collect()
     };
-    let mut told: BTreeSet<(u16, String)> = OF_NO_OPERATION
+    let mut documented: BTreeSet<(u16, String)> = OF_NO_OPERATION
         .map(|(status, code)| (status, code.to_owned()))
         .into();
     for (path, method, operation) in operations(&document) {
@@ -210,7 +210,7 @@ fn every_problem_code_is_in_the_document_with_its_status_and_no_other_is() {
                 "{method} {path} {status}"
             );
             if status >= 400 {
-                told.extend(
+                documented.extend(
                     codes(&problem["schema"]["allOf"][1])
                         .into_iter()
                         .map(|code| (status, code)),
@@ -218,7 +218,7 @@ fn every_problem_code_is_in_the_document_with_its_status_and_no_other_is() {
             }
         }
     }
-    assert_eq!(told, known);
+    assert_eq!(documented, known);
     let all: BTreeSet<String> = codes(&document["components"]["schemas"]["Problem"])
         .into_iter()
         .collect();
@@ -237,7 +237,7 @@ fn bodies() -> BTreeMap<String, BTreeMap<String, bool>> {
                 .is_some_and(|line| line.contains("default"));
             let name: String = rest.chars().take_while(|c| c.is_alphanumeric()).collect();
             let (_, body) = rest.split_once('{').expect("its members");
-            let mut members = BTreeMap::new();
+            let mut fields = BTreeMap::new();
             let mut is_optional = by_default;
             for line in body.lines().map(str::trim).take_while(|line| *line != "}") {
                 if line.starts_with("#[serde(") {
@@ -246,11 +246,11 @@ fn bodies() -> BTreeMap<String, BTreeMap<String, bool>> {
                     line.split_once(": ").filter(|_| !line.starts_with("//"))
                 {
                     let name = name.rsplit(' ').next().expect("a name").to_owned();
-                    members.insert(name, !is_optional && !kind.starts_with("Option<"));
+                    fields.insert(name, !is_optional && !kind.starts_with("Option<"));
                     is_optional = by_default;
                 }
             }
-            found.insert(name, members);
+            found.insert(name, fields);
         }
     }
     found
@@ -262,34 +262,34 @@ fn every_member_of_a_request_is_in_the_document_and_no_other_is() {
     let schemas = document["components"]["schemas"]
         .as_object()
         .expect("schemas");
-    let mut told = BTreeMap::new();
+    let mut documented = BTreeMap::new();
     for (name, schema) in schemas
         .iter()
         .filter(|(_, schema)| schema["additionalProperties"] == false)
     {
-        let required = |member: &String| {
+        let required = |field: &String| {
             let required = schema["required"].as_array();
-            required.is_some_and(|required| required.iter().any(|name| name == member))
+            required.is_some_and(|required| required.iter().any(|name| name == field))
         };
-        let members = schema["properties"].as_object().expect("members").keys();
-        let members: BTreeMap<String, bool> = members
-            .map(|member| (member.clone(), required(member)))
+        let fields = schema["properties"].as_object().expect("members").keys();
+        let fields: BTreeMap<String, bool> = fields
+            .map(|field| (field.clone(), required(field)))
             .collect();
-        told.insert(name.as_str(), members);
+        documented.insert(name.as_str(), fields);
     }
     let schema_of: BTreeMap<&str, &str> = BODIES.into();
     let mut known = BTreeMap::new();
-    for (name, members) in bodies() {
+    for (name, fields) in bodies() {
         let schema = schema_of.get(name.as_str());
         known.insert(
             *schema.unwrap_or_else(|| panic!("{name} has no schema")),
-            members,
+            fields,
         );
     }
     // It stands beside the configuration itself.
     let config = known.get_mut("ConfigPut").expect("the configuration");
     config.insert("version".to_owned(), true);
-    assert_eq!(told, known);
+    assert_eq!(documented, known);
 }
 
 #[test]
@@ -316,8 +316,9 @@ fn every_parameter_is_in_the_document_and_no_other_is() {
     let in_query = parameters
         .flatten()
         .filter(|parameter| parameter["in"] == "query");
-    let told = in_query.map(|parameter| parameter["name"].as_str().expect("a name").to_owned());
-    assert_eq!(told.collect::<BTreeSet<_>>(), known);
+    let documented =
+        in_query.map(|parameter| parameter["name"].as_str().expect("a name").to_owned());
+    assert_eq!(documented.collect::<BTreeSet<_>>(), known);
 }
 
 #[test]

@@ -7,25 +7,25 @@ use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::{Item, Items, ReturnReason};
 use qiang_engine::{OrderId, Pin, PromotionId};
 
-use crate::api::orders::{Reason, show};
-use crate::api::reply::order_view::OrderShape;
-use crate::api::reply::response::{Outcome, Reply};
+use crate::api::orders::{CancelReason, order_reply};
+use crate::api::reply::order_view::OrderJson;
+use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::reply::time::parse_time;
-use crate::api::request::json::{List, Object, TimeText, Whole, parse, present};
+use crate::api::request::json::{BoundedUint, List, Object, TimeText, parse, present};
 use crate::api::request::query::{Query, path_id};
-use crate::api::{Http, Problem};
+use crate::api::{Problem, ServerContext};
 use crate::service::CancelOrder;
-use crate::service::order_list::{Cursor, ListRefusal};
+use crate::service::order_list::{ListRefusal, OrderCursor};
 
 /// A body without members: absent, or `{}`.
 #[derive(Debug, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Nothing {}
+struct EmptyBody {}
 
 #[derive(Debug, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CancelBody {
-    reason: Reason,
+    reason: CancelReason,
     #[serde(default)]
     refund: bool,
     #[serde(default, deserialize_with = "present")]
@@ -53,7 +53,7 @@ struct ChangeOrderBody {
 #[serde(deny_unknown_fields)]
 struct KeptBody {
     promotion_id: PromotionId,
-    quantity: Whole<0, QUANTITY_MAX>,
+    quantity: BoundedUint<0, QUANTITY_MAX>,
 }
 
 /// Orders in one page of a list, at most.
@@ -63,17 +63,17 @@ const LIST_MAX: u64 = 1000;
 const LIST_DEFAULT: u64 = 100;
 
 #[derive(Debug, serde::Serialize)]
-struct OrdersShape<'a> {
-    orders: Vec<OrderShape<'a>>,
+struct OrdersJson<'a> {
+    orders: Vec<OrderJson<'a>>,
     next: Option<String>,
 }
 
 /// Lists orders.
-pub(crate) async fn list(http: &Http, query: Option<&str>) -> Outcome {
+pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let (filter, after, limit) = parse_list(query)?;
-    let (orders, next) = http.service.list_orders(filter, after, limit).await?;
-    let shape = OrdersShape {
-        orders: orders.iter().map(OrderShape::from).collect(),
+    let (orders, next) = context.service.list_orders(filter, after, limit).await?;
+    let shape = OrdersJson {
+        orders: orders.iter().map(OrderJson::from).collect(),
         next: next.map(|next| next.to_string()),
     };
     Ok(Reply::json(200, &shape))
@@ -107,7 +107,7 @@ pub(super) fn take_filter(query: &mut Query) -> Result<OrderFilter, Problem> {
     })
 }
 
-fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Option<Cursor>, usize), Problem> {
+fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Option<OrderCursor>, usize), Problem> {
     let mut query = Query::parse(query)?;
     let cursor = |text: String| {
         let wrong = |()| Problem::invalid("after", "is not the `next` of a page");
@@ -122,40 +122,55 @@ fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Option<Cursor>, usize
 }
 
 /// Reads an order.
-pub(crate) async fn get(http: &Http, id: &str, query: Option<&str>) -> Outcome {
-    let (order_id, promotion_id) = parse_named(id, query)?;
-    let order = http
+pub(crate) async fn get(context: &ServerContext, id: &str, query: Option<&str>) -> ApiResult {
+    let (order_id, promotion_id) = parse_target(id, query)?;
+    let order = context
         .service
         .get_order(&order_id, promotion_id.as_ref())
         .await?;
-    show(&order)
+    order_reply(&order)
 }
 
 /// Changes an order.
-pub(crate) async fn change(http: &Http, id: &str, query: Option<&str>, body: &[u8]) -> Outcome {
-    let (order_id, promotion_id) = parse_named(id, query)?;
+pub(crate) async fn change(
+    context: &ServerContext,
+    id: &str,
+    query: Option<&str>,
+    body: &[u8],
+) -> ApiResult {
+    let (order_id, promotion_id) = parse_target(id, query)?;
     let change = parse_change(order_id, promotion_id, body)?;
-    let order = http.service.change_order(change).await?;
-    show(&order)
+    let order = context.service.change_order(change).await?;
+    order_reply(&order)
 }
 
 /// It was paid.
-pub(crate) async fn confirm(http: &Http, id: &str, query: Option<&str>, body: &[u8]) -> Outcome {
-    let (order_id, promotion_id) = parse_named(id, query)?;
+pub(crate) async fn confirm(
+    context: &ServerContext,
+    id: &str,
+    query: Option<&str>,
+    body: &[u8],
+) -> ApiResult {
+    let (order_id, promotion_id) = parse_target(id, query)?;
     check_no_body(body)?;
-    let order = http
+    let order = context
         .service
         .confirm_order(&order_id, promotion_id.as_ref())
         .await?;
-    show(&order)
+    order_reply(&order)
 }
 
 /// Gives it back.
-pub(crate) async fn cancel(http: &Http, id: &str, query: Option<&str>, body: &[u8]) -> Outcome {
-    let (order_id, promotion_id) = parse_named(id, query)?;
+pub(crate) async fn cancel(
+    context: &ServerContext,
+    id: &str,
+    query: Option<&str>,
+    body: &[u8],
+) -> ApiResult {
+    let (order_id, promotion_id) = parse_target(id, query)?;
     let cancel = parse_cancel(order_id, promotion_id, body)?;
-    let order = http.service.cancel_order(cancel).await?;
-    show(&order)
+    let order = context.service.cancel_order(cancel).await?;
+    order_reply(&order)
 }
 
 /// Checks that a route without a body got none.
@@ -166,10 +181,10 @@ pub(crate) fn check_no_body(body: &[u8]) -> Result<(), Problem> {
     if body.is_empty() {
         return Ok(());
     }
-    parse::<Object<Nothing>>(body).map(|_| ())
+    parse::<Object<EmptyBody>>(body).map(|_| ())
 }
 
-fn parse_named(id: &str, query: Option<&str>) -> Result<(OrderId, Option<PromotionId>), Problem> {
+fn parse_target(id: &str, query: Option<&str>) -> Result<(OrderId, Option<PromotionId>), Problem> {
     let order_id = path_id("order_id", id)?;
     let mut query = Query::parse(query)?;
     let promotion_id = query.take_id("promotion_id")?;
@@ -330,15 +345,17 @@ mod tests {
 
     #[test]
     fn ids_of_path_and_query_are_named() {
-        assert_eq!(parse_named("a%0Ab", None).unwrap_err().field(), "order_id");
+        assert_eq!(parse_target("a%0Ab", None).unwrap_err().field(), "order_id");
         assert_eq!(
-            parse_named("o-1", Some("promotion_id=a%0Ab"))
+            parse_target("o-1", Some("promotion_id=a%0Ab"))
                 .unwrap_err()
                 .field(),
             "promotion_id"
         );
         assert_eq!(
-            parse_named("o-1", Some("promotion=A")).unwrap_err().field(),
+            parse_target("o-1", Some("promotion=A"))
+                .unwrap_err()
+                .field(),
             "promotion"
         );
     }

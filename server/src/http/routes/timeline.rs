@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use qiang_engine::{PromotionId, UnixMs};
 use serde::Serialize;
 
-use crate::api::reply::response::{Outcome, Reply};
+use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::reply::time::{Time, parse_time};
 use crate::api::request::query::Query;
-use crate::api::{Http, Problem};
-use crate::timeline::{Kind, Picture, Question};
+use crate::api::{Problem, ServerContext};
+use crate::timeline::{CountKind, MergedTimeline, TimelineQuery};
 
 /// Steps in one answer, at most: an hour in seconds.
 const STEPS_MAX: u64 = 3600;
@@ -20,7 +20,7 @@ const STEPS_MAX: u64 = 3600;
 const STEPS_DEFAULT: u64 = 300;
 
 #[derive(Serialize)]
-struct TimelineShape<'a> {
+struct TimelineJson<'a> {
     promotion_id: Option<&'a PromotionId>,
     from: Option<Time>,
     to: Option<Time>,
@@ -52,48 +52,51 @@ struct Counts<T> {
 
 impl<T> Counts<T> {
     /// What `show` makes of each row of a picture.
-    fn of(picture: &Picture, show: impl Fn(&[u64]) -> T) -> Self {
-        let zeros = vec![0; picture.remaining.len()];
-        let row = |kind| show(picture.counts.get(&kind).unwrap_or(&zeros));
-        let refused = picture.counts.keys().filter_map(|kind| match kind {
-            Kind::Refused(reason) => Some((reason.as_str(), row(*kind))),
+    fn of(merged: &MergedTimeline, show: impl Fn(&[u64]) -> T) -> Self {
+        let zeros = vec![0; merged.remaining.len()];
+        let row = |kind| show(merged.counts.get(&kind).unwrap_or(&zeros));
+        let refused = merged.counts.keys().filter_map(|kind| match kind {
+            CountKind::Refused(reason) => Some((reason.as_str(), row(*kind))),
             _ => None,
         });
         Counts {
-            orders: row(Kind::Orders),
-            granted: row(Kind::Granted),
-            confirmed: row(Kind::Confirmed),
-            expired: row(Kind::Expired),
-            cancelled: row(Kind::Cancelled),
-            refunded: row(Kind::Refunded),
+            orders: row(CountKind::Orders),
+            granted: row(CountKind::Granted),
+            confirmed: row(CountKind::Confirmed),
+            expired: row(CountKind::Expired),
+            cancelled: row(CountKind::Cancelled),
+            refunded: row(CountKind::Refunded),
             refused: refused.collect(),
         }
     }
 }
 
 /// Reads a timeline.
-pub(crate) async fn read(http: &Http, query: Option<&str>) -> Outcome {
-    let question = parse_question(query)?;
-    let picture = http.timeline.picture(&http.service, &question).await?;
-    let length_ms = picture.step_ms * picture.remaining.len() as u64;
-    let shape = TimelineShape {
-        promotion_id: question.promotion_id.as_ref(),
-        from: picture.from.map(Time),
-        to: picture.from.map(|from| Time(from.plus_ms(length_ms))),
-        step_ms: picture.step_ms,
-        first_granted_at: picture.first_granted_at.map(Time),
-        sold_out_at: picture.sold_out_at.map(Time),
-        totals: Counts::of(&picture, |row| row.iter().sum()),
+pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiResult {
+    let timeline_query = parse_query(query)?;
+    let merged = context
+        .timeline
+        .query(&context.service, &timeline_query)
+        .await?;
+    let length_ms = merged.step_ms * merged.remaining.len() as u64;
+    let shape = TimelineJson {
+        promotion_id: timeline_query.promotion_id.as_ref(),
+        from: merged.from.map(Time),
+        to: merged.from.map(|from| Time(from.plus_ms(length_ms))),
+        step_ms: merged.step_ms,
+        first_granted_at: merged.first_granted_at.map(Time),
+        sold_out_at: merged.sold_out_at.map(Time),
+        totals: Counts::of(&merged, |row| row.iter().sum()),
         steps: Steps {
-            counts: Counts::of(&picture, <[u64]>::to_vec),
-            remaining: &picture.remaining,
+            counts: Counts::of(&merged, <[u64]>::to_vec),
+            remaining: &merged.remaining,
         },
-        missing_nodes: &picture.missing_nodes,
+        missing_nodes: &merged.missing_nodes,
     };
     Ok(Reply::json(200, &shape))
 }
 
-fn parse_question(query: Option<&str>) -> Result<Question, Problem> {
+fn parse_query(query: Option<&str>) -> Result<TimelineQuery, Problem> {
     let time = |name: &str, text: Option<String>| -> Result<Option<UnixMs>, Problem> {
         // The + of an offset comes as a blank where it was not escaped.
         let time = text.map(|text| parse_time(&text.replace(' ', "+")));
@@ -101,15 +104,15 @@ fn parse_question(query: Option<&str>) -> Result<Question, Problem> {
             .map_err(|what| Problem::invalid(name, &what))
     };
     let mut query = Query::parse(query)?;
-    let question = Question {
+    let timeline_query = TimelineQuery {
         promotion_id: query.take_id("promotion_id")?,
         from: time("from", query.take("from"))?,
         to: time("to", query.take("to"))?,
         steps_max: query.take_number("steps", 2, STEPS_MAX, STEPS_DEFAULT)? as u32,
     };
     query.finish()?;
-    if question.to.is_some() && question.to <= question.from {
+    if timeline_query.to.is_some() && timeline_query.to <= timeline_query.from {
         return Err(Problem::invalid("to", "must be later than from"));
     }
-    Ok(question)
+    Ok(timeline_query)
 }

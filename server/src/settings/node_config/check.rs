@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use qiang_engine::routing::Sharing;
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 
-use super::effective::{Effective, Error};
+use super::effective::{EffectiveConfig, Error};
 use super::{LogSection, NodeConfig};
 
 /// Shortest election timeout, in milliseconds: heartbeats every beat, which a
@@ -23,7 +23,7 @@ const MEMTABLE_BYTES_MIN: usize = 1 << 20;
 /// Most bytes of a memtable, 1 GiB: four of them may exist at a time.
 const MEMTABLE_BYTES_MAX: usize = 1 << 30;
 
-impl Effective {
+impl EffectiveConfig {
     /// Checks what the types cannot say.
     pub(super) fn check(&self) -> Result<(), Error> {
         let NodeConfig {
@@ -48,7 +48,7 @@ impl Effective {
         if node.data_dir.as_os_str().is_empty() {
             return Err(wrong("node.data_dir", &"empty", "name a directory"));
         }
-        self.check_door()?;
+        self.check_auth()?;
         if peer.listen == http.listen && http.listen.port() != 0 {
             return Err(wrong(
                 "peer.listen",
@@ -118,7 +118,7 @@ impl Effective {
     }
 
     /// Checks who is let in. Files with tokens are read at the start only.
-    fn check_door(&self) -> Result<(), Error> {
+    fn check_auth(&self) -> Result<(), Error> {
         let http = &self.config.http;
         let roles = [
             ("http.client_tokens", &http.client_tokens),

@@ -60,7 +60,7 @@ pub enum Error {
     #[error("{origin} is {value:?}: {detail}")]
     Value {
         /// The variable or flag.
-        origin: Source,
+        origin: SettingSource,
         /// What it was set to.
         value: String,
         /// What is wrong with it.
@@ -74,7 +74,7 @@ pub enum Error {
         /// Its value.
         value: String,
         /// Where it comes from.
-        origin: Source,
+        origin: SettingSource,
         /// Why it cannot be used.
         detail: String,
     },
@@ -84,7 +84,7 @@ pub enum Error {
         /// Section and key.
         key: &'static str,
         /// Where they come from.
-        origin: Source,
+        origin: SettingSource,
         /// Why they cannot be used.
         error: tokens::Error,
     },
@@ -92,7 +92,7 @@ pub enum Error {
 
 /// Where a setting comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Source {
+pub enum SettingSource {
     /// Nobody gave it.
     Default,
     /// The file.
@@ -103,13 +103,13 @@ pub enum Source {
     Flag(&'static str),
 }
 
-impl std::fmt::Display for Source {
+impl std::fmt::Display for SettingSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Source::Default => f.write_str("the default"),
-            Source::File(path) => write!(f, "from {}", path.display()),
-            Source::Variable(name) => write!(f, "the environment variable {name}"),
-            Source::Flag(flag) => write!(f, "the flag {flag}"),
+            SettingSource::Default => f.write_str("the default"),
+            SettingSource::File(path) => write!(f, "from {}", path.display()),
+            SettingSource::Variable(name) => write!(f, "the environment variable {name}"),
+            SettingSource::Flag(flag) => write!(f, "the flag {flag}"),
         }
     }
 }
@@ -119,13 +119,13 @@ pub type FlagSetting = (&'static str, &'static str, String);
 
 /// The settings in force, with where each comes from.
 #[derive(Debug, Clone)]
-pub struct Effective {
+pub struct EffectiveConfig {
     /// The settings.
     pub config: NodeConfig,
-    sources: BTreeMap<String, Source>,
+    sources: BTreeMap<String, SettingSource>,
 }
 
-impl Effective {
+impl EffectiveConfig {
     /// Brings together file, environment and flags: flag over variable over file over default.
     ///
     /// # Errors
@@ -145,12 +145,12 @@ impl Effective {
                 continue;
             }
             let key = key_of_variable(&name).ok_or_else(|| unknown_variable(&name))?;
-            let origin = Source::Variable(name);
+            let origin = SettingSource::Variable(name);
             set(&mut given, &key, &value, &origin)?;
             sources.insert(key, origin);
         }
         for (flag, key, value) in flags {
-            let origin = Source::Flag(flag);
+            let origin = SettingSource::Flag(flag);
             set(&mut given, key, value, &origin)?;
             sources.insert((*key).to_owned(), origin);
         }
@@ -180,7 +180,7 @@ impl Effective {
                 }
                 let value = &table[*section][*field];
                 let _ = match self.source(&format!("{section}.{field}")) {
-                    Source::Default => writeln!(out, "{field} = {value}"),
+                    SettingSource::Default => writeln!(out, "{field} = {value}"),
                     origin => writeln!(out, "{field} = {value} # {origin}"),
                 };
             }
@@ -189,18 +189,26 @@ impl Effective {
     }
 
     /// Whether anybody gave this setting (`section.field`), be it the value of the default.
-    pub fn is_given(&self, key: &str) -> bool {
+    pub fn is_set(&self, key: &str) -> bool {
         self.sources.contains_key(key)
     }
 
-    pub(super) fn source(&self, key: &str) -> Source {
-        self.sources.get(key).cloned().unwrap_or(Source::Default)
+    pub(super) fn source(&self, key: &str) -> SettingSource {
+        self.sources
+            .get(key)
+            .cloned()
+            .unwrap_or(SettingSource::Default)
     }
 }
 
 /// Sets one of the settings, which exists, from text. What was given is kept as it was: printed
 /// settings do not tell all of it.
-fn set(given: &mut toml::Table, key: &str, text: &str, origin: &Source) -> Result<(), Error> {
+fn set(
+    given: &mut toml::Table,
+    key: &str,
+    text: &str,
+    origin: &SettingSource,
+) -> Result<(), Error> {
     let wrong = |detail: String| Error::Value {
         origin: origin.clone(),
         value: text.to_owned(),
@@ -274,27 +282,33 @@ fn unknown_variable(name: &str) -> Error {
 }
 
 /// What the file gives, once it is known to be settings.
-fn read_file(path: &Path, sources: &mut BTreeMap<String, Source>) -> Result<toml::Table, Error> {
+fn read_file(
+    path: &Path,
+    sources: &mut BTreeMap<String, SettingSource>,
+) -> Result<toml::Table, Error> {
     let text = std::fs::read_to_string(path).map_err(|source| Error::Read {
         path: path.to_owned(),
         source,
     })?;
     let wrong = |error: toml::de::Error| Error::File {
         path: path.to_owned(),
-        detail: told(error, &text),
+        detail: describe_toml_error(error, &text),
     };
     toml::from_str::<NodeConfig>(&text).map_err(wrong)?;
     let given: toml::Table = toml::from_str(&text).map_err(wrong)?;
     for (section, fields) in &given {
         for field in fields.as_table().into_iter().flat_map(toml::Table::keys) {
-            sources.insert(format!("{section}.{field}"), Source::File(path.to_owned()));
+            sources.insert(
+                format!("{section}.{field}"),
+                SettingSource::File(path.to_owned()),
+            );
         }
     }
     Ok(given)
 }
 
 /// What is wrong with a file, and where. The line itself is not shown: a token may stand there.
-fn told(mut error: toml::de::Error, text: &str) -> String {
+fn describe_toml_error(mut error: toml::de::Error, text: &str) -> String {
     let before = error.span().and_then(|span| text.get(..span.start));
     let line = before.unwrap_or_default().matches('\n').count() + 1;
     error.set_input(None);

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::settings::tokens::TokenList;
 
-pub use effective::{Effective, Error, FlagSetting, Source};
+pub use effective::{EffectiveConfig, Error, FlagSetting, SettingSource};
 
 /// Declares a section: its type, its defaults and its documentation in one place.
 macro_rules! section {

@@ -23,17 +23,17 @@ fn load(
     text: &str,
     environment: &[(&str, &str)],
     flags: &[(&'static str, &'static str, &str)],
-) -> Result<Effective, Error> {
+) -> Result<EffectiveConfig, Error> {
     let file = file(text);
     let flags: Vec<FlagSetting> = flags
         .iter()
         .map(|(flag, key, value)| (*flag, *key, (*value).to_owned()))
         .collect();
-    Effective::load(Some(file.path()), variables(environment), &flags)
+    EffectiveConfig::load(Some(file.path()), variables(environment), &flags)
 }
 
 #[track_caller]
-fn refused(result: Result<Effective, Error>, parts: &[&str]) {
+fn refused(result: Result<EffectiveConfig, Error>, parts: &[&str]) {
     let error = result
         .map(|effective| effective.to_toml())
         .unwrap_err()
@@ -45,7 +45,7 @@ fn refused(result: Result<Effective, Error>, parts: &[&str]) {
 
 #[test]
 fn nothing_given_is_the_defaults() {
-    let effective = Effective::load(None, [], &[]).unwrap();
+    let effective = EffectiveConfig::load(None, [], &[]).unwrap();
     assert_eq!(effective.config, NodeConfig::default());
     assert_eq!(effective.config.node_name(), "node-1");
     assert!(effective.config.threads() >= 1);
@@ -211,18 +211,18 @@ fn tokens_open_every_address_and_outlive_settings_that_are_given_after_them() {
 #[test]
 fn what_is_wrong_with_tokens_is_told_without_them() {
     let secret = "0123456789 secret";
-    let told = |result: Result<Effective, Error>, parts: &[&str]| {
+    let assert_error = |result: Result<EffectiveConfig, Error>, parts: &[&str]| {
         assert!(!result.as_ref().unwrap_err().to_string().contains(secret));
         refused(result, parts);
     };
     let variable = [("QIANG_HTTP__CLIENT_TOKENS", secret)];
-    told(
+    assert_error(
         load("", &variable, &[]),
         &["http.client_tokens", "QIANG_HTTP__CLIENT_TOKENS"],
     );
     for wrong in ["client_token = \"S\"", "client_tokens = [\n\"S=\" 1]"] {
         let text = format!("[http]\n{}\n", wrong.replace('S', secret));
-        told(load(&text, &[], &[]), &["line "]);
+        assert_error(load(&text, &[], &[]), &["line "]);
     }
 }
 
@@ -239,7 +239,7 @@ fn files_that_need_each_other_are_named_together() {
 
 #[test]
 fn a_missing_file_is_named() {
-    let missing = Effective::load(Some(Path::new("/nonexistent/node.toml")), [], &[]);
+    let missing = EffectiveConfig::load(Some(Path::new("/nonexistent/node.toml")), [], &[]);
     refused(missing, &["/nonexistent/node.toml"]);
 }
 
@@ -268,7 +268,7 @@ fn every_setting_is_documented_and_can_be_set_by_its_variable() {
             let text = value
                 .as_str()
                 .map_or_else(|| value.to_string(), str::to_owned);
-            let loaded = Effective::load(None, [(name.clone(), text)], &[]);
+            let loaded = EffectiveConfig::load(None, [(name.clone(), text)], &[]);
             assert_eq!(loaded.unwrap().config, NodeConfig::default(), "{name}");
         }
     }
@@ -282,7 +282,7 @@ fn every_setting_is_documented_and_can_be_set_by_its_variable() {
 
 #[test]
 fn the_documented_file_is_the_defaults_as_printed() {
-    let printed = Effective::load(None, [], &[]).unwrap().to_toml();
+    let printed = EffectiveConfig::load(None, [], &[]).unwrap().to_toml();
     let documented = include_str!("../../../../docs/node.toml");
     assert_eq!(
         documented, printed,

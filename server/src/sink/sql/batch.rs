@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::changes::{Ask, Changes, Counted};
-use super::database::{Given, given};
+use super::changes::{Changes, CountedCursors, FetchPromotion};
+use super::database::{RowParams, given};
 use super::dialect::{Statement, Statements};
 use super::rows::time;
-use super::writer::End;
-use crate::sink::flow::Flow;
-use crate::sink::source::{Page, Wanted};
+use super::writer::SessionEnd;
+use crate::sink::flow::SinkFlow;
+use crate::sink::source::{FlowFilter, ShardPage};
 
 /// From where to where the flows of a shard bring its cursor.
 #[derive(Debug, Serialize)]
-struct Move<'a> {
+struct CursorMove<'a> {
     shard: u16,
     history: &'a str,
     moved_from: u64,
@@ -27,41 +27,41 @@ struct Move<'a> {
 
 /// Flows of a shard, for those who want to know how far it is.
 #[derive(Debug)]
-pub(super) struct OfShard {
+pub(super) struct ShardDelivery {
     pub(super) first_index: u64,
     pub(super) flows: u64,
-    pub(super) last: Flow,
+    pub(super) last: SinkFlow,
 }
 
 /// The rows of one transaction.
 #[derive(Debug)]
-pub(super) struct Batch<'a> {
+pub(super) struct SqlBatch<'a> {
     /// Cursors that have to be where these flows follow.
-    pub(super) moves: Vec<Given>,
+    pub(super) moves: Vec<RowParams>,
     /// What to do then, one after the other.
-    pub(super) steps: Vec<(&'a Statement, Vec<Given>)>,
-    pub(super) delivered: Vec<OfShard>,
+    pub(super) steps: Vec<(&'a Statement, Vec<RowParams>)>,
+    pub(super) delivered: Vec<ShardDelivery>,
 }
 
-impl<'a> Batch<'a> {
+impl<'a> SqlBatch<'a> {
     /// Makes a batch of pages. Flows of other types than these, if any are named, have no row of
     /// their own.
     pub(super) fn of(
-        pages: Vec<Page>,
-        wanted: &Wanted,
+        pages: Vec<ShardPage>,
+        wanted: &FlowFilter,
         types: &[String],
         statements: &'a Statements,
-        counted: &mut Counted,
-        ask: &mut Ask<'_>,
-    ) -> Result<Self, End> {
+        counted: &mut CountedCursors,
+        fetch_promotion: &mut FetchPromotion<'_>,
+    ) -> Result<Self, SessionEnd> {
         let mut changes = Changes::only_of(wanted.promotion_id.clone());
-        let mut moves: BTreeMap<u16, Move<'_>> = BTreeMap::new();
-        let mut delivered: BTreeMap<u16, OfShard> = BTreeMap::new();
+        let mut moves: BTreeMap<u16, CursorMove<'_>> = BTreeMap::new();
+        let mut delivered: BTreeMap<u16, ShardDelivery> = BTreeMap::new();
         for page in pages {
             let (Some(first), Some(last)) = (page.flows.first(), page.flows.last()) else {
                 continue;
             };
-            let moved = moves.entry(page.shard).or_insert_with(|| Move {
+            let moved = moves.entry(page.shard).or_insert_with(|| CursorMove {
                 shard: page.shard,
                 history: &wanted.history,
                 moved_from: page.after,
@@ -70,16 +70,18 @@ impl<'a> Batch<'a> {
             });
             moved.flow_cursor = last.cursor;
             moved.at = time(&last.at);
-            let of_shard = delivered.entry(page.shard).or_insert_with(|| OfShard {
-                first_index: first.index,
-                flows: 0,
-                last: last.clone(),
-            });
+            let of_shard = delivered
+                .entry(page.shard)
+                .or_insert_with(|| ShardDelivery {
+                    first_index: first.index,
+                    flows: 0,
+                    last: last.clone(),
+                });
             of_shard.flows += page.flows.len() as u64;
             of_shard.last = last.clone();
             for flow in page.flows {
                 let is_kept = types.is_empty() || types.contains(&flow.kind);
-                changes.fold(flow, is_kept, counted, ask)?;
+                changes.apply(flow, is_kept, counted, fetch_promotion)?;
             }
         }
         let lines = || given(changes.lines.values());
@@ -98,7 +100,7 @@ impl<'a> Batch<'a> {
                 given(changes.promotions.values())?,
             ),
         ];
-        Ok(Batch {
+        Ok(SqlBatch {
             moves: given(moves.values())?,
             steps,
             delivered: delivered.into_values().collect(),

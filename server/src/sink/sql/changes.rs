@@ -9,18 +9,19 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::rows::{FlowRow, LineRow, OrderRow, PromotionRow, time};
 use crate::program::Failure;
-use crate::sink::flow::Flow;
+use crate::sink::flow::SinkFlow;
 
 /// Up to which cursor each promotion was counted when it came into the tables.
-pub(super) type Counted = HashMap<String, u64>;
+pub(super) type CountedCursors = HashMap<String, u64>;
 
-/// In [`Counted`]: neither its creation was read nor does the cluster still know it, so it has no
+/// In [`CountedCursors`]: neither its creation was read nor does the cluster still know it, so it has no
 /// row and none of its flows is counted.
 const UNCOUNTED: u64 = u64::MAX;
 
 /// Asks the cluster how a promotion stands: the counters, and up to which cursor they have all
 /// flows, this one at least. `None` if it was forgotten.
-pub(super) type Ask<'a> = dyn FnMut(&str, u64) -> Result<Option<PromotionRow>, Failure> + 'a;
+pub(super) type FetchPromotion<'a> =
+    dyn FnMut(&str, u64) -> Result<Option<PromotionRow>, Failure> + 'a;
 
 /// The rows of one transaction.
 #[derive(Debug, Default)]
@@ -47,15 +48,15 @@ impl Changes {
     }
 
     /// Takes in the next flow of a shard. It has a row of its own if `is_kept`.
-    pub(super) fn fold(
+    pub(super) fn apply(
         &mut self,
-        flow: Flow,
+        flow: SinkFlow,
         is_kept: bool,
-        counted: &mut Counted,
-        ask: &mut Ask<'_>,
+        counted: &mut CountedCursors,
+        fetch_promotion: &mut FetchPromotion<'_>,
     ) -> Result<(), Failure> {
-        self.fold_promotion(&flow, counted, ask)?;
-        self.fold_order(&flow);
+        self.apply_promotion(&flow, counted, fetch_promotion)?;
+        self.apply_order(&flow);
         if is_kept {
             self.flows.push(FlowRow {
                 shard: flow.shard,
@@ -70,7 +71,7 @@ impl Changes {
         Ok(())
     }
 
-    fn fold_order(&mut self, flow: &Flow) {
+    fn apply_order(&mut self, flow: &SinkFlow) {
         let Some(order_id) = &flow.order_id else {
             return;
         };
@@ -132,7 +133,7 @@ impl Changes {
             _ => return,
         }
         match self.orders.get_mut(order_id) {
-            Some(known) => known.take_over(row),
+            Some(known) => known.merge(row),
             None => drop(self.orders.insert(order_id.clone(), row)),
         }
     }
@@ -154,11 +155,11 @@ impl Changes {
         line.quantity += units;
     }
 
-    fn fold_promotion(
+    fn apply_promotion(
         &mut self,
-        flow: &Flow,
-        counted: &mut Counted,
-        ask: &mut Ask<'_>,
+        flow: &SinkFlow,
+        counted: &mut CountedCursors,
+        fetch_promotion: &mut FetchPromotion<'_>,
     ) -> Result<(), Failure> {
         let row = match flow.kind.as_str() {
             "promotion_created" => {
@@ -196,7 +197,7 @@ impl Changes {
                 }
                 return Ok(());
             }
-            _ => return self.fold_units(flow, counted, ask),
+            _ => return self.apply_units(flow, counted, fetch_promotion),
         };
         let Some(promotion_id) = &flow.promotion_id else {
             return Ok(());
@@ -214,15 +215,15 @@ impl Changes {
             self.new_promotions.insert(promotion_id.clone(), row);
             return Ok(());
         }
-        self.add(promotion_id, flow, row, counted, ask)
+        self.add(promotion_id, flow, row, counted, fetch_promotion)
     }
 
     /// Counts the units that an order takes or gives back.
-    fn fold_units(
+    fn apply_units(
         &mut self,
-        flow: &Flow,
-        counted: &mut Counted,
-        ask: &mut Ask<'_>,
+        flow: &SinkFlow,
+        counted: &mut CountedCursors,
+        fetch_promotion: &mut FetchPromotion<'_>,
     ) -> Result<(), Failure> {
         for item in &flow.items {
             let units = item.quantity;
@@ -243,7 +244,7 @@ impl Changes {
                 }
                 _ => return Ok(()),
             }
-            self.add(&item.promotion_id, flow, row, counted, ask)?;
+            self.add(&item.promotion_id, flow, row, counted, fetch_promotion)?;
         }
         Ok(())
     }
@@ -252,10 +253,10 @@ impl Changes {
     fn add(
         &mut self,
         promotion_id: &str,
-        flow: &Flow,
+        flow: &SinkFlow,
         row: PromotionRow,
-        counted: &mut Counted,
-        ask: &mut Ask<'_>,
+        counted: &mut CountedCursors,
+        fetch_promotion: &mut FetchPromotion<'_>,
     ) -> Result<(), Failure> {
         if self
             .only
@@ -268,7 +269,7 @@ impl Changes {
             *from
         } else {
             // It was created before the flows that were read.
-            let base = ask(promotion_id, flow.cursor)?;
+            let base = fetch_promotion(promotion_id, flow.cursor)?;
             let from = base.as_ref().map_or(UNCOUNTED, |base| base.counted_from);
             counted.insert(promotion_id.to_owned(), from);
             let row = base.map(|base| (promotion_id.to_owned(), base));
@@ -287,13 +288,13 @@ impl Changes {
                 ..PromotionRow::default()
             })
         };
-        known.take_over(row);
+        known.merge(row);
         Ok(())
     }
 }
 
 /// Until when a granted order waits for its payment.
-fn pay_by(flow: &Flow) -> Option<String> {
+fn pay_by(flow: &SinkFlow) -> Option<String> {
     let granted_at: Timestamp = flow.at.parse().ok()?;
     let within = SignedDuration::from_millis(flow.pay_within_ms?);
     let pay_by = granted_at.checked_add(within).ok()?;

@@ -6,49 +6,51 @@ use crate::sink::end_of_entry;
 const AT: &str = "2026-06-18T00:00:00.000Z";
 
 /// A flow of shard 3 in a log entry, with the members of its type.
-fn flow(index: u64, kind: &str, members: &str) -> Flow {
+fn flow(index: u64, kind: &str, fields: &str) -> SinkFlow {
     let cursor = index << 16;
     let line = format!(
-        r#"{{"cursor":"{cursor:020}","shard":3,"index":{index},"at":"{AT}","type":"{kind}",{members}}}"#
+        r#"{{"cursor":"{cursor:020}","shard":3,"index":{index},"at":"{AT}","type":"{kind}",{fields}}}"#
     );
-    Flow::read(&line).unwrap()
+    SinkFlow::read(&line).unwrap()
 }
 
-fn created(index: u64) -> Flow {
+fn created(index: u64) -> SinkFlow {
     let terms =
         r#""title":"Tea","payment_timeout_ms":1,"price":{"promotion_cents":5,"currency":"CNY"}"#;
-    let members = format!(r#""promotion_id":"A","quantity":10,{terms}"#);
-    flow(index, "promotion_created", &members)
+    let fields = format!(r#""promotion_id":"A","quantity":10,{terms}"#);
+    flow(index, "promotion_created", &fields)
 }
 
-fn granted(index: u64, order: &str) -> Flow {
+fn granted(index: u64, order: &str) -> SinkFlow {
     let items = r#""items":[{"promotion_id":"A","quantity":2}]"#;
-    let members = format!(
+    let fields = format!(
         r#""order_id":"{order}","pin":"alice","ip":"::1","channel":"app","pay_within_ms":60000,{items}"#
     );
-    flow(index, "granted", &members)
+    flow(index, "granted", &fields)
 }
 
-fn returned(index: u64, order: &str, from: &str) -> Flow {
+fn returned(index: u64, order: &str, from: &str) -> SinkFlow {
     let items = r#""items":[{"promotion_id":"A","quantity":2}]"#;
-    let members = format!(r#""order_id":"{order}","reason":"user","from":"{from}",{items}"#);
-    flow(index, "returned", &members)
+    let fields = format!(r#""order_id":"{order}","reason":"user","from":"{from}",{items}"#);
+    flow(index, "returned", &fields)
 }
 
 /// Folds flows into one batch; promotions of before stand as `base` says.
-fn fold(flows: Vec<Flow>, base: Option<&PromotionRow>) -> Changes {
+fn apply(flows: Vec<SinkFlow>, base: Option<&PromotionRow>) -> Changes {
     let mut changes = Changes::default();
-    let mut counted = Counted::new();
-    let mut ask = |_: &str, _| Ok(base.cloned());
+    let mut counted = CountedCursors::new();
+    let mut fetch_promotion = |_: &str, _| Ok(base.cloned());
     for flow in flows {
-        changes.fold(flow, true, &mut counted, &mut ask).unwrap();
+        changes
+            .apply(flow, true, &mut counted, &mut fetch_promotion)
+            .unwrap();
     }
     changes
 }
 
 #[test]
 fn many_flows_of_an_order_are_one_row_with_its_last_state() {
-    let changes = fold(
+    let changes = apply(
         vec![created(1), granted(2, "o"), returned(3, "o", "held")],
         None,
     );
@@ -71,7 +73,7 @@ fn an_earlier_flow_of_another_shard_takes_nothing_back() {
     let mut late = granted(2, "o");
     late.shard = 4;
     let flows = vec![created(1), granted(2, "o"), returned(3, "o", "held"), late];
-    assert_eq!(fold(flows, None).orders["o"].state, "returned");
+    assert_eq!(apply(flows, None).orders["o"].state, "returned");
 }
 
 #[test]
@@ -84,14 +86,14 @@ fn what_the_cluster_has_counted_already_is_not_counted_again() {
         counted_from: end_of_entry(5),
         ..PromotionRow::default()
     };
-    let changes = fold(vec![granted(5, "o-1"), granted(6, "o-2")], Some(&base));
+    let changes = apply(vec![granted(5, "o-1"), granted(6, "o-2")], Some(&base));
     let tea = &changes.new_promotions["A"];
     assert_eq!((tea.remaining, tea.held, tea.granted), (4, 6, 6));
 }
 
 #[test]
 fn types_of_later_versions_are_kept_and_change_nothing() {
-    let changes = fold(
+    let changes = apply(
         vec![flow(7, "praised", r#""order_id":"o","stars":5"#)],
         None,
     );
@@ -103,24 +105,24 @@ fn types_of_later_versions_are_kept_and_change_nothing() {
 fn an_order_that_goes_on_has_fewer_units_or_another_buyer() {
     let changed = |index, units| {
         let items = format!(r#""items":[{{"promotion_id":"A","quantity":{units}}}]"#);
-        let members = format!(r#""order_id":"o","from":"held","pin":"bob",{items}"#);
-        flow(index, "order_changed", &members)
+        let fields = format!(r#""order_id":"o","from":"held","pin":"bob",{items}"#);
+        flow(index, "order_changed", &fields)
     };
     let key = ("o".to_owned(), "A".to_owned());
-    let whole = fold(vec![created(1), granted(2, "o"), changed(3, 1)], None);
+    let whole = apply(vec![created(1), granted(2, "o"), changed(3, 1)], None);
     let order = &whole.orders["o"];
     assert_eq!((order.state, order.pin.as_deref()), ("held", Some("bob")));
     assert_eq!(whole.lines[&key].quantity, 1);
     let tea = &whole.new_promotions["A"];
     assert_eq!((tea.remaining, tea.held, tea.returned), (9, 1, 1));
-    let later = fold(vec![created(1), changed(3, 1), changed(4, 1)], None);
+    let later = apply(vec![created(1), changed(3, 1), changed(4, 1)], None);
     assert_eq!(
         later.given_back[&key].quantity, 2,
         "the line is there already"
     );
 }
 
-fn forgotten(index: u64) -> Flow {
+fn forgotten(index: u64) -> SinkFlow {
     flow(index, "promotion_forgotten", r#""promotion_id":"A""#)
 }
 
@@ -129,10 +131,12 @@ fn a_promotion_takes_the_row_of_a_forgotten_one_of_its_id() {
     // A sink that was started anew has not seen it go.
     for before in [vec![granted(2, "o-1"), forgotten(3)], Vec::new()] {
         let mut changes = Changes::default();
-        let mut counted = Counted::from([("A".to_owned(), 1 << 16)]);
-        let mut ask = |_: &str, _| panic!("it is known from the flows");
+        let mut counted = CountedCursors::from([("A".to_owned(), 1 << 16)]);
+        let mut fetch_promotion = |_: &str, _| panic!("it is known from the flows");
         for flow in before.into_iter().chain([created(4), granted(5, "o-2")]) {
-            changes.fold(flow, true, &mut counted, &mut ask).unwrap();
+            changes
+                .apply(flow, true, &mut counted, &mut fetch_promotion)
+                .unwrap();
         }
         let tea = &changes.new_promotions["A"];
         assert_eq!((tea.original, tea.remaining, tea.granted), (10, 8, 2));
@@ -143,9 +147,9 @@ fn a_promotion_takes_the_row_of_a_forgotten_one_of_its_id() {
 #[test]
 fn orders_of_a_promotion_that_nobody_knows_any_more_are_kept_and_not_counted() {
     let mut flows = vec![granted(2, "o"), returned(3, "o", "held"), forgotten(4)];
-    let changes = fold(flows.clone(), None);
+    let changes = apply(flows.clone(), None);
     assert_eq!(changes.orders["o"].state, "returned");
     assert!(changes.new_promotions.is_empty() && changes.promotions.is_empty());
     flows.push(created(5));
-    assert_eq!(fold(flows, None).new_promotions["A"].remaining, 10);
+    assert_eq!(apply(flows, None).new_promotions["A"].remaining, 10);
 }

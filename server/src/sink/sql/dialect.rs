@@ -4,7 +4,7 @@
 //! part of a statement.
 
 use super::tables::{
-    CURSORS, Column, FLOWS, Holds, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, TABLES, Table,
+    CURSORS, Column, ColumnType, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, TABLES, Table,
 };
 
 /// How long ago the lines of an order must have been granted, in seconds, to be those of an earlier
@@ -70,20 +70,20 @@ pub(super) struct Statements {
 }
 
 impl Dialect {
-    fn type_of(self, holds: Holds) -> &'static str {
+    fn type_of(self, holds: ColumnType) -> &'static str {
         // Ids are compared by their bytes: those that look alike are not the same.
         match (self, holds) {
-            (Self::MySql, Holds::Id) => "VARCHAR(128) COLLATE utf8mb4_bin",
-            (Self::MySql, Holds::Word) => "VARCHAR(64) COLLATE utf8mb4_bin",
-            (Self::MySql, Holds::Title) => "VARCHAR(512) COLLATE utf8mb4_bin",
-            (Self::MySql, Holds::Json) => "MEDIUMTEXT COLLATE utf8mb4_bin",
-            (Self::MySql, Holds::Time) => "DATETIME(3)",
-            (Self::Postgres, Holds::Id | Holds::Word) => "text COLLATE \"C\"",
-            (Self::Postgres, Holds::Title | Holds::Json) => "text",
-            (Self::Postgres, Holds::Time) => "timestamptz(3)",
-            (_, Holds::Shard) => "SMALLINT",
-            (_, Holds::Number) => "BIGINT",
-            (_, Holds::Flag) => "BOOLEAN",
+            (Self::MySql, ColumnType::Id) => "VARCHAR(128) COLLATE utf8mb4_bin",
+            (Self::MySql, ColumnType::Keyword) => "VARCHAR(64) COLLATE utf8mb4_bin",
+            (Self::MySql, ColumnType::Title) => "VARCHAR(512) COLLATE utf8mb4_bin",
+            (Self::MySql, ColumnType::Json) => "MEDIUMTEXT COLLATE utf8mb4_bin",
+            (Self::MySql, ColumnType::Time) => "DATETIME(3)",
+            (Self::Postgres, ColumnType::Id | ColumnType::Keyword) => "text COLLATE \"C\"",
+            (Self::Postgres, ColumnType::Title | ColumnType::Json) => "text",
+            (Self::Postgres, ColumnType::Time) => "timestamptz(3)",
+            (_, ColumnType::Shard) => "SMALLINT",
+            (_, ColumnType::Number) => "BIGINT",
+            (_, ColumnType::Flag) => "BOOLEAN",
         }
     }
 

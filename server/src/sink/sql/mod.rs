@@ -27,19 +27,19 @@ use self::dialect::Dialect;
 use crate::program::Failure;
 
 pub(super) use rebuild::read;
-pub(super) use writer::{Options, Writer};
+pub(super) use writer::{Writer, WriterOptions};
 
 /// The variable with the database's password.
 const PASSWORD: &str = "QIANG_DATABASE_PASSWORD";
 
 /// Where a database is.
 #[derive(Debug, Clone)]
-pub(crate) struct Address {
+pub(crate) struct DatabaseUrl {
     url: String,
     dialect: Dialect,
 }
 
-impl FromStr for Address {
+impl FromStr for DatabaseUrl {
     type Err = String;
 
     fn from_str(url: &str) -> Result<Self, String> {
@@ -65,14 +65,14 @@ impl FromStr for Address {
         } else {
             "postgres"
         };
-        Ok(Address {
+        Ok(DatabaseUrl {
             url: format!("{scheme}://{rest}"),
             dialect,
         })
     }
 }
 
-impl Address {
+impl DatabaseUrl {
     /// The statements that make the tables, as a text.
     pub(crate) fn schema(&self) -> String {
         let ended = |statement: String| [statement, ";\n".to_owned()].concat();
@@ -90,7 +90,7 @@ impl Address {
                 .map(|database| Box::new(database) as _),
         };
         connected.map_err(|mut error| {
-            error.told = format!("cannot connect to {}: {}", self.url, error.told);
+            error.message = format!("cannot connect to {}: {}", self.url, error.message);
             error
         })
     }
@@ -116,10 +116,10 @@ mod tests {
 
     #[test]
     fn an_address_names_a_database_and_no_password() {
-        let address: Address = "mariadb://shop@db:3306/shop".parse().unwrap();
+        let address: DatabaseUrl = "mariadb://shop@db:3306/shop".parse().unwrap();
         assert_eq!(address.url, "mysql://shop@db:3306/shop");
         for wrong in ["redis://db", "shop", "mysql://shop:secret@db/shop"] {
-            let why = wrong.parse::<Address>().unwrap_err();
+            let why = wrong.parse::<DatabaseUrl>().unwrap_err();
             assert!(!why.contains("secret"), "{why}");
         }
     }

@@ -22,11 +22,11 @@ use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{OrderId, Pin, PromotionId, Record, Replica, UnixMs};
 use serde_json::Value;
 
-use super::Address;
-use super::database::{Database, Row};
+use super::DatabaseUrl;
+use super::database::{Database, ResultRow};
 use crate::program::Failure;
 use crate::settings::cluster_config::ClusterConfig;
-use crate::sink::flow::Flow;
+use crate::sink::flow::SinkFlow;
 
 const PROMOTIONS: &str = "SELECT promotion_id, original, added, remaining, held, confirmed, granted, returned, \
     stopped, closed, closed_at, created_at, terms FROM promotions ORDER BY created_at, promotion_id";
@@ -48,7 +48,7 @@ const CHANGED: &str = "SELECT order_id, at, flow FROM flows WHERE type = 'grante
 
 /// What was found.
 #[derive(Debug)]
-pub(in crate::sink) struct Found {
+pub(in crate::sink) struct RebuiltState {
     /// The state of all shards.
     pub(in crate::sink) state: Replica,
     /// The last log entry that is in it: cursors grow on from there, so that the tables can be
@@ -59,16 +59,16 @@ pub(in crate::sink) struct Found {
 }
 
 /// An order with the promotions that it has.
-struct Ordered {
+struct StoredOrder {
     order_id: OrderId,
-    row: Row,
+    row: ResultRow,
     items: Vec<Item>,
     /// Who grabbed it, and the units of each item then.
     grabbed_by: String,
     grabbed: Vec<Item>,
 }
 
-impl Ordered {
+impl StoredOrder {
     /// What was given back of the order while it went on.
     fn given_back(&self) -> Vec<Item> {
         let items = self.items.iter().zip(&self.grabbed);
@@ -81,39 +81,39 @@ impl Ordered {
 }
 
 /// A column that cannot be what it says.
-fn wrong(row: &Row, what: &str) -> Failure {
+fn invalid_column(row: &ResultRow, what: &str) -> Failure {
     let key = row.first().cloned().flatten().unwrap_or_default();
     Failure::Check(format!("the row of {key}: {what}"))
 }
 
-fn text(row: &Row, column: usize) -> Option<&str> {
+fn text(row: &ResultRow, column: usize) -> Option<&str> {
     row.get(column)?.as_deref()
 }
 
-fn number(row: &Row, column: usize) -> Result<i64, Failure> {
+fn number(row: &ResultRow, column: usize) -> Result<i64, Failure> {
     let number = text(row, column).and_then(|text| text.parse().ok());
-    number.ok_or_else(|| wrong(row, &format!("column {} is no number", column + 1)))
+    number.ok_or_else(|| invalid_column(row, &format!("column {} is no number", column + 1)))
 }
 
 /// A time as both databases print it.
-fn time(row: &Row, column: usize) -> Result<Option<UnixMs>, Failure> {
+fn time(row: &ResultRow, column: usize) -> Result<Option<UnixMs>, Failure> {
     let Some(text) = text(row, column) else {
         return Ok(None);
     };
     let utc = text.trim_end_matches("+00").replacen(' ', "T", 1);
     let time: Option<Timestamp> = format!("{utc}Z").parse().ok();
     let ms = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
-    let ms = ms.ok_or_else(|| wrong(row, &format!("{text:?} is no time")))?;
+    let ms = ms.ok_or_else(|| invalid_column(row, &format!("{text:?} is no time")))?;
     Ok(Some(UnixMs(ms)))
 }
 
 /// Reads the tables at an address.
 pub(in crate::sink) fn read(
-    address: &Address,
+    address: &DatabaseUrl,
     password: Option<&str>,
     seed: u64,
     now: UnixMs,
-) -> Result<Found, Failure> {
+) -> Result<RebuiltState, Failure> {
     let mut database = address.connect(password)?;
     let orders = orders(&mut *database, now)?;
     let mut state = Replica::new(usize::from(SHARDS), seed);
@@ -144,7 +144,7 @@ pub(in crate::sink) fn read(
     }
     let cursors = database.read("SELECT MAX(flow_cursor) FROM cursors")?;
     let last = cursors.first().map_or(Ok(0), |row| number(row, 0))?;
-    Ok(Found {
+    Ok(RebuiltState {
         state,
         index: (last.unsigned_abs() >> 16).max(1),
         promotions,
@@ -158,8 +158,8 @@ fn apply(state: &mut Replica, shard: u16, record: &Record) -> Result<(), Failure
 }
 
 /// All orders that are to be remembered.
-fn orders(database: &mut dyn Database, now: UnixMs) -> Result<Vec<Ordered>, Failure> {
-    let mut orders: Vec<Ordered> = Vec::new();
+fn orders(database: &mut dyn Database, now: UnixMs) -> Result<Vec<StoredOrder>, Failure> {
+    let mut orders: Vec<StoredOrder> = Vec::new();
     let remembered_ms = ClusterConfig::default().order_retention_ms;
     for row in database.read(ORDERS)? {
         let returned_at = time(&row, 8)?.filter(|_| text(&row, 1) == Some("returned"));
@@ -167,18 +167,19 @@ fn orders(database: &mut dyn Database, now: UnixMs) -> Result<Vec<Ordered>, Fail
             continue;
         }
         let id = |column| text(&row, column).unwrap_or_default();
-        let order_id = OrderId::new(id(0)).map_err(|error| wrong(&row, &error.to_string()))?;
+        let order_id =
+            OrderId::new(id(0)).map_err(|error| invalid_column(&row, &error.to_string()))?;
         let promotion_id =
-            PromotionId::new(id(10)).map_err(|error| wrong(&row, &error.to_string()))?;
+            PromotionId::new(id(10)).map_err(|error| invalid_column(&row, &error.to_string()))?;
         let quantity = u32::try_from(number(&row, 11)?);
-        let quantity = quantity.map_err(|_| wrong(&row, "its quantity cannot be"))?;
+        let quantity = quantity.map_err(|_| invalid_column(&row, "its quantity cannot be"))?;
         let item = Item {
             promotion_id,
             quantity,
         };
         match orders.last_mut() {
             Some(last) if last.order_id == order_id => last.items.push(item),
-            _ => orders.push(Ordered {
+            _ => orders.push(StoredOrder {
                 order_id,
                 grabbed_by: id(2).to_owned(),
                 row,
@@ -205,7 +206,7 @@ fn orders(database: &mut dyn Database, now: UnixMs) -> Result<Vec<Ordered>, Fail
         }
     }
     // As they were granted: what remained after each is a part of its answer.
-    let granted_at = |order: &Ordered| text(&order.row, 5).map(str::to_owned);
+    let granted_at = |order: &StoredOrder| text(&order.row, 5).map(str::to_owned);
     orders.sort_by_cached_key(granted_at);
     Ok(orders)
 }
@@ -213,11 +214,12 @@ fn orders(database: &mut dyn Database, now: UnixMs) -> Result<Vec<Ordered>, Fail
 /// By order id, when changed orders were granted, and how.
 fn grants_of_changed(
     database: &mut dyn Database,
-) -> Result<HashMap<String, Vec<(String, Flow)>>, Failure> {
-    let mut grants: HashMap<String, Vec<(String, Flow)>> = HashMap::new();
+) -> Result<HashMap<String, Vec<(String, SinkFlow)>>, Failure> {
+    let mut grants: HashMap<String, Vec<(String, SinkFlow)>> = HashMap::new();
     for row in database.read(CHANGED)? {
         let line = text(&row, 2).unwrap_or_default();
-        let flow = Flow::read(line).map_err(|error| wrong(&row, &error.to_string()))?;
+        let flow =
+            SinkFlow::read(line).map_err(|error| invalid_column(&row, &error.to_string()))?;
         let at = text(&row, 1).unwrap_or_default().to_owned();
         let of_order = text(&row, 0).unwrap_or_default().to_owned();
         grants.entry(of_order).or_default().push((at, flow));
@@ -227,7 +229,7 @@ fn grants_of_changed(
 
 /// What orders have taken and given back of each promotion; as `added`, the most that one order
 /// gave back.
-fn units_of(orders: &[Ordered]) -> HashMap<PromotionId, Counters> {
+fn units_of(orders: &[StoredOrder]) -> HashMap<PromotionId, Counters> {
     let mut units: HashMap<PromotionId, Counters> = HashMap::new();
     for order in orders {
         for (item, back) in order.items.iter().zip(order.given_back()) {
@@ -248,20 +250,20 @@ fn units_of(orders: &[Ordered]) -> HashMap<PromotionId, Counters> {
 
 /// A promotion as it was before the orders, and what is to follow them.
 fn promotion(
-    row: &Row,
+    row: &ResultRow,
     units: &HashMap<PromotionId, Counters>,
 ) -> Result<(Promotion, Vec<Record>), Failure> {
     let terms: Option<Value> = text(row, 12).and_then(|text| serde_json::from_str(text).ok());
-    let mut body = terms.ok_or_else(|| wrong(row, "its terms are not JSON"))?;
+    let mut body = terms.ok_or_else(|| invalid_column(row, "its terms are not JSON"))?;
     body["promotion_id"] = text(row, 0).into();
     body["quantity"] = 1.into();
     let offer = crate::api::request::promotion_body::read_offer(body.to_string().as_bytes());
-    let offer = offer.map_err(|why| wrong(row, &why))?;
+    let offer = offer.map_err(|why| invalid_column(row, &why))?;
     let of_orders = units.get(&offer.promotion_id).copied().unwrap_or_default();
     let rest = |column, of_orders: u64| {
         let all = u64::try_from(number(row, column)?).ok();
         let rest = all.and_then(|all| all.checked_sub(of_orders));
-        rest.ok_or_else(|| wrong(row, "its counters have fewer units than its orders"))
+        rest.ok_or_else(|| invalid_column(row, "its counters have fewer units than its orders"))
     };
     let lent = of_orders.added;
     let counters = Counters {
@@ -274,7 +276,7 @@ fn promotion(
         returned: rest(7, of_orders.returned)?,
     };
     if !counters.balanced() {
-        return Err(wrong(row, "its counters do not balance"));
+        return Err(invalid_column(row, "its counters do not balance"));
     }
     let created_at = time(row, 11)?.unwrap_or_default();
     let terms = std::sync::Arc::new(*offer.terms);
@@ -314,7 +316,7 @@ fn promotion(
 }
 
 /// Has the engine carry out an order anew: its grant, and what became of it.
-fn put(state: &mut Replica, order: &Ordered) -> Result<(), Failure> {
+fn put(state: &mut Replica, order: &StoredOrder) -> Result<(), Failure> {
     let row = &order.row;
     let ip = text(row, 3).and_then(|ip| ip.parse().ok());
     let pin = text(row, 2).unwrap_or_default().parse::<Pin>();
@@ -324,9 +326,10 @@ fn put(state: &mut Replica, order: &Ordered) -> Result<(), Failure> {
         .into_iter()
         .find(|known| Some(known.as_str()) == channel);
     let (Some(ip), Ok(pin), Ok(grabbed_by), Some(channel)) = (ip, pin, grabbed_by, channel) else {
-        return Err(wrong(row, "its buyer cannot be"));
+        return Err(invalid_column(row, "its buyer cannot be"));
     };
-    let granted_at = time(row, 5)?.ok_or_else(|| wrong(row, "nobody knows when it was granted"))?;
+    let granted_at =
+        time(row, 5)?.ok_or_else(|| invalid_column(row, "nobody knows when it was granted"))?;
     let pay_by = time(row, 6)?.unwrap_or(granted_at);
     let given_back = order.given_back();
     let is_changed = grabbed_by != pin || given_back.iter().any(|item| item.quantity > 0);
@@ -414,7 +417,7 @@ fn all_items(state: &Replica, items: &[Item]) -> GrantedItems {
 }
 
 /// What became of an order after its grant, on a shard that has these items of it.
-fn outcome(order: &Ordered, items: &Items) -> Result<Vec<Record>, Failure> {
+fn outcome(order: &StoredOrder, items: &Items) -> Result<Vec<Record>, Failure> {
     let row = &order.row;
     let mut records = Vec::new();
     let confirmed_at = time(row, 7)?;

@@ -20,10 +20,10 @@ use serde_json::Value;
 use super::database::Database;
 use super::dialect::Statements;
 use super::rows::{LineRow, OrderRow, PromotionRow, time};
-use super::writer::{End, Writer, run, set_cursors};
-use crate::client::url::in_url;
+use super::writer::{SessionEnd, Writer, run, set_cursors};
+use crate::client::url::url_encode;
 use crate::program::Failure;
-use crate::program::terminal::tell;
+use crate::program::terminal::print_stderr;
 use crate::sink::end_of_entry;
 
 /// A cursor before all flows.
@@ -39,7 +39,7 @@ struct Key<'a> {
 }
 
 /// What a shard's tables and the cluster have in common.
-struct Common {
+struct CommonPrefix {
     cursor: u64,
     /// Flows are missing between what the tables have and this.
     has_gap: bool,
@@ -53,7 +53,7 @@ impl Writer {
         database: &mut dyn Database,
         statements: &Statements,
         lost: &Path,
-    ) -> Result<(), End> {
+    ) -> Result<(), SessionEnd> {
         let Some((known, cursors)) = Self::known_cursors(database)? else {
             return Ok(());
         };
@@ -66,12 +66,12 @@ impl Writer {
         let last = common.values().map(|common| common.cursor >> 16).max();
         let last = last.unwrap_or_default();
         let has_gap = common.values().any(|common| common.has_gap);
-        let flows = keep_lost(database, &common, lost)?;
+        let flows = save_lost_flows(database, &common, lost)?;
         let (orders, lines, gone) = self.orders(database, last, has_gap)?;
         let (promotions, closed) = self.promotions(database, last)?;
 
         database.execute("BEGIN")?;
-        for (shard, Common { cursor, .. }) in &common {
+        for (shard, CommonPrefix { cursor, .. }) in &common {
             let of_shard = format!("shard = {shard} AND flow_cursor > {cursor}");
             database.execute(&format!("DELETE FROM flows WHERE {of_shard}"))?;
         }
@@ -97,7 +97,7 @@ impl Writer {
         let cursors = common.iter().map(|(shard, common)| (*shard, common.cursor));
         set_cursors(database, statements, &history, cursors)?;
         database.execute("COMMIT")?;
-        tell(format_args!(
+        print_stderr(format_args!(
             "the tables follow history {history} from log entry {last} on: {} orders were corrected, {} that it does not know were removed, and {flows} flows put into {}",
             orders.len(),
             gone.len(),
@@ -113,10 +113,10 @@ impl Writer {
         shard: u16,
         cursor: u64,
         is_same_history: bool,
-    ) -> Result<Common, End> {
+    ) -> Result<CommonPrefix, SessionEnd> {
         let oldest = self.oldest(shard)?;
         if cursor <= oldest || is_same_history {
-            return Ok(Common {
+            return Ok(CommonPrefix {
                 cursor: cursor.max(oldest),
                 has_gap: cursor < oldest && cursor > 0,
             });
@@ -135,14 +135,14 @@ impl Writer {
             };
             let at: u64 = at.parse().unwrap_or(middle);
             let path = format!("/v1/flows?shard={shard}&after={}&limit=1", at - 1);
-            let answer = self.runtime.block_on(self.client.get(&path))?;
-            if answer.text()?.trim_end() == line.as_str() {
+            let response = self.runtime.block_on(self.client.get(&path))?;
+            if response.text()?.trim_end() == line.as_str() {
                 same = at;
             } else {
                 other = middle;
             }
         }
-        Ok(Common {
+        Ok(CommonPrefix {
             cursor: same,
             has_gap: false,
         })
@@ -163,7 +163,12 @@ impl Writer {
 
     /// Orders that changed after log entry `last`, or, where flows are missing, that could have
     /// changed: as the cluster has them, their lines, and those that it does not know.
-    fn orders(&self, database: &mut dyn Database, last: u64, has_gap: bool) -> Result<Orders, End> {
+    fn orders(
+        &self,
+        database: &mut dyn Database,
+        last: u64,
+        has_gap: bool,
+    ) -> Result<Orders, SessionEnd> {
         let or_open = if has_gap {
             " OR state <> 'returned'"
         } else {
@@ -177,7 +182,7 @@ impl Writer {
             let [Some(order_id), Some(is_new)] = &row[..] else {
                 continue;
             };
-            let path = format!("/v1/orders/{}", in_url(order_id));
+            let path = format!("/v1/orders/{}", url_encode(order_id));
             match self.runtime.block_on(self.client.refusal(&path))? {
                 // An older one was forgotten by the cluster, as closed orders are, and stays here.
                 Some(refusal) if refusal["code"] == "order_not_found" => {
@@ -189,10 +194,10 @@ impl Writer {
                     return Err(Failure::from_problem(503, refusal.to_string().as_bytes()).into());
                 }
                 None => {
-                    let answer = self.runtime.block_on(self.client.get(&path))?;
-                    let shown = answer.json()?;
-                    lines.extend(LineRow::of_view(&shown));
-                    orders.push(order_of(&shown, last));
+                    let response = self.runtime.block_on(self.client.get(&path))?;
+                    let view = response.json()?;
+                    lines.extend(LineRow::of_view(&view));
+                    orders.push(order_of(&view, last));
                 }
             }
         }
@@ -205,7 +210,7 @@ impl Writer {
         &self,
         database: &mut dyn Database,
         last: u64,
-    ) -> Result<(Vec<PromotionRow>, Vec<String>), End> {
+    ) -> Result<(Vec<PromotionRow>, Vec<String>), SessionEnd> {
         let (mut known, mut gone) = (Vec::new(), Vec::new());
         let end = end_of_entry(last);
         let all = format!("SELECT promotion_id, counted_from > {end} FROM promotions");
@@ -214,7 +219,7 @@ impl Writer {
                 continue;
             };
             if !self.is_unknown(promotion_id)? {
-                known.extend(self.ask(promotion_id, 0)?);
+                known.extend(self.fetch_promotion(promotion_id, 0)?);
             } else if matches!(is_new.as_str(), "1" | "t") {
                 gone.push(promotion_id.clone());
             }
@@ -224,10 +229,10 @@ impl Writer {
 }
 
 /// An order as `GET /v1/orders/{id}` shows it.
-fn order_of(shown: &Value, log_index: u64) -> OrderRow {
-    let text = |name: &str| shown[name].as_str().map(str::to_owned);
-    let at = |name: &str| shown[name].as_str().map(time);
-    let state = match shown["state"].as_str() {
+fn order_of(view: &Value, log_index: u64) -> OrderRow {
+    let text = |name: &str| view[name].as_str().map(str::to_owned);
+    let at = |name: &str| view[name].as_str().map(time);
+    let state = match view["state"].as_str() {
         Some("confirmed") => "confirmed",
         Some("returned") => "returned",
         _ => "held",
@@ -249,11 +254,11 @@ fn order_of(shown: &Value, log_index: u64) -> OrderRow {
 }
 
 /// Puts the flows that the cluster does not have into a file, and says how many there were.
-fn keep_lost(
+fn save_lost_flows(
     database: &mut dyn Database,
-    common: &BTreeMap<u16, Common>,
+    common: &BTreeMap<u16, CommonPrefix>,
     path: &Path,
-) -> Result<u64, End> {
+) -> Result<u64, SessionEnd> {
     const PAGE: usize = 10_000;
     let wrong = |error: std::io::Error| {
         Failure::Usage(format!("cannot write to {}: {error}", path.display()))
@@ -265,7 +270,7 @@ fn keep_lost(
         .open(path);
     let mut file = file.map_err(wrong)?;
     let mut flows = 0;
-    for (shard, Common { cursor, .. }) in common {
+    for (shard, CommonPrefix { cursor, .. }) in common {
         let mut after = *cursor;
         loop {
             let rows = database.read(&format!(

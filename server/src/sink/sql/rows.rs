@@ -93,7 +93,7 @@ pub(super) fn time(rfc3339: &str) -> String {
 
 impl OrderRow {
     /// Takes over what a flow makes of it, as the database does with a row that is there.
-    pub(super) fn take_over(&mut self, new: OrderRow) {
+    pub(super) fn merge(&mut self, new: OrderRow) {
         if new.log_index < self.log_index {
             return;
         }
@@ -129,14 +129,14 @@ impl LineRow {
 impl PromotionRow {
     /// The terms in a line, if it has any.
     pub(super) fn of_line(line: &str) -> Self {
-        let Ok(Value::Object(mut members)) = serde_json::from_str(line) else {
+        let Ok(Value::Object(mut fields)) = serde_json::from_str(line) else {
             return Self::default();
         };
-        if !members.contains_key("payment_timeout_ms") {
+        if !fields.contains_key("payment_timeout_ms") {
             return Self::default();
         }
-        members.retain(|name, _| TERMS.contains(&name.as_str()));
-        Self::of_terms(&Value::Object(members))
+        fields.retain(|name, _| TERMS.contains(&name.as_str()));
+        Self::of_terms(&Value::Object(fields))
     }
 
     /// A row with these terms and nothing else.
@@ -180,7 +180,7 @@ impl PromotionRow {
     }
 
     /// Adds what a flow changes, as the database does with a row that is there.
-    pub(super) fn take_over(&mut self, new: PromotionRow) {
+    pub(super) fn merge(&mut self, new: PromotionRow) {
         self.added += new.added;
         self.remaining += new.remaining;
         self.held += new.held;

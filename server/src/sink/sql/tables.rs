@@ -6,11 +6,11 @@
 
 /// What a column holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Holds {
+pub(super) enum ColumnType {
     /// An id: up to 128 bytes, compared byte by byte.
     Id,
     /// One of our own words, or an address.
-    Word,
+    Keyword,
     Title,
     /// A document of any length, as a text: it stays as the node told it.
     Json,
@@ -25,7 +25,7 @@ pub(super) enum Holds {
 #[derive(Debug)]
 pub(super) struct Column {
     pub(super) name: &'static str,
-    pub(super) holds: Holds,
+    pub(super) holds: ColumnType,
     pub(super) is_nullable: bool,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Table {
     pub(super) indexes: &'static [&'static str],
 }
 
-const fn is(name: &'static str, holds: Holds) -> Column {
+const fn is(name: &'static str, holds: ColumnType) -> Column {
     Column {
         name,
         holds,
@@ -47,7 +47,7 @@ const fn is(name: &'static str, holds: Holds) -> Column {
     }
 }
 
-const fn may(name: &'static str, holds: Holds) -> Column {
+const fn may(name: &'static str, holds: ColumnType) -> Column {
     Column {
         name,
         holds,
@@ -59,13 +59,13 @@ const fn may(name: &'static str, holds: Holds) -> Column {
 pub(super) const FLOWS: Table = Table {
     name: "flows",
     columns: &[
-        is("shard", Holds::Shard),
-        is("flow_cursor", Holds::Number),
-        is("at", Holds::Time),
-        is("type", Holds::Word),
-        may("order_id", Holds::Id),
-        may("promotion_id", Holds::Id),
-        is("flow", Holds::Json),
+        is("shard", ColumnType::Shard),
+        is("flow_cursor", ColumnType::Number),
+        is("at", ColumnType::Time),
+        is("type", ColumnType::Keyword),
+        may("order_id", ColumnType::Id),
+        may("promotion_id", ColumnType::Id),
+        is("flow", ColumnType::Json),
     ],
     key: "shard, flow_cursor",
     indexes: &["order_id"],
@@ -75,17 +75,17 @@ pub(super) const FLOWS: Table = Table {
 pub(super) const ORDERS: Table = Table {
     name: "orders",
     columns: &[
-        is("order_id", Holds::Id),
-        is("state", Holds::Word),
-        may("pin", Holds::Id),
-        may("ip", Holds::Word),
-        may("channel", Holds::Word),
-        may("granted_at", Holds::Time),
-        may("pay_by", Holds::Time),
-        may("confirmed_at", Holds::Time),
-        may("returned_at", Holds::Time),
-        may("reason", Holds::Word),
-        is("log_index", Holds::Number),
+        is("order_id", ColumnType::Id),
+        is("state", ColumnType::Keyword),
+        may("pin", ColumnType::Id),
+        may("ip", ColumnType::Keyword),
+        may("channel", ColumnType::Keyword),
+        may("granted_at", ColumnType::Time),
+        may("pay_by", ColumnType::Time),
+        may("confirmed_at", ColumnType::Time),
+        may("returned_at", ColumnType::Time),
+        may("reason", ColumnType::Keyword),
+        is("log_index", ColumnType::Number),
     ],
     key: "order_id",
     indexes: &["pin", "state, pay_by"],
@@ -95,10 +95,10 @@ pub(super) const ORDERS: Table = Table {
 pub(super) const LINES: Table = Table {
     name: "order_lines",
     columns: &[
-        is("order_id", Holds::Id),
-        is("promotion_id", Holds::Id),
-        is("quantity", Holds::Number),
-        is("granted_at", Holds::Time),
+        is("order_id", ColumnType::Id),
+        is("promotion_id", ColumnType::Id),
+        is("quantity", ColumnType::Number),
+        is("granted_at", ColumnType::Time),
     ],
     key: "order_id, promotion_id",
     indexes: &["promotion_id, granted_at"],
@@ -108,26 +108,26 @@ pub(super) const LINES: Table = Table {
 pub(super) const PROMOTIONS: Table = Table {
     name: "promotions",
     columns: &[
-        is("promotion_id", Holds::Id),
-        is("shard", Holds::Shard),
-        is("title", Holds::Title),
-        may("starts_at", Holds::Time),
-        may("ends_at", Holds::Time),
-        may("price_cents", Holds::Number),
-        may("currency", Holds::Word),
-        is("original", Holds::Number),
-        is("added", Holds::Number),
-        is("remaining", Holds::Number),
-        is("held", Holds::Number),
-        is("confirmed", Holds::Number),
-        is("granted", Holds::Number),
-        is("returned", Holds::Number),
-        is("stopped", Holds::Flag),
-        may("closed", Holds::Word),
-        may("closed_at", Holds::Time),
-        is("created_at", Holds::Time),
-        is("terms", Holds::Json),
-        is("counted_from", Holds::Number),
+        is("promotion_id", ColumnType::Id),
+        is("shard", ColumnType::Shard),
+        is("title", ColumnType::Title),
+        may("starts_at", ColumnType::Time),
+        may("ends_at", ColumnType::Time),
+        may("price_cents", ColumnType::Number),
+        may("currency", ColumnType::Keyword),
+        is("original", ColumnType::Number),
+        is("added", ColumnType::Number),
+        is("remaining", ColumnType::Number),
+        is("held", ColumnType::Number),
+        is("confirmed", ColumnType::Number),
+        is("granted", ColumnType::Number),
+        is("returned", ColumnType::Number),
+        is("stopped", ColumnType::Flag),
+        may("closed", ColumnType::Keyword),
+        may("closed_at", ColumnType::Time),
+        is("created_at", ColumnType::Time),
+        is("terms", ColumnType::Json),
+        is("counted_from", ColumnType::Number),
     ],
     key: "promotion_id",
     indexes: &[],
@@ -137,10 +137,10 @@ pub(super) const PROMOTIONS: Table = Table {
 pub(super) const CURSORS: Table = Table {
     name: "cursors",
     columns: &[
-        is("shard", Holds::Shard),
-        is("flow_cursor", Holds::Number),
-        is("history", Holds::Word),
-        may("at", Holds::Time),
+        is("shard", ColumnType::Shard),
+        is("flow_cursor", ColumnType::Number),
+        is("history", ColumnType::Keyword),
+        may("at", ColumnType::Time),
     ],
     key: "shard",
     indexes: &[],
@@ -150,11 +150,11 @@ pub(super) const CURSORS: Table = Table {
 pub(super) const MOVES: Table = Table {
     name: "moves",
     columns: &[
-        is("shard", Holds::Shard),
-        is("history", Holds::Word),
-        is("moved_from", Holds::Number),
-        is("flow_cursor", Holds::Number),
-        may("at", Holds::Time),
+        is("shard", ColumnType::Shard),
+        is("history", ColumnType::Keyword),
+        is("moved_from", ColumnType::Number),
+        is("flow_cursor", ColumnType::Number),
+        may("at", ColumnType::Time),
     ],
     key: "",
     indexes: &[],
@@ -163,7 +163,10 @@ pub(super) const MOVES: Table = Table {
 /// Rows that are to be removed.
 pub(super) const KEYS: Table = Table {
     name: "keys",
-    columns: &[is("order_id", Holds::Id), is("promotion_id", Holds::Id)],
+    columns: &[
+        is("order_id", ColumnType::Id),
+        is("promotion_id", ColumnType::Id),
+    ],
     key: "",
     indexes: &[],
 };
@@ -186,7 +189,7 @@ impl Table {
     }
 
     /// A line for each column, as a schema has them.
-    pub(super) fn lines(&self, type_of: impl Fn(Holds) -> &'static str) -> String {
+    pub(super) fn lines(&self, type_of: impl Fn(ColumnType) -> &'static str) -> String {
         let width = self.columns.iter().map(|column| column.name.len()).max();
         let width = width.unwrap_or(0);
         let line = |column: &Column| {

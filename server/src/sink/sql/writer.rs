@@ -20,23 +20,23 @@ use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
-use super::Address;
-use super::batch::Batch;
-use super::changes::Counted;
-use super::database::{Cause, Database, Error, Given, given};
+use super::DatabaseUrl;
+use super::batch::SqlBatch;
+use super::changes::CountedCursors;
+use super::database::{Database, Error, ErrorCause, RowParams, given};
 use super::dialect::{Dialect, Statement, Statements};
 use super::rows::PromotionRow;
 use super::tables::TABLES;
 use crate::client::Client;
-use crate::client::url::in_url;
+use crate::client::url::url_encode;
 use crate::program::Failure;
-use crate::program::terminal::tell;
-use crate::sink::progress::Progress;
-use crate::sink::source::{Page, Source, Wanted};
-use crate::sink::{Begin, begin};
+use crate::program::terminal::print_stderr;
+use crate::sink::progress::SinkProgress;
+use crate::sink::source::{FlowFilter, FlowSource, ShardPage};
+use crate::sink::{StartPosition, begin};
 
 /// The history that the tables follow, and the cursor of each shard.
-type Followed = (String, BTreeMap<u16, u64>);
+type StoredCursors = (String, BTreeMap<u16, u64>);
 
 /// Flows in one transaction, about: beyond this no further page is taken into it. More would save
 /// no more syncs that count, and a transaction that breaks off is done again.
@@ -50,19 +50,19 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(15);
 
 /// How often a sink that waits for another one looks.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How often the database hears of a sink that has nothing to write. It lets the lock of one go
 /// that it has not heard of for some times as long.
-const SIGN_OF_LIFE_EVERY: Duration = Duration::from_secs(20);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// How long a replica may take to come to a flow that another node has told already.
-const REPLICA_WITHIN: Duration = Duration::from_secs(10);
+const REPLICA_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What is to be written, and how.
 #[derive(Debug, Clone)]
-pub(in crate::sink) struct Options {
-    pub(in crate::sink) begin: Begin,
+pub(in crate::sink) struct WriterOptions {
+    pub(in crate::sink) begin: StartPosition,
     pub(in crate::sink) create_tables: bool,
     /// Corrects the tables first; the file for flows that the cluster does not have.
     pub(in crate::sink) reconcile: Option<PathBuf>,
@@ -74,17 +74,17 @@ pub(in crate::sink) struct Options {
 
 /// Writes until it is told to stop.
 pub(in crate::sink) struct Writer {
-    pub(in crate::sink) address: Address,
+    pub(in crate::sink) address: DatabaseUrl,
     pub(in crate::sink) password: Option<String>,
     pub(in crate::sink) client: Client,
-    pub(in crate::sink) options: Options,
-    pub(in crate::sink) progress: Arc<Progress>,
+    pub(in crate::sink) options: WriterOptions,
+    pub(in crate::sink) progress: Arc<SinkProgress>,
     pub(in crate::sink) runtime: Handle,
     pub(in crate::sink) stop: watch::Receiver<bool>,
 }
 
 /// Why a session ended.
-pub(super) enum End {
+pub(super) enum SessionEnd {
     /// It was told to.
     Stopped,
     /// The database failed.
@@ -95,15 +95,15 @@ pub(super) enum End {
     Failed(Failure),
 }
 
-impl From<Error> for End {
+impl From<Error> for SessionEnd {
     fn from(error: Error) -> Self {
-        End::Database(error)
+        SessionEnd::Database(error)
     }
 }
 
-impl From<Failure> for End {
+impl From<Failure> for SessionEnd {
     fn from(failure: Failure) -> Self {
-        End::Failed(failure)
+        SessionEnd::Failed(failure)
     }
 }
 
@@ -119,20 +119,24 @@ impl Writer {
                 pause = RETRY_AFTER;
             }
             match end {
-                Ok(()) | Err(End::Stopped) => return Ok(()),
-                Err(End::Failed(failure)) => {
-                    let told = failure.to_string();
-                    if told.contains("other_history") || told.contains("flows_forgotten") {
-                        tell("--reconcile FILE corrects the tables and goes on: see docs/sinks.md");
+                Ok(()) | Err(SessionEnd::Stopped) => return Ok(()),
+                Err(SessionEnd::Failed(failure)) => {
+                    let message = failure.to_string();
+                    if message.contains("other_history") || message.contains("flows_forgotten") {
+                        print_stderr(
+                            "--reconcile FILE corrects the tables and goes on: see docs/sinks.md",
+                        );
                     }
                     return Err(failure);
                 }
-                Err(End::Overtaken) => tell("another sink has written to these tables"),
-                // At the first attempt it is told to whoever has started it.
-                Err(End::Database(error)) if has_written && error.may_pass() => {
-                    tell(format_args!("{error}; trying again"));
+                Err(SessionEnd::Overtaken) => {
+                    print_stderr("another sink has written to these tables");
                 }
-                Err(End::Database(error)) => return Err(error.into()),
+                // At the first attempt it is told to whoever has started it.
+                Err(SessionEnd::Database(error)) if has_written && error.is_transient() => {
+                    print_stderr(format_args!("{error}; trying again"));
+                }
+                Err(SessionEnd::Database(error)) => return Err(error.into()),
             }
             if self.is_stopped_within(pause) {
                 return Ok(());
@@ -148,7 +152,7 @@ impl Writer {
         self.runtime.block_on(waited)
     }
 
-    fn session(&mut self, has_begun: &mut bool) -> Result<(), End> {
+    fn session(&mut self, has_started: &mut bool) -> Result<(), SessionEnd> {
         let mut database = self.address.connect(self.password.as_deref())?;
         let dialect = self.address.dialect;
         let database = &mut *database;
@@ -162,7 +166,7 @@ impl Writer {
             let (names, name) = (table.names(), table.name);
             database.read(&format!("SELECT {names} FROM {name} WHERE 1 = 0"))?;
         }
-        *has_begun = true;
+        *has_started = true;
         let statements = dialect.statements();
         if let Some(lost) = &self.options.reconcile {
             self.reconcile(database, &statements, lost)?;
@@ -172,18 +176,18 @@ impl Writer {
         if let Some((_, shard)) = &self.options.promotion {
             cursors.retain(|of, _| of == shard);
         }
-        let mut counted = Counted::new();
+        let mut counted = CountedCursors::new();
         for row in database.read("SELECT promotion_id, counted_from FROM promotions")? {
             if let [Some(promotion_id), Some(from)] = &row[..] {
                 counted.insert(promotion_id.clone(), from.parse().unwrap_or(0));
             }
         }
-        let wanted = Wanted {
+        let wanted = FlowFilter {
             promotion_id: self.options.promotion.clone().map(|(id, _)| id),
             history,
         };
         let (client, progress) = (&self.client, &self.progress);
-        let mut source = Source::begin(client, cursors, &wanted, progress, &self.runtime);
+        let mut source = FlowSource::begin(client, cursors, &wanted, progress, &self.runtime);
         // The next batch is made while one is written, and waits until that is done.
         let (to, batches) = sync_channel(0);
         let (is_writing, mut has_ended) = oneshot::channel::<()>();
@@ -199,11 +203,19 @@ impl Writer {
                     Err(end) => break end,
                 };
                 let types = &self.options.types;
-                let mut ask = |promotion_id: &str, reached: u64| self.ask(promotion_id, reached);
-                match Batch::of(pages, &wanted, types, statements, &mut counted, &mut ask) {
+                let mut fetch_promotion =
+                    |promotion_id: &str, reached: u64| self.fetch_promotion(promotion_id, reached);
+                match SqlBatch::of(
+                    pages,
+                    &wanted,
+                    types,
+                    statements,
+                    &mut counted,
+                    &mut fetch_promotion,
+                ) {
                     Ok(batch) => {
                         if to.send(batch).is_err() {
-                            break End::Overtaken;
+                            break SessionEnd::Overtaken;
                         }
                     }
                     Err(end) => break end,
@@ -217,37 +229,40 @@ impl Writer {
     }
 
     /// Waits until no other sink writes to these tables.
-    fn lock(&mut self, database: &mut dyn Database) -> Result<(), End> {
+    fn lock(&mut self, database: &mut dyn Database) -> Result<(), SessionEnd> {
         let lock = match self.address.dialect {
             Dialect::MySql => "SELECT GET_LOCK(CONCAT('qiang ', SHA2(DATABASE(), 224)), 0) = 1",
             Dialect::Postgres => {
                 "SELECT pg_try_advisory_lock(hashtext('qiang sink'), hashtext(current_schema()))::int"
             }
         };
-        let mut is_told = false;
+        let mut is_reported = false;
         loop {
             let rows = database.read(lock)?;
             let is_ours = rows.first().and_then(|row| row.first().cloned().flatten());
             if is_ours.as_deref() == Some("1") {
                 return Ok(());
             }
-            if !is_told {
-                tell("another sink writes to these tables: waiting until it ends");
-                is_told = true;
+            if !is_reported {
+                print_stderr("another sink writes to these tables: waiting until it ends");
+                is_reported = true;
             }
-            if self.is_stopped_within(LOOK_EVERY) {
-                return Err(End::Stopped);
+            if self.is_stopped_within(POLL_INTERVAL) {
+                return Err(SessionEnd::Stopped);
             }
         }
     }
 
     /// The history that the tables follow, and the cursor of each shard, if there are any yet.
-    pub(super) fn known_cursors(database: &mut dyn Database) -> Result<Option<Followed>, Error> {
+    pub(super) fn known_cursors(
+        database: &mut dyn Database,
+    ) -> Result<Option<StoredCursors>, Error> {
         let mut cursors = BTreeMap::new();
         let mut known = None;
         for row in database.read("SELECT shard, flow_cursor, history FROM cursors")? {
             if let [Some(shard), Some(cursor), Some(history)] = &row[..] {
-                let wrong = |_| Error::new(Cause::Other, "the table cursors has what is no number");
+                let wrong =
+                    |_| Error::new(ErrorCause::Other, "the table cursors has what is no number");
                 let shard = shard.parse().map_err(wrong)?;
                 cursors.insert(shard, cursor.parse().map_err(wrong)?);
                 known = Some(history.clone());
@@ -261,7 +276,7 @@ impl Writer {
         &self,
         database: &mut dyn Database,
         statements: &Statements,
-    ) -> Result<(String, BTreeMap<u16, u64>), End> {
+    ) -> Result<(String, BTreeMap<u16, u64>), SessionEnd> {
         if let Some(known) = Self::known_cursors(database)? {
             return Ok(known);
         }
@@ -276,21 +291,21 @@ impl Writer {
     /// Waits for flows, and takes what else is at hand.
     fn gather(
         &self,
-        source: &mut Source,
+        source: &mut FlowSource,
         has_ended: &mut oneshot::Receiver<()>,
-    ) -> Result<Vec<Page>, End> {
+    ) -> Result<Vec<ShardPage>, SessionEnd> {
         let mut stop = self.stop.clone();
         let first = self.runtime.block_on(async {
             tokio::select! {
                 page = source.next() => Ok(page?),
-                _ = stop.wait_for(|stop| *stop) => Err(End::Stopped),
-                _ = has_ended => Err(End::Overtaken),
+                _ = stop.wait_for(|stop| *stop) => Err(SessionEnd::Stopped),
+                _ = has_ended => Err(SessionEnd::Overtaken),
             }
         });
         let mut pages = vec![first?];
         let mut flows = pages[0].flows.len();
         while flows < BATCH_FLOWS {
-            let Some(page) = source.next_at_hand() else {
+            let Some(page) = source.try_next() else {
                 break;
             };
             let page = page?;
@@ -302,16 +317,19 @@ impl Writer {
 
     /// How a promotion stands that was created before the flows that were read: as a replica has it
     /// that is as far as these. `None` if the cluster has no such promotion any more.
-    pub(super) fn ask(
+    pub(super) fn fetch_promotion(
         &self,
         promotion_id: &str,
         reached: u64,
     ) -> Result<Option<PromotionRow>, Failure> {
-        let path = format!("/v1/promotions/{}?consistency=stale", in_url(promotion_id));
-        let until = Instant::now() + REPLICA_WITHIN;
+        let path = format!(
+            "/v1/promotions/{}?consistency=stale",
+            url_encode(promotion_id)
+        );
+        let until = Instant::now() + REPLICA_CATCH_UP_TIMEOUT;
         loop {
             let why = match self.runtime.block_on(self.client.get(&path)) {
-                Ok(answer) => match PromotionRow::of_view(&answer.json()?) {
+                Ok(response) => match PromotionRow::of_view(&response.json()?) {
                     Some(row) if row.counted_from >= reached => return Ok(Some(row)),
                     _ => format!("no replica that is asked has promotion {promotion_id} as it is"),
                 },
@@ -322,13 +340,13 @@ impl Writer {
             if Instant::now() >= until {
                 return Err(Failure::Server(why));
             }
-            thread::sleep(LOOK_EVERY / 20);
+            thread::sleep(POLL_INTERVAL / 20);
         }
     }
 
     /// Whether the leader says that there is no such promotion.
     pub(super) fn is_unknown(&self, promotion_id: &str) -> Result<bool, Failure> {
-        let path = format!("/v1/promotions/{}", in_url(promotion_id));
+        let path = format!("/v1/promotions/{}", url_encode(promotion_id));
         match self.runtime.block_on(self.client.refusal(&path))? {
             None => Ok(false),
             Some(refusal) if refusal["code"] == "promotion_not_found" => Ok(true),
@@ -341,11 +359,11 @@ impl Writer {
 fn write_all(
     database: &mut dyn Database,
     statements: &Statements,
-    batches: &Receiver<Batch<'_>>,
-    progress: &Progress,
-) -> Result<(), End> {
+    batches: &Receiver<SqlBatch<'_>>,
+    progress: &SinkProgress,
+) -> Result<(), SessionEnd> {
     loop {
-        match batches.recv_timeout(SIGN_OF_LIFE_EVERY) {
+        match batches.recv_timeout(KEEPALIVE_INTERVAL) {
             Ok(batch) => write(database, statements, batch, progress)?,
             Err(RecvTimeoutError::Timeout) => database.execute("SELECT 1")?,
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
@@ -356,17 +374,17 @@ fn write_all(
 fn write(
     database: &mut dyn Database,
     statements: &Statements,
-    batch: Batch<'_>,
-    progress: &Progress,
-) -> Result<(), End> {
+    batch: SqlBatch<'_>,
+    progress: &SinkProgress,
+) -> Result<(), SessionEnd> {
     database.execute("BEGIN")?;
     let cursors = batch.moves.len() as u64;
-    if run_given(database, &statements.move_cursors, batch.moves)? != cursors {
+    if run_with_params(database, &statements.move_cursors, batch.moves)? != cursors {
         database.execute("ROLLBACK")?;
-        return Err(End::Overtaken);
+        return Err(SessionEnd::Overtaken);
     }
     for (statement, rows) in batch.steps {
-        run_given(database, statement, rows)?;
+        run_with_params(database, statement, rows)?;
     }
     database.execute("COMMIT")?;
     for of_shard in batch.delivered {
@@ -403,14 +421,14 @@ pub(super) fn run<R: Serialize>(
     statement: &Statement,
     rows: impl IntoIterator<Item = R>,
 ) -> Result<u64, Error> {
-    run_given(database, statement, given(rows)?)
+    run_with_params(database, statement, given(rows)?)
 }
 
 /// The same, in several parts if the rows are many.
-fn run_given(
+fn run_with_params(
     database: &mut dyn Database,
     statement: &Statement,
-    rows: Vec<Given>,
+    rows: Vec<RowParams>,
 ) -> Result<u64, Error> {
     let (mut changed, mut bytes, mut part) = (0, 0, Vec::new());
     for row in rows {

@@ -13,7 +13,7 @@ use crate::service::BATCH_GRABS_MAX;
 
 /// The grab that `body` is.
 pub(super) fn read_grab(body: &[u8]) -> Option<GrabBody> {
-    let mut reader = Reader::of(body)?;
+    let mut reader = Scanner::of(body)?;
     let grab = reader.grab()?;
     reader.end()?;
     Some(grab)
@@ -21,7 +21,7 @@ pub(super) fn read_grab(body: &[u8]) -> Option<GrabBody> {
 
 /// The grabs of the batch that `body` is.
 pub(super) fn read_batch(body: &[u8]) -> Option<Vec<GrabBody>> {
-    let mut reader = Reader::of(body)?;
+    let mut reader = Scanner::of(body)?;
     let mut grabs = Vec::with_capacity(BATCH_GRABS_MAX.min(body.len() / GRAB_BYTES_MIN));
     reader.take("{")?;
     reader.take("\"grabs\"")?;
@@ -43,30 +43,30 @@ const GRAB_BYTES_MIN: usize =
 const DIGITS_MAX: usize = QUANTITY_MAX.ilog10() as usize + 1;
 
 /// What is left to be read. Each step is `None` where the form is not plain.
-struct Reader<'a> {
+struct Scanner<'a> {
     rest: &'a str,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> Scanner<'a> {
     fn of(body: &'a [u8]) -> Option<Self> {
         let rest = str::from_utf8(body).ok()?;
-        Some(Reader { rest })
+        Some(Scanner { rest })
     }
 
     fn grab(&mut self) -> Option<GrabBody> {
         let (mut order_id, mut pin, mut ip, mut channel, mut items) =
             (None, None, None, None, None);
         self.object(|reader| {
-            if reader.member("\"order_id\"") {
-                once(&mut order_id, reader.id(OrderId::at_start_of))
-            } else if reader.member("\"pin\"") {
-                once(&mut pin, reader.id(Pin::at_start_of))
-            } else if reader.member("\"ip\"") {
-                once(&mut ip, reader.word()?.parse().ok())
-            } else if reader.member("\"channel\"") {
-                once(&mut channel, ChannelName::of(reader.word()?))
-            } else if reader.member("\"items\"") {
-                once(&mut items, reader.items())
+            if reader.field("\"order_id\"") {
+                set_once(&mut order_id, reader.id(OrderId::at_start_of))
+            } else if reader.field("\"pin\"") {
+                set_once(&mut pin, reader.id(Pin::at_start_of))
+            } else if reader.field("\"ip\"") {
+                set_once(&mut ip, reader.word()?.parse().ok())
+            } else if reader.field("\"channel\"") {
+                set_once(&mut channel, ChannelName::of(reader.word()?))
+            } else if reader.field("\"items\"") {
+                set_once(&mut items, reader.items())
             } else {
                 None
             }
@@ -92,10 +92,10 @@ impl<'a> Reader<'a> {
     fn item(&mut self) -> Option<Item> {
         let (mut promotion_id, mut quantity) = (None, None);
         self.object(|reader| {
-            if reader.member("\"promotion_id\"") {
-                once(&mut promotion_id, reader.id(PromotionId::at_start_of))
-            } else if reader.member("\"quantity\"") {
-                once(&mut quantity, reader.quantity())
+            if reader.field("\"promotion_id\"") {
+                set_once(&mut promotion_id, reader.id(PromotionId::at_start_of))
+            } else if reader.field("\"quantity\"") {
+                set_once(&mut quantity, reader.quantity())
             } else {
                 None
             }
@@ -131,16 +131,16 @@ impl<'a> Reader<'a> {
 
     /// Whether this name is what is next, and after it the value of a member.
     #[inline]
-    fn member(&mut self, name: &str) -> bool {
+    fn field(&mut self, name: &str) -> bool {
         let Some(rest) = self.rest.strip_prefix(name) else {
             return false;
         };
-        let mut value = Reader { rest };
-        let is_member = value.take(":").is_some();
-        if is_member {
+        let mut value = Scanner { rest };
+        let is_field = value.take(":").is_some();
+        if is_field {
             *self = value;
         }
-        is_member
+        is_field
     }
 
     /// A text that is an id. An escape, or what JSON does not allow in a text, is no part of one.
@@ -203,10 +203,10 @@ impl<'a> Reader<'a> {
 }
 
 /// Puts a member in its place, where none was before.
-fn once<T>(place: &mut Option<T>, value: Option<T>) -> Option<()> {
-    if place.is_some() {
+fn set_once<T>(slot: &mut Option<T>, value: Option<T>) -> Option<()> {
+    if slot.is_some() {
         return None;
     }
-    *place = value;
-    place.is_some().then_some(())
+    *slot = value;
+    slot.is_some().then_some(())
 }

@@ -4,7 +4,7 @@
 /// A route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClusterRoute<'a> {
-    Whole,
+    Status,
     Nodes,
     Node(&'a str),
     NodeDrain(&'a str),
@@ -44,7 +44,7 @@ impl<'a> ClusterRoute<'a> {
     /// The route's name in metrics.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Whole => "cluster",
+            Self::Status => "cluster",
             Self::Nodes => "cluster_nodes",
             Self::Node(_) => "cluster_node",
             Self::NodeDrain(_) => "cluster_node_drain",
@@ -60,7 +60,7 @@ impl<'a> ClusterRoute<'a> {
     /// The route's methods, as `Allow` tells them.
     pub(crate) fn allow(self) -> &'static str {
         match self {
-            Self::Whole | Self::Moves => "GET, HEAD",
+            Self::Status | Self::Moves => "GET, HEAD",
             Self::Node(_) => "DELETE",
             Self::Nodes
             | Self::NodeDrain(_)

@@ -61,7 +61,7 @@ impl<'a> Route<'a> {
             "/v1/config" => Route::Config,
             "/v1/config/history" => Route::ConfigHistory,
             "/v1/config/rollback" => Route::ConfigRollback,
-            "/v1/cluster" => Route::Cluster(ClusterRoute::Whole),
+            "/v1/cluster" => Route::Cluster(ClusterRoute::Status),
             "/livez" => Route::Livez,
             "/readyz" => Route::Readyz,
             "/metrics" => Route::Metrics,
@@ -193,7 +193,7 @@ mod tests {
             ("/v1/promotions/A/stop", Route::PromotionStop("A")),
             ("/v1/promotions/A/resume", Route::PromotionResume("A")),
             ("/v1/config/rollback", Route::ConfigRollback),
-            ("/v1/cluster", Route::Cluster(ClusterRoute::Whole)),
+            ("/v1/cluster", Route::Cluster(ClusterRoute::Status)),
             (
                 "/v1/cluster/nodes/5",
                 Route::Cluster(ClusterRoute::Node("5")),

@@ -3,10 +3,10 @@
 use serde::Deserialize;
 
 use crate::api::Problem;
-use crate::api::request::json::Whole;
+use crate::api::request::json::BoundedUint;
 
 /// A node's number.
-pub(super) type NodeNumber = Whole<1, { u64::MAX }>;
+pub(super) type NodeNumber = BoundedUint<1, { u64::MAX }>;
 
 /// Longest host name in bytes (RFC 1035), with room for brackets and a port.
 const ADDRESS_BYTES_MAX: usize = 255 + 8;

@@ -19,7 +19,7 @@ pub(super) enum Scope {
 
 /// A group: a shard, or the group of the cluster's own state.
 #[derive(Debug, Serialize)]
-pub(super) struct GroupShape<'a> {
+pub(super) struct GroupJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) shard: Option<u16>,
     /// The number of its log. All shards are in one, whose leader, voters and indexes they have.
@@ -43,12 +43,12 @@ pub(super) struct GroupShape<'a> {
     /// Until a change of voters is committed those before are needed, too.
     changing: bool,
     pub(super) planned_voters: &'a [u64],
-    pub(super) replicas: Vec<ReplicaShape<'a>>,
+    pub(super) replicas: Vec<ReplicaJson<'a>>,
 }
 
 /// A replica on a node that was heard.
 #[derive(Debug, Serialize)]
-pub(super) struct ReplicaShape<'a> {
+pub(super) struct ReplicaJson<'a> {
     pub(super) node: u64,
     voter: bool,
     last_index: u64,
@@ -61,7 +61,7 @@ pub(super) struct ReplicaShape<'a> {
     stopped: Option<&'a str>,
 }
 
-impl<'a> GroupShape<'a> {
+impl<'a> GroupJson<'a> {
     /// The group of this `name`, whose place in the cluster's document is `number`.
     pub(super) fn of(
         name: &str,
@@ -79,7 +79,7 @@ impl<'a> GroupShape<'a> {
             replicas.iter().max_by_key(most)
         });
         let status = told_by.map(|(_, status)| *status);
-        GroupShape {
+        GroupJson {
             shard: (number < SHARDS).then_some(number),
             log: (number < SHARDS).then_some(0),
             leader: match scope {
@@ -105,7 +105,7 @@ impl<'a> GroupShape<'a> {
             learners: status.map_or(&[], |status| &status.learners),
             changing: status.is_some_and(|status| status.changing),
             planned_voters: cluster.voters(),
-            replicas: shown(&replicas, status),
+            replicas: replica_views(&replicas, status),
         }
     }
 
@@ -125,14 +125,14 @@ fn replicas<'a>(name: &str, reports: &[&'a NodeReport]) -> Vec<(u64, &'a GroupSt
     found.collect()
 }
 
-fn shown<'a>(
+fn replica_views<'a>(
     replicas: &[(u64, &'a GroupStatus)],
-    told: Option<&GroupStatus>,
-) -> Vec<ReplicaShape<'a>> {
-    let committed = told.map_or(0, |told| told.committed_index);
-    let shape = |(node, status): &(u64, &'a GroupStatus)| ReplicaShape {
+    reference: Option<&GroupStatus>,
+) -> Vec<ReplicaJson<'a>> {
+    let committed = reference.map_or(0, |reference| reference.committed_index);
+    let to_json = |(node, status): &(u64, &'a GroupStatus)| ReplicaJson {
         node: *node,
-        voter: told.is_some_and(|told| told.voters.contains(node)),
+        voter: reference.is_some_and(|reference| reference.voters.contains(node)),
         last_index: status.last_index,
         committed_index: status.committed_index,
         applied_index: status.applied_index,
@@ -140,5 +140,5 @@ fn shown<'a>(
         lacking_entries: status.lacking_entries,
         stopped: status.stopped.as_deref(),
     };
-    replicas.iter().map(shape).collect()
+    replicas.iter().map(to_json).collect()
 }

@@ -21,123 +21,144 @@ use qiang_storage::node_number;
 use serde::Serialize;
 
 use self::bodies::{AddBody, DcBody, DrainBody, LeaderBody, RecoverBody, check_address, check_dc};
-use self::view::{Heard, Survey};
-use crate::api::reply::response::{Outcome, Reply};
-use crate::api::request::Asked;
+use self::view::{ClusterReport, NodeResponse};
+use crate::api::reply::response::{ApiResult, Reply};
+use crate::api::request::ApiRequest;
 use crate::api::request::json::{Object, parse};
 use crate::api::request::query::{Query, parse_number};
 use crate::api::request::route::ClusterRoute;
-use crate::api::{Http, Problem};
+use crate::api::{Problem, ServerContext};
 use crate::http::routes::health::META;
 use crate::http::routes::orders::check_no_body;
 
 /// What a change is answered with.
 #[derive(Debug, Serialize)]
-struct Changed {
+struct ChangeJson {
     revision: u64,
 }
 
 /// What a rebalance would move.
 #[derive(Debug, Serialize)]
-struct MovesShape {
+struct MovesJson {
     revision: u64,
-    moves: Vec<MoveShape>,
+    moves: Vec<MoveJson>,
 }
 
 #[derive(Debug, Serialize)]
-struct MoveShape {
+struct MoveJson {
     /// The shard's number, or `meta`.
     group: String,
     add: Vec<u64>,
     remove: Vec<u64>,
-    lead: Option<LeadShape>,
+    lead: Option<LeaderChangeJson>,
 }
 
 /// From whom the leadership goes to whom.
 #[derive(Debug, Serialize)]
-struct LeadShape {
+struct LeaderChangeJson {
     from: Option<u64>,
     to: u64,
 }
 
 /// Answers a request below `/v1/cluster`: each of its routes has one method.
-pub(crate) async fn answer(http: &Http, route: ClusterRoute<'_>, asked: Asked<'_>) -> Outcome {
-    let Asked { query, body, .. } = asked;
+pub(crate) async fn dispatch(
+    context: &ServerContext,
+    route: ClusterRoute<'_>,
+    request: ApiRequest<'_>,
+) -> ApiResult {
+    let ApiRequest { query, body, .. } = request;
     match route {
-        ClusterRoute::Whole => show(http, query).await,
-        ClusterRoute::Nodes => add_node(http, query, body).await,
-        ClusterRoute::Node(id) => remove_node(http, id, query, body).await,
-        ClusterRoute::NodeDrain(id) => drain_node(http, id, query, body).await,
-        ClusterRoute::PreferredDc => prefer_dc(http, query, body).await,
-        ClusterRoute::ShardLeader(shard) => lead_shard(http, shard, query, body).await,
-        ClusterRoute::Moves => moves(http, query),
-        ClusterRoute::Rebalance => rebalance(http, query, body).await,
-        ClusterRoute::Recover => recover(http, query, body).await,
-        ClusterRoute::Snapshot => snapshot::take(http, query, body).await,
+        ClusterRoute::Status => show(context, query).await,
+        ClusterRoute::Nodes => add_node(context, query, body).await,
+        ClusterRoute::Node(id) => remove_node(context, id, query, body).await,
+        ClusterRoute::NodeDrain(id) => drain_node(context, id, query, body).await,
+        ClusterRoute::PreferredDc => prefer_dc(context, query, body).await,
+        ClusterRoute::ShardLeader(shard) => lead_shard(context, shard, query, body).await,
+        ClusterRoute::Moves => moves(context, query),
+        ClusterRoute::Rebalance => rebalance(context, query, body).await,
+        ClusterRoute::Recover => recover(context, query, body).await,
+        ClusterRoute::Snapshot => snapshot::take(context, query, body).await,
     }
 }
 
 /// Nodes and groups: as all nodes tell them, or, with `local=true`, as this one alone knows them.
-async fn show(http: &Http, query: Option<&str>) -> Outcome {
+async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let local = query.take_flag("local")?;
     query.finish()?;
-    let node = http.service.node();
+    let node = context.service.node();
     let known = if local {
-        Survey::by_one(&node.cluster(), node.report())
+        ClusterReport::from_local_node(&node.cluster(), node.report())
     } else {
         // Read first: a document of after the survey could name nodes that were not asked.
         let cluster = node.cluster();
         let survey = node.survey().await;
-        let heard = survey.into_iter().map(|(id, (info, report))| {
-            let heard = report.map_or(Heard::Silence, |report| Heard::Report(Box::new(report)));
-            (id, (info, heard))
+        let response = survey.into_iter().map(|(id, (info, report))| {
+            let response = report.map_or(NodeResponse::Unreachable, |report| {
+                NodeResponse::Report(Box::new(report))
+            });
+            (id, (info, response))
         });
-        Survey::by_all(&cluster, node.node_id(), heard.collect())
+        ClusterReport::from_all_nodes(&cluster, node.node_id(), response.collect())
     };
     let known = known.with_second_life(node.split_brain());
     let known = known.with_clocks(node.clock_offsets_ms());
     let known = known.with_protocol(node.protocol());
-    Ok(Reply::json(200, &known.shape()))
+    Ok(Reply::json(200, &known.to_json()))
 }
 
-async fn add_node(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+async fn add_node(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(body) = parse::<Object<AddBody>>(body)?;
     check_address(&body.address)?;
     check_dc(&body.dc)?;
     let learner = body.learner.unwrap_or(false);
-    let node = http.service.node();
+    let node = context.service.node();
     let added = node
         .add_node(body.node_id.0, &body.address, &body.dc, learner)
         .await;
     changed(added)
 }
 
-async fn remove_node(http: &Http, id: &str, query: Option<&str>, body: &[u8]) -> Outcome {
+async fn remove_node(
+    context: &ServerContext,
+    id: &str,
+    query: Option<&str>,
+    body: &[u8],
+) -> ApiResult {
     let node_id = parse_number("node_id", id, 1, u64::MAX)?;
     let mut query = Query::parse(query)?;
     let force = query.take_flag("force")?;
     query.finish()?;
     check_no_body(body)?;
-    of_node(http, node_id, ClusterChange::Remove { node_id, force }).await
+    of_node(context, node_id, ClusterChange::Remove { node_id, force }).await
 }
 
-async fn drain_node(http: &Http, id: &str, query: Option<&str>, body: &[u8]) -> Outcome {
+async fn drain_node(
+    context: &ServerContext,
+    id: &str,
+    query: Option<&str>,
+    body: &[u8],
+) -> ApiResult {
     let node_id = parse_number("node_id", id, 1, u64::MAX)?;
     Query::parse(query)?.finish()?;
     let Object(DrainBody { drain }) = parse(body)?;
-    of_node(http, node_id, ClusterChange::Drain { node_id, drain }).await
+    of_node(context, node_id, ClusterChange::Drain { node_id, drain }).await
 }
 
-async fn prefer_dc(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+async fn prefer_dc(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(DcBody { dc }) = parse(body)?;
     check_dc(&dc)?;
-    change(http, ClusterChange::PreferDc { dc }).await
+    change(context, ClusterChange::PreferDc { dc }).await
 }
 
-async fn lead_shard(http: &Http, shard: &str, query: Option<&str>, body: &[u8]) -> Outcome {
+async fn lead_shard(
+    context: &ServerContext,
+    shard: &str,
+    query: Option<&str>,
+    body: &[u8],
+) -> ApiResult {
     let shard = parse_number("shard", shard, 0, u64::from(u16::MAX))?;
     let shard = u16::try_from(shard).expect("the bound fits 16 bits");
     Query::parse(query)?.finish()?;
@@ -151,45 +172,45 @@ async fn lead_shard(http: &Http, shard: &str, query: Option<&str>, body: &[u8]) 
             format!("there is no shard {shard}"),
         ));
     }
-    of_node(http, node_id, ClusterChange::Lead { node_id }).await
+    of_node(context, node_id, ClusterChange::Lead { node_id }).await
 }
 
-fn moves(http: &Http, query: Option<&str>) -> Outcome {
+fn moves(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Query::parse(query)?.finish()?;
-    let cluster = http.service.node().cluster();
+    let cluster = context.service.node().cluster();
     let planned = cluster.planned_move();
-    let shape = MovesShape {
+    let to_json = MovesJson {
         revision: cluster.revision,
         moves: planned.map_or(Vec::new(), |planned| by_group(&planned)),
     };
-    Ok(Reply::json(200, &shape))
+    Ok(Reply::json(200, &to_json))
 }
 
 /// A move as it is for each shard, which all move together, then for `meta`, whose leader is not
 /// planned.
-fn by_group(planned: &Move) -> Vec<MoveShape> {
-    let shape = |group: String, lead: Option<(Option<u64>, u64)>| MoveShape {
+fn by_group(planned: &Move) -> Vec<MoveJson> {
+    let to_json = |group: String, lead: Option<(Option<u64>, u64)>| MoveJson {
         group,
         add: planned.add.iter().copied().map(node_number).collect(),
         remove: planned.remove.iter().copied().map(node_number).collect(),
-        lead: lead.map(|(from, to)| LeadShape {
+        lead: lead.map(|(from, to)| LeaderChangeJson {
             from: from.map(node_number),
             to: node_number(to),
         }),
     };
-    let shards = (0..SHARDS).map(|shard| shape(shard.to_string(), planned.lead));
-    let meta = shape(META.to_owned(), None);
+    let shards = (0..SHARDS).map(|shard| to_json(shard.to_string(), planned.lead));
+    let meta = to_json(META.to_owned(), None);
     let changes_meta = !meta.add.is_empty() || !meta.remove.is_empty();
     shards.chain(changes_meta.then_some(meta)).collect()
 }
 
-async fn rebalance(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+async fn rebalance(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     check_no_body(body)?;
-    change(http, ClusterChange::Rebalance).await
+    change(context, ClusterChange::Rebalance).await
 }
 
-async fn recover(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+async fn recover(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(RecoverBody {
         dc,
@@ -199,7 +220,7 @@ async fn recover(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
     let lost: Vec<u64> = lost_nodes.into_iter().flatten().map(|id| id.0).collect();
     check_dc(&dc)?;
     // A caller that leaves must not stop it halfway.
-    let node = http.service.node().clone();
+    let node = context.service.node().clone();
     let force = force.unwrap_or(false);
     let recovery = tokio::spawn(async move { node.recover(&dc, &lost, force).await });
     let recovered = recovery
@@ -223,10 +244,10 @@ async fn recover(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
 }
 
 /// A change that concerns one node; 404 where the cluster has none of this number.
-async fn of_node(http: &Http, node_id: u64, wanted: ClusterChange) -> Outcome {
-    let outcome = change(http, wanted).await;
+async fn of_node(context: &ServerContext, node_id: u64, wanted: ClusterChange) -> ApiResult {
+    let outcome = change(context, wanted).await;
     let is_known = || {
-        let cluster = http.service.node().cluster();
+        let cluster = context.service.node().cluster();
         cluster.find(node_id).is_ok()
     };
     outcome.map_err(|problem| {
@@ -243,17 +264,17 @@ async fn of_node(http: &Http, node_id: u64, wanted: ClusterChange) -> Outcome {
     })
 }
 
-async fn change(http: &Http, change: ClusterChange) -> Outcome {
-    changed(http.service.node().change_cluster(change).await)
+async fn change(context: &ServerContext, change: ClusterChange) -> ApiResult {
+    changed(context.service.node().change_cluster(change).await)
 }
 
 /// The code of what a rule of the cluster refuses.
 const REFUSED: &str = "cluster_refused";
 
-fn changed(answer: Result<u64, MetaResponse>) -> Outcome {
-    match answer {
+fn changed(result: Result<u64, MetaResponse>) -> ApiResult {
+    match result {
         Ok(revision) | Err(MetaResponse::Done(revision)) => {
-            Ok(Reply::json(200, &Changed { revision }))
+            Ok(Reply::json(200, &ChangeJson { revision }))
         }
         Err(MetaResponse::Refused(why)) => {
             Err(Problem::new(409, REFUSED, "Refused by the cluster", why))
@@ -271,8 +292,8 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn code(answer: MetaResponse) -> (u16, &'static str) {
-        let problem = changed(Err(answer)).unwrap_err();
+    fn code(result: MetaResponse) -> (u16, &'static str) {
+        let problem = changed(Err(result)).unwrap_err();
         (problem.status(), problem.code())
     }
 

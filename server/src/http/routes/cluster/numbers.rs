@@ -8,32 +8,32 @@ use std::collections::BTreeMap;
 use qiang_raft::{Cluster, NodeInfo, NodeReport};
 use qiang_storage::node_number;
 
-use super::view::Heard;
+use super::view::NodeResponse;
 
 /// What is known of nodes, by id or by number.
-pub(super) type Nodes = BTreeMap<u64, (NodeInfo, Heard)>;
+pub(super) type Nodes = BTreeMap<u64, (NodeInfo, NodeResponse)>;
 
 /// The same, in numbers.
-pub(super) fn in_numbers(cluster: &Cluster, told_by: u64, nodes: Nodes) -> (Cluster, Nodes) {
-    let is_shown = |id: &u64| {
+pub(super) fn with_node_numbers(cluster: &Cluster, told_by: u64, nodes: Nodes) -> (Cluster, Nodes) {
+    let is_listed = |id: &u64| {
         let holder = cluster.find(node_number(*id)).unwrap_or(*id);
         holder == *id || *id == told_by
     };
     let numbers = |ids: &mut dyn Iterator<Item = u64>| -> Vec<u64> {
-        let mut numbers: Vec<u64> = ids.filter(is_shown).map(node_number).collect();
+        let mut numbers: Vec<u64> = ids.filter(is_listed).map(node_number).collect();
         numbers.sort_unstable();
         numbers
     };
-    let mut shown = cluster.clone();
-    let members = cluster.nodes.iter();
-    shown.nodes = members
-        .map(|(id, member)| (node_number(*id), member.clone()))
+    let mut renumbered = cluster.clone();
+    let fields = cluster.nodes.iter();
+    renumbered.nodes = fields
+        .map(|(id, field)| (node_number(*id), field.clone()))
         .collect();
-    shown.removed = numbers(&mut cluster.removed.iter().copied())
+    renumbered.removed = numbers(&mut cluster.removed.iter().copied())
         .into_iter()
         .collect();
-    shown.placement.voters = numbers(&mut cluster.voters().iter().copied());
-    shown.placement.leader = cluster.placement.leader.map(node_number);
+    renumbered.placement.voters = numbers(&mut cluster.voters().iter().copied());
+    renumbered.placement.leader = cluster.placement.leader.map(node_number);
     let report = |mut report: Box<NodeReport>| {
         report.node_id = node_number(report.node_id);
         for group in &mut report.groups {
@@ -43,14 +43,14 @@ pub(super) fn in_numbers(cluster: &Cluster, told_by: u64, nodes: Nodes) -> (Clus
         }
         report
     };
-    let mut nodes: Vec<_> = nodes.into_iter().filter(|(id, _)| is_shown(id)).collect();
+    let mut nodes: Vec<_> = nodes.into_iter().filter(|(id, _)| is_listed(id)).collect();
     nodes.sort_by_key(|(id, _)| *id == told_by);
-    let nodes = nodes.into_iter().map(|(id, (info, heard))| {
-        let heard = match heard {
-            Heard::Report(heard) => Heard::Report(report(heard)),
+    let nodes = nodes.into_iter().map(|(id, (info, response))| {
+        let response = match response {
+            NodeResponse::Report(response) => NodeResponse::Report(report(response)),
             other => other,
         };
-        (node_number(id), (info, heard))
+        (node_number(id), (info, response))
     });
-    (shown, nodes.collect())
+    (renumbered, nodes.collect())
 }

@@ -5,19 +5,19 @@
 
 use qiang_raft::backup::TakeError;
 
-use crate::api::reply::response::{Media, Outcome, Reply};
+use crate::api::reply::response::{ApiResult, Media, Reply};
 use crate::api::reply::streamed::stream;
 use crate::api::request::query::Query;
-use crate::api::{Http, Problem};
+use crate::api::{Problem, ServerContext};
 use crate::http::routes::orders::check_no_body;
 
 /// Takes a backup and streams it.
-pub(super) async fn take(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+pub(super) async fn take(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     check_no_body(body)?;
     // A caller that leaves meanwhile leaves nothing half done: nothing is changed.
-    let begun = http.service.node().begin_backup().await;
-    let backup = begun.map_err(|error| problem_of(&error))?;
+    let started = context.service.node().begin_backup().await;
+    let backup = started.map_err(|error| problem_of(&error))?;
     Ok(Reply::streamed(
         200,
         Media::Bytes,
@@ -26,17 +26,17 @@ pub(super) async fn take(http: &Http, query: Option<&str>, body: &[u8]) -> Outco
 }
 
 fn problem_of(error: &TakeError) -> Problem {
-    let told = error.to_string();
+    let message = error.to_string();
     match error {
         TakeError::Busy | TakeError::NotHeld { .. } => {
-            Problem::new(409, "snapshot_refused", "No snapshot from here", told)
+            Problem::new(409, "snapshot_refused", "No snapshot from here", message)
         }
         TakeError::NotFounded | TakeError::NoLeader(_) | TakeError::Behind(_) => {
-            Problem::new(503, "unavailable", "Unavailable", told)
+            Problem::new(503, "unavailable", "Unavailable", message)
         }
         TakeError::Read { .. } => {
             tracing::error!(%error, "no backup could be begun");
-            Problem::internal(told)
+            Problem::internal(message)
         }
     }
 }

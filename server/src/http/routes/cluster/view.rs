@@ -16,34 +16,34 @@ use qiang_raft::{Cluster, Duty, NodeInfo, NodeReport, SplitBrain};
 use qiang_storage::node_number;
 use serde::Serialize;
 
-use super::group_view::{GroupShape, Scope};
-use super::numbers::{Nodes, in_numbers};
+use super::group_view::{GroupJson, Scope};
+use super::numbers::{Nodes, with_node_numbers};
 use crate::api::reply::time::Time;
 use crate::http::routes::health::{META, readiness};
 
 /// What became of asking a node.
 #[derive(Debug)]
-pub(super) enum Heard {
+pub(super) enum NodeResponse {
     /// It answered.
     Report(Box<NodeReport>),
     /// It did not.
-    Silence,
+    Unreachable,
     /// It was not asked.
-    NotAsked,
+    NotQueried,
 }
 
-impl Heard {
+impl NodeResponse {
     fn report(&self) -> Option<&NodeReport> {
         match self {
-            Heard::Report(report) => Some(report),
-            Heard::Silence | Heard::NotAsked => None,
+            NodeResponse::Report(report) => Some(report),
+            NodeResponse::Unreachable | NodeResponse::NotQueried => None,
         }
     }
 }
 
 /// What is known of the cluster.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct ClusterReport {
     cluster: Cluster,
     /// The node that tells it.
     told_by: u64,
@@ -57,14 +57,14 @@ pub(super) struct Survey {
 
 /// A node of another life of the cluster.
 #[derive(Debug, Serialize)]
-struct SecondLifeShape<'a> {
+struct SecondLifeJson<'a> {
     node_id: u64,
     peer_address: &'a str,
     incarnation: u64,
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct ClusterShape<'a> {
+pub(super) struct ClusterJson<'a> {
     cluster_id: &'a str,
     incarnation: u64,
     /// The peer protocol that the node which answers speaks.
@@ -73,17 +73,17 @@ pub(super) struct ClusterShape<'a> {
     preferred_dc: &'a str,
     /// The node that answers.
     told_by: u64,
-    nodes: Vec<NodeShape<'a>>,
+    nodes: Vec<NodeJson<'a>>,
     /// Numbers that were removed and that no node has.
     removed: Vec<u64>,
-    shards: Vec<GroupShape<'a>>,
-    meta: GroupShape<'a>,
+    shards: Vec<GroupJson<'a>>,
+    meta: GroupJson<'a>,
     /// Where the cluster was recovered as well, if the node that answers has met it.
-    second_life: Option<SecondLifeShape<'a>>,
+    second_life: Option<SecondLifeJson<'a>>,
 }
 
 #[derive(Debug, Serialize)]
-struct NodeShape<'a> {
+struct NodeJson<'a> {
     id: u64,
     name: &'a str,
     dc: &'a str,
@@ -106,15 +106,15 @@ struct NodeShape<'a> {
     clock_offset_ms: Option<i64>,
 }
 
-impl Survey {
+impl ClusterReport {
     /// What all nodes say, asked by the node `told_by`.
-    pub(super) fn by_all(cluster: &Cluster, told_by: u64, nodes: Nodes) -> Self {
+    pub(super) fn from_all_nodes(cluster: &Cluster, told_by: u64, nodes: Nodes) -> Self {
         Self::of(cluster, told_by, nodes, Scope::All)
     }
 
     /// Beside it, where the cluster lives once more.
     pub(super) fn with_second_life(self, second_life: Option<SplitBrain>) -> Self {
-        Survey {
+        ClusterReport {
             second_life,
             ..self
         }
@@ -122,7 +122,7 @@ impl Survey {
 
     /// Beside it, how far clocks are off.
     pub(super) fn with_clocks(self, clock_offsets_ms: BTreeMap<u64, i64>) -> Self {
-        Survey {
+        ClusterReport {
             clock_offsets_ms,
             ..self
         }
@@ -130,23 +130,26 @@ impl Survey {
 
     /// Beside it, which peer protocol the node speaks.
     pub(super) fn with_protocol(self, protocol: u16) -> Self {
-        Survey { protocol, ..self }
+        ClusterReport { protocol, ..self }
     }
 
     /// What one node knows without asking anybody.
-    pub(super) fn by_one(cluster: &Cluster, own: NodeReport) -> Self {
-        let members = cluster.nodes.iter();
-        let mut nodes: Nodes = members
-            .map(|(id, member)| (*id, (member.info.clone(), Heard::NotAsked)))
+    pub(super) fn from_local_node(cluster: &Cluster, own: NodeReport) -> Self {
+        let fields = cluster.nodes.iter();
+        let mut nodes: Nodes = fields
+            .map(|(id, field)| (*id, (field.info.clone(), NodeResponse::NotQueried)))
             .collect();
         let told_by = own.node_id;
-        nodes.insert(told_by, (own.info.clone(), Heard::Report(Box::new(own))));
+        nodes.insert(
+            told_by,
+            (own.info.clone(), NodeResponse::Report(Box::new(own))),
+        );
         Self::of(cluster, told_by, nodes, Scope::One)
     }
 
     fn of(cluster: &Cluster, told_by: u64, nodes: Nodes, scope: Scope) -> Self {
-        let (cluster, nodes) = in_numbers(cluster, told_by, nodes);
-        Survey {
+        let (cluster, nodes) = with_node_numbers(cluster, told_by, nodes);
+        ClusterReport {
             cluster,
             told_by: node_number(told_by),
             nodes,
@@ -158,24 +161,25 @@ impl Survey {
     }
 
     /// As it is shown.
-    pub(super) fn shape(&self) -> ClusterShape<'_> {
+    pub(super) fn to_json(&self) -> ClusterJson<'_> {
         let reports: Vec<&NodeReport> = self
             .nodes
             .values()
-            .filter_map(|(_, heard)| heard.report())
+            .filter_map(|(_, response)| response.report())
             .collect();
         let group =
-            |name: &str, number| GroupShape::of(name, number, &self.cluster, &reports, self.scope);
+            |name: &str, number| GroupJson::of(name, number, &self.cluster, &reports, self.scope);
         let shards: Vec<_> = (0..SHARDS)
             .map(|shard| group(&shard.to_string(), shard))
             .collect();
         // The meta group's place comes after the shards'.
         let meta = group(META, SHARDS);
         let own = self.nodes.get(&self.told_by);
-        let own = own.and_then(|(_, heard)| heard.report());
+        let own = own.and_then(|(_, response)| response.report());
         let nodes = self.nodes.iter();
-        let nodes = nodes.map(|(id, (info, heard))| self.node(*id, info, heard, &shards, &meta));
-        ClusterShape {
+        let nodes =
+            nodes.map(|(id, (info, response))| self.node(*id, info, response, &shards, &meta));
+        ClusterJson {
             cluster_id: own.map_or("", |own| &own.cluster_id),
             incarnation: own.map_or(0, |own| own.incarnation),
             protocol: self.protocol,
@@ -186,7 +190,7 @@ impl Survey {
             removed: self.cluster.removed.iter().copied().collect(),
             shards,
             meta,
-            second_life: self.second_life.as_ref().map(|met| SecondLifeShape {
+            second_life: self.second_life.as_ref().map(|met| SecondLifeJson {
                 node_id: node_number(met.node_id),
                 peer_address: &met.address,
                 incarnation: met.incarnation,
@@ -198,31 +202,31 @@ impl Survey {
         &'a self,
         id: u64,
         info: &'a NodeInfo,
-        heard: &'a Heard,
-        shards: &[GroupShape<'_>],
-        meta: &GroupShape<'_>,
-    ) -> NodeShape<'a> {
-        let report = heard.report();
+        response: &'a NodeResponse,
+        shards: &[GroupJson<'_>],
+        meta: &GroupJson<'_>,
+    ) -> NodeJson<'a> {
+        let report = response.report();
         let info = report.map_or(info, |report| &report.info);
         let groups = || shards.iter().chain([meta]);
         // The shards share a log: the first stands for all.
         let logs = shards.iter().take(1);
         let held = logs.chain([meta]).flat_map(|group| &group.replicas);
         let held: Vec<_> = held.filter(|replica| replica.node == id).collect();
-        let holds = |group: &&GroupShape<'_>| match report {
+        let holds = |group: &&GroupJson<'_>| match report {
             Some(_) => group.replicas.iter().any(|replica| replica.node == id),
             None => group.voters.contains(&id) || group.learners.contains(&id),
         };
-        NodeShape {
+        NodeJson {
             id,
             name: &info.name,
             dc: &info.dc,
-            state: self.state(id, heard, groups()),
+            state: self.state(id, response, groups()),
             duty: self
                 .cluster
                 .nodes
                 .get(&id)
-                .map(|member| duty_word(member.duty)),
+                .map(|field| duty_name(field.duty)),
             voter: groups().any(|group| group.voters.contains(&id)),
             leads: shards
                 .iter()
@@ -245,23 +249,23 @@ impl Survey {
     fn state<'g>(
         &self,
         id: u64,
-        heard: &Heard,
-        mut groups: impl Iterator<Item = &'g GroupShape<'g>> + Clone,
+        response: &NodeResponse,
+        mut groups: impl Iterator<Item = &'g GroupJson<'g>> + Clone,
     ) -> &'static str {
         if self.cluster.removed.contains(&id) {
             return "removed";
         }
-        let report = match heard {
-            Heard::Silence => return "unreachable",
-            Heard::NotAsked => return "unknown",
-            Heard::Report(report) => report,
+        let report = match response {
+            NodeResponse::Unreachable => return "unreachable",
+            NodeResponse::NotQueried => return "unknown",
+            NodeResponse::Report(report) => report,
         };
-        let duty = self.cluster.nodes.get(&id).map(|member| member.duty);
+        let duty = self.cluster.nodes.get(&id).map(|field| field.duty);
         let hears = |name: &str| {
             let mut groups = report.groups.iter();
             groups.any(|group| group.group == name && group.hosted)
         };
-        let lacks_quorum = groups.clone().any(GroupShape::is_led_without_quorum);
+        let lacks_quorum = groups.clone().any(GroupJson::is_led_without_quorum);
         let mut lacks_a_vote = || {
             groups.any(|group| group.planned_voters.contains(&id) && !group.voters.contains(&id))
         };
@@ -278,7 +282,7 @@ impl Survey {
     }
 }
 
-fn duty_word(duty: Duty) -> &'static str {
+fn duty_name(duty: Duty) -> &'static str {
     match duty {
         Duty::Serves => "serves",
         Duty::NoLeading => "drained",

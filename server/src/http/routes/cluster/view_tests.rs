@@ -7,7 +7,7 @@ use qiang_raft::{Cluster, ClusterChange, Duty, GroupStatus, NodeInfo, NodeReport
 use qiang_storage::new_node_id;
 use serde_json::{Value, json};
 
-use super::view::{Heard, Survey};
+use super::view::{ClusterReport, NodeResponse};
 
 fn info(id: u64, dc: &str) -> NodeInfo {
     NodeInfo {
@@ -82,39 +82,41 @@ fn report(id: u64) -> NodeReport {
     }
 }
 
-fn shown(cluster: &Cluster, reports: impl IntoIterator<Item = NodeReport>) -> Value {
+fn view(cluster: &Cluster, reports: impl IntoIterator<Item = NodeReport>) -> Value {
     let mut reports: BTreeMap<u64, NodeReport> = reports
         .into_iter()
         .map(|report| (report.node_id, report))
         .collect();
     let told_by = *reports.keys().next().unwrap();
     let nodes = (1..=4).map(|id| {
-        let heard = reports.remove(&id);
-        let heard = heard.map_or(Heard::Silence, |report| Heard::Report(Box::new(report)));
-        (id, (info(id, if id < 3 { "a" } else { "b" }), heard))
+        let response = reports.remove(&id);
+        let response = response.map_or(NodeResponse::Unreachable, |report| {
+            NodeResponse::Report(Box::new(report))
+        });
+        (id, (info(id, if id < 3 { "a" } else { "b" }), response))
     });
-    let known = Survey::by_all(cluster, told_by, nodes.collect());
-    serde_json::to_value(known.shape()).unwrap()
+    let known = ClusterReport::from_all_nodes(cluster, told_by, nodes.collect());
+    serde_json::to_value(known.to_json()).unwrap()
 }
 
-fn states(shown: &Value) -> Vec<&str> {
-    let nodes = shown["nodes"].as_array().unwrap().iter();
+fn states(view: &Value) -> Vec<&str> {
+    let nodes = view["nodes"].as_array().unwrap().iter();
     nodes.map(|node| node["state"].as_str().unwrap()).collect()
 }
 
 #[test]
 fn a_healthy_cluster_shows_its_nodes_and_what_leaders_say() {
-    let shown = shown(&document(), (1..=4).map(report));
-    assert_eq!(states(&shown), ["ready"; 4]);
+    let view = view(&document(), (1..=4).map(report));
+    assert_eq!(states(&view), ["ready"; 4]);
     assert_eq!(
         (
-            &shown["cluster_id"],
-            &shown["revision"],
-            &shown["preferred_dc"]
+            &view["cluster_id"],
+            &view["revision"],
+            &view["preferred_dc"]
         ),
         (&json!("c"), &json!(4), &json!("a"))
     );
-    let first = &shown["nodes"][0];
+    let first = &view["nodes"][0];
     assert_eq!(
         (&first["leads"], &first["replicas"], &first["voter"]),
         (&json!(8), &json!(16), &json!(true))
@@ -122,7 +124,7 @@ fn a_healthy_cluster_shows_its_nodes_and_what_leaders_say() {
     // Of the log of all shards and that of the meta group.
     assert_eq!(first["commit_index"], 2 * 8);
     assert_eq!(first["lag"], 2 * 2);
-    let shard = &shown["shards"][3];
+    let shard = &view["shards"][3];
     assert_eq!(
         (
             &shard["shard"],
@@ -136,7 +138,7 @@ fn a_healthy_cluster_shows_its_nodes_and_what_leaders_say() {
     assert_eq!(shard["changing"], false);
     assert_eq!(shard["replicas"].as_array().unwrap().len(), 4);
     assert_eq!(shard["replicas"][3]["lag"], 2);
-    let meta = &shown["meta"];
+    let meta = &view["meta"];
     assert!(meta.get("shard").is_none(), "{meta}");
     assert_eq!(
         (&meta["leader"], &meta["planned_leader"]),
@@ -146,9 +148,9 @@ fn a_healthy_cluster_shows_its_nodes_and_what_leaders_say() {
 
 #[test]
 fn a_node_that_does_not_answer_is_a_row_and_its_groups_have_no_leader() {
-    let shown = shown(&document(), [2, 3, 4].map(report));
-    assert_eq!(states(&shown), ["unreachable", "ready", "ready", "ready"]);
-    let silent = &shown["nodes"][0];
+    let view = view(&document(), [2, 3, 4].map(report));
+    assert_eq!(states(&view), ["unreachable", "ready", "ready", "ready"]);
+    let silent = &view["nodes"][0];
     assert_eq!(
         (
             &silent["name"],
@@ -159,7 +161,7 @@ fn a_node_that_does_not_answer_is_a_row_and_its_groups_have_no_leader() {
         (&json!("node-1"), &json!("a"), &json!(null), &json!(null))
     );
     // What followers last heard of it is no leader and no quorum.
-    let (led_by_it, other) = (&shown["shards"][0], &shown["shards"][1]);
+    let (led_by_it, other) = (&view["shards"][0], &view["shards"][1]);
     assert_eq!(
         (&led_by_it["leader"], &led_by_it["has_quorum"]),
         (&json!(null), &json!(false))
@@ -177,9 +179,9 @@ fn of_two_that_say_they_lead_the_higher_term_counts() {
     newer.groups[0].leader = Some(3);
     newer.groups[0].leads = true;
     newer.groups[0].term = 5;
-    let shown = shown(&document(), [report(1), report(2), newer, report(4)]);
+    let view = view(&document(), [report(1), report(2), newer, report(4)]);
     assert_eq!(
-        (&shown["shards"][0]["leader"], &shown["shards"][0]["term"]),
+        (&view["shards"][0]["leader"], &view["shards"][0]["term"]),
         (&json!(3), &json!(5))
     );
 }
@@ -196,7 +198,7 @@ fn one_word_says_what_an_operator_has_to_know_first() {
     }
     let mut degraded = report(4);
     degraded.groups[5].stopped = Some("digest differs".to_owned());
-    let shown_now = shown(&cluster, [faulted, report(2), joining, degraded]);
+    let shown_now = view(&cluster, [faulted, report(2), joining, degraded]);
     assert_eq!(
         states(&shown_now),
         ["faulted", "draining", "joining", "degraded"]
@@ -213,8 +215,8 @@ fn one_word_says_what_an_operator_has_to_know_first() {
         report.groups[0].voters = vec![1, 3, 4];
     }
     let [one, two] = listening;
-    let shown = shown(&cluster, [one, two, fenced, report(4)]);
-    assert_eq!(states(&shown), ["ready", "joining", "fenced", "removed"]);
+    let view = view(&cluster, [one, two, fenced, report(4)]);
+    assert_eq!(states(&view), ["ready", "joining", "fenced", "removed"]);
 }
 
 #[test]
@@ -232,34 +234,37 @@ fn who_has_the_number_of_another_is_shown_in_its_place() {
         for group in &mut report.groups {
             group.learners = vec![new_node_id(4, 1).unwrap()];
         }
-        (id, (report.info.clone(), Heard::Report(Box::new(report))))
+        (
+            id,
+            (report.info.clone(), NodeResponse::Report(Box::new(report))),
+        )
     });
-    let known = Survey::by_all(&cluster, 1, nodes.collect());
-    let shown = serde_json::to_value(known.shape()).unwrap();
-    let ids: Vec<_> = shown["nodes"].as_array().unwrap().iter().collect();
+    let known = ClusterReport::from_all_nodes(&cluster, 1, nodes.collect());
+    let view = serde_json::to_value(known.to_json()).unwrap();
+    let ids: Vec<_> = view["nodes"].as_array().unwrap().iter().collect();
     let ids: Vec<_> = ids.iter().map(|node| &node["id"]).collect();
     assert_eq!(ids, [1, 2, 3, 4]);
-    assert_eq!(states(&shown), ["ready", "ready", "ready", "joining"]);
-    let shard = &shown["shards"][0];
-    let members = (
+    assert_eq!(states(&view), ["ready", "ready", "ready", "joining"]);
+    let shard = &view["shards"][0];
+    let fields = (
         &shard["voters"],
         &shard["learners"],
         &shard["planned_voters"],
     );
     assert_eq!(
-        members,
+        fields,
         (&json!([1, 2, 3]), &json!([4]), &json!([1, 2, 3, 4]))
     );
-    assert_eq!(shown["removed"], json!([]));
+    assert_eq!(view["removed"], json!([]));
 }
 
 #[test]
 fn what_one_node_knows_alone_says_so() {
-    let known = Survey::by_one(&document(), report(3));
-    let shown = serde_json::to_value(known.shape()).unwrap();
-    assert_eq!(states(&shown), ["unknown", "unknown", "ready", "unknown"]);
-    assert_eq!(shown["told_by"], 3);
-    let shard = &shown["shards"][1];
+    let known = ClusterReport::from_local_node(&document(), report(3));
+    let view = serde_json::to_value(known.to_json()).unwrap();
+    assert_eq!(states(&view), ["unknown", "unknown", "ready", "unknown"]);
+    assert_eq!(view["told_by"], 3);
+    let shard = &view["shards"][1];
     assert_eq!(
         (
             &shard["leader"],
@@ -268,8 +273,8 @@ fn what_one_node_knows_alone_says_so() {
         ),
         (&json!(2), &json!(true), &json!(7))
     );
-    assert_eq!(shown["nodes"][1]["leads"], 8);
-    assert_eq!(shown["nodes"][1]["lag"], json!(null));
+    assert_eq!(view["nodes"][1]["leads"], 8);
+    assert_eq!(view["nodes"][1]["lag"], json!(null));
 
     let mut waiting = report(5);
     for group in &mut waiting.groups {
@@ -281,8 +286,8 @@ fn what_one_node_knows_alone_says_so() {
             ..group.clone()
         };
     }
-    let known = Survey::by_one(&Cluster::default(), waiting);
-    let shown = serde_json::to_value(known.shape()).unwrap();
-    assert_eq!(states(&shown), ["joining"]);
-    assert_eq!(shown["shards"][0]["has_quorum"], json!(null));
+    let known = ClusterReport::from_local_node(&Cluster::default(), waiting);
+    let view = serde_json::to_value(known.to_json()).unwrap();
+    assert_eq!(states(&view), ["joining"]);
+    assert_eq!(view["shards"][0]["has_quorum"], json!(null));
 }

@@ -7,10 +7,10 @@
 use qiang_engine::PromotionId;
 use serde::de::IgnoredAny;
 
-use crate::api::reply::response::{Media, Outcome, Reply};
+use crate::api::reply::response::{ApiResult, Media, Reply};
 use crate::api::request::promotion_body::parse_create;
 use crate::api::request::query::Query;
-use crate::api::{Http, Problem};
+use crate::api::{Problem, ServerContext};
 use crate::service::import::{Imported, Offer};
 use crate::sheets::file::BYTE_ORDER_MARK;
 
@@ -25,13 +25,13 @@ pub(crate) use crate::api::request::body::BODY_BYTES_MAX as BYTES_MAX;
 const RESULT_BYTES: usize = 96;
 
 /// Creates the promotions, or, with `dry_run=true`, only says what would become of them.
-pub(crate) async fn import(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+pub(crate) async fn import(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     let ImportQuery {
         dry_run,
         first_line,
     } = parse_query(query)?;
     let lines = parse_lines(body)?;
-    let service = &http.service;
+    let service = &context.service;
     let outcomes = if dry_run {
         service.foresee_import(&lines.offers).await
     } else {
@@ -72,7 +72,7 @@ fn parse_query(query: Option<&str>) -> Result<ImportQuery, Problem> {
 
 /// The lines of an import: promotions, and what is none.
 #[derive(Debug)]
-struct Lines {
+struct ImportLines {
     /// In their order.
     offers: Vec<Offer>,
     /// Of every line that is not blank its place, from 0, and whether it is one of them.
@@ -89,7 +89,7 @@ pub(super) fn numbered_lines(body: &[u8]) -> impl Iterator<Item = (u64, &[u8])> 
         .filter(|(_, line)| !line.trim_ascii().is_empty())
 }
 
-fn parse_lines(body: &[u8]) -> Result<Lines, Problem> {
+fn parse_lines(body: &[u8]) -> Result<ImportLines, Problem> {
     let mut lines = numbered_lines(body);
     let (mut offers, mut parsed) = (Vec::new(), Vec::new());
     for (at, line) in lines.by_ref().take(LINES_MAX) {
@@ -99,7 +99,7 @@ fn parse_lines(body: &[u8]) -> Result<Lines, Problem> {
         let what = format!("an import may have {LINES_MAX} lines: send several; nothing was done");
         return Err(Problem::invalid("", &what));
     }
-    Ok(Lines { offers, parsed })
+    Ok(ImportLines { offers, parsed })
 }
 
 pub(super) fn parse_offer(line: &[u8]) -> Result<Offer, Problem> {
@@ -107,12 +107,12 @@ pub(super) fn parse_offer(line: &[u8]) -> Result<Offer, Problem> {
         Ok(_) => problem,
         // It would tell a line of its own, which is always the first.
         Err(error) => {
-            let told = error.to_string();
-            let told = told.split(" at line ").next().unwrap_or_default();
+            let message = error.to_string();
+            let message = message.split(" at line ").next().unwrap_or_default();
             let column = error.column();
             Problem::invalid(
                 "",
-                &format!("the line is not JSON: {told} at column {column}"),
+                &format!("the line is not JSON: {message} at column {column}"),
             )
         }
     })
@@ -129,11 +129,11 @@ fn write_result(line: u64, result: &Result<(&PromotionId, Imported), Problem>, o
                 Imported::Valid => (200, "valid"),
             };
             let id = serde_json::json!(id);
-            let members =
+            let fields =
                 format!("\"status\":{status},\"promotion_id\":{id},\"outcome\":\"{outcome}\"}}");
-            out.extend_from_slice(members.as_bytes());
+            out.extend_from_slice(fields.as_bytes());
         }
-        Err(problem) => problem.write_members(out),
+        Err(problem) => problem.write_fields(out),
     }
     out.push(b'\n');
 }
@@ -164,10 +164,10 @@ mod tests {
     fn what_is_not_json_is_told_by_its_column() {
         let wrong = parse_offer(b"{\"promotion_id\": oops}").unwrap_err();
         assert_eq!((wrong.status(), wrong.field()), (400, ""));
-        let told = wrong.detail();
+        let message = wrong.detail();
         assert!(
-            told.ends_with(" at column 18") && !told.contains("line 1"),
-            "{told}"
+            message.ends_with(" at column 18") && !message.contains("line 1"),
+            "{message}"
         );
     }
 
@@ -200,8 +200,8 @@ mod tests {
         let created = serde_json::json!({"line": 7, "status": 201, "promotion_id": "A", "outcome": "created"});
         assert_eq!(written(&Ok((&id, Imported::Created))), created);
         let refused = written(&Err(Problem::invalid("quantity", "is missing")));
-        let members = ["line", "status", "code", "field"].map(|member| refused[member].to_string());
-        assert_eq!(members, ["7", "400", "\"invalid_request\"", "\"quantity\""]);
+        let fields = ["line", "status", "code", "field"].map(|field| refused[field].to_string());
+        assert_eq!(fields, ["7", "400", "\"invalid_request\"", "\"quantity\""]);
     }
 
     #[test]
@@ -211,8 +211,8 @@ mod tests {
             first_line,
         };
         assert_eq!(parse_query(None), Ok(query(false, 1)));
-        let asked = parse_query(Some("dry_run=true&first_line=8193"));
-        assert_eq!(asked, Ok(query(true, 8193)));
+        let parsed = parse_query(Some("dry_run=true&first_line=8193"));
+        assert_eq!(parsed, Ok(query(true, 8193)));
         for (field, wrong) in [
             ("dry_run", "dry_run=maybe"),
             ("first_line", "first_line=0"),

@@ -11,20 +11,20 @@ use qiang_engine::{Command, PromotionId, Refusal};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-use crate::api::reply::promotion_view::PromotionShape;
+use crate::api::reply::promotion_view::PromotionJson;
 use crate::api::request::json::{Object, parse};
 use crate::api::request::promotion_body::parse_change;
-use crate::api::{Http, Problem};
+use crate::api::{Problem, ServerContext};
 
 /// What a body is called that is one.
 pub(super) const MEDIA_TYPE: &str = "application/merge-patch+json";
 
 /// How often a promotion is read that others change each time before it can be changed.
-const TRIES: usize = 16;
+const ATTEMPTS_MAX: usize = 16;
 
 /// Changes a promotion by what `body` has of it.
 pub(super) async fn change(
-    http: &Http,
+    context: &ServerContext,
     promotion_id: &PromotionId,
     body: &[u8],
 ) -> Result<PromotionView, Problem> {
@@ -35,8 +35,8 @@ pub(super) async fn change(
         let get = Command::GetPromotion {
             promotion_id: promotion_id.clone(),
         };
-        let (view, _) = http.service.promotion(promotion_id, get).await?;
-        let present = PromotionShape::new(&view, http.service.now());
+        let (view, _) = context.service.promotion(promotion_id, get).await?;
+        let present = PromotionJson::new(&view, context.service.now());
         let present = serde_json::to_value(&present).unwrap_or_default();
         let mut change = merged_change(&present, &patch)?;
         if !is_expected {
@@ -46,12 +46,12 @@ pub(super) async fn change(
             promotion_id: promotion_id.clone(),
             change: Box::new(change),
         };
-        match http.service.promotion(promotion_id, command).await {
+        match context.service.promotion(promotion_id, command).await {
             Ok((view, _)) => return Ok(view),
             Err(Refusal::Rejected(rejection))
                 if matches!(rejection.code, Code::VersionConflict { .. })
                     && !is_expected
-                    && tries < TRIES => {}
+                    && tries < ATTEMPTS_MAX => {}
             Err(refusal) => return Err(refusal.into()),
         }
     }
@@ -59,24 +59,26 @@ pub(super) async fn change(
 }
 
 fn parse_patch(body: &[u8]) -> Result<Map<String, Value>, Problem> {
-    match parse::<Object<Distinct>>(body)? {
-        Object(Distinct(Value::Object(patch))) => Ok(patch),
+    match parse::<Object<UniqueKeys>>(body)? {
+        Object(UniqueKeys(Value::Object(patch))) => Ok(patch),
         _ => unreachable!("an object was read"),
     }
 }
 
 /// Any value whose objects have no member twice. A plain [`Value`] keeps the last of two.
-struct Distinct(Value);
+struct UniqueKeys(Value);
 
-impl<'de> Deserialize<'de> for Distinct {
+impl<'de> Deserialize<'de> for UniqueKeys {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(DistinctMembers).map(Distinct)
+        deserializer
+            .deserialize_any(UniqueKeysVisitor)
+            .map(UniqueKeys)
     }
 }
 
-struct DistinctMembers;
+struct UniqueKeysVisitor;
 
-impl<'de> Visitor<'de> for DistinctMembers {
+impl<'de> Visitor<'de> for UniqueKeysVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -84,20 +86,20 @@ impl<'de> Visitor<'de> for DistinctMembers {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        let mut members = Map::new();
+        let mut fields = Map::new();
         while let Some(name) = map.next_key::<String>()? {
-            if members.contains_key(&name) {
+            if fields.contains_key(&name) {
                 return Err(A::Error::custom(format_args!("duplicate field `{name}`")));
             }
-            let Distinct(value) = map.next_value()?;
-            members.insert(name, value);
+            let UniqueKeys(value) = map.next_value()?;
+            fields.insert(name, value);
         }
-        Ok(Value::Object(members))
+        Ok(Value::Object(fields))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
         let mut elements = Vec::new();
-        while let Some(Distinct(element)) = list.next_element()? {
+        while let Some(UniqueKeys(element)) = list.next_element()? {
             elements.push(element);
         }
         Ok(Value::Array(elements))
@@ -148,12 +150,12 @@ fn merged(present: &Value, patch: &Value) -> Value {
     let Value::Object(patch) = patch else {
         return patch.clone();
     };
-    let mut members = present.as_object().cloned().unwrap_or_default();
+    let mut fields = present.as_object().cloned().unwrap_or_default();
     for (name, new) in patch {
-        let new = merged(&members.remove(name).unwrap_or_default(), new);
-        members.insert(name.clone(), new);
+        let new = merged(&fields.remove(name).unwrap_or_default(), new);
+        fields.insert(name.clone(), new);
     }
-    Value::Object(members)
+    Value::Object(fields)
 }
 
 #[cfg(test)]

@@ -13,13 +13,13 @@ use qiang_engine::{Command, PromotionId, Rejection};
 use serde::Serialize;
 
 use super::orders::check_no_body;
-use crate::api::reply::promotion_view::PromotionShape;
-use crate::api::reply::response::{Outcome, Reply};
-use crate::api::request::Asked;
+use crate::api::reply::promotion_view::PromotionJson;
+use crate::api::reply::response::{ApiResult, Reply};
+use crate::api::request::ApiRequest;
 use crate::api::request::json::{Object, parse};
 use crate::api::request::promotion_body::{parse_change, parse_create};
 use crate::api::request::query::{Query, path_id};
-use crate::api::{Http, Problem};
+use crate::api::{Problem, ServerContext};
 
 /// Promotions in one page of a list, at most.
 const LIST_MAX: u64 = 1000;
@@ -44,23 +44,23 @@ const STATES: [PromotionState; 6] = [
 
 /// A page of promotions in the order of their ids.
 #[derive(Debug, Serialize)]
-struct Page<'a> {
-    promotions: Vec<PromotionShape<'a>>,
+struct PromotionsPage<'a> {
+    promotions: Vec<PromotionJson<'a>>,
     /// What `after` asks for the next page with; null on the last.
     next: Option<&'a PromotionId>,
 }
 
 /// A promotion as a replica has it.
 #[derive(Debug, Serialize)]
-struct StalePromotionShape<'a> {
+struct StalePromotionJson<'a> {
     #[serde(flatten)]
-    promotion: PromotionShape<'a>,
-    stale: StaleShape,
+    promotion: PromotionJson<'a>,
+    stale: StaleJson,
 }
 
 /// How far behind it may be.
 #[derive(Debug, Serialize)]
-struct StaleShape {
+struct StaleJson {
     applied_index: u64,
     lag_entries: u64,
     /// Null where the replica leads, or has heard nothing.
@@ -85,33 +85,33 @@ struct ListQuery {
 }
 
 /// Creates a promotion.
-pub(crate) async fn create(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+pub(crate) async fn create(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let offer = parse_create(body)?;
-    let (view, created) = http
+    let (view, created) = context
         .service
         .promotion(&offer.promotion_id, offer.create())
         .await?;
-    Ok(show(http, if created { 201 } else { 200 }, &view))
+    Ok(show(context, if created { 201 } else { 200 }, &view))
 }
 
 /// Reads a promotion: as it is, or, with `consistency=stale`, as a replica has it.
-pub(crate) async fn get(http: &Http, id: &str, query: Option<&str>) -> Outcome {
+pub(crate) async fn get(context: &ServerContext, id: &str, query: Option<&str>) -> ApiResult {
     let (promotion_id, consistency) = parse_get(id, query)?;
     if consistency == Consistency::Stale {
-        return get_stale(http, &promotion_id).await;
+        return get_stale(context, &promotion_id).await;
     }
     run(
-        http,
+        context,
         &promotion_id.clone(),
         Command::GetPromotion { promotion_id },
     )
     .await
 }
 
-async fn get_stale(http: &Http, promotion_id: &PromotionId) -> Outcome {
+async fn get_stale(context: &ServerContext, promotion_id: &PromotionId) -> ApiResult {
     let unknown = || Rejection::new(Code::PromotionNotFound, Some(promotion_id.clone()));
-    let stale = http.service.node().stale_promotion(promotion_id).await;
+    let stale = context.service.node().stale_promotion(promotion_id).await;
     let stale = stale.ok_or_else(Problem::unavailable)?;
     let promotion = stale.promotion.ok_or_else(unknown)?;
     // Attempts are the leader's own count, which no replica has.
@@ -119,9 +119,9 @@ async fn get_stale(http: &Http, promotion_id: &PromotionId) -> Outcome {
         promotion,
         attempts: 0,
     };
-    let shape = StalePromotionShape {
-        promotion: PromotionShape::new(&view, http.service.now()),
-        stale: StaleShape {
+    let shape = StalePromotionJson {
+        promotion: PromotionJson::new(&view, context.service.now()),
+        stale: StaleJson {
             applied_index: stale.applied_index,
             lag_entries: stale.lag_entries,
             leader_heard_ms: stale.leader_heard_ms,
@@ -131,34 +131,38 @@ async fn get_stale(http: &Http, promotion_id: &PromotionId) -> Outcome {
 }
 
 /// Changes a promotion.
-pub(crate) async fn change(http: &Http, id: &str, asked: Asked<'_>) -> Outcome {
-    let promotion_id = parse_named(id, asked.query)?;
-    let media = asked.headers.get(CONTENT_TYPE);
+pub(crate) async fn change(
+    context: &ServerContext,
+    id: &str,
+    request: ApiRequest<'_>,
+) -> ApiResult {
+    let promotion_id = parse_target(id, request.query)?;
+    let media = request.headers.get(CONTENT_TYPE);
     let media = media.and_then(|media| media.to_str().ok()).unwrap_or("");
     let media = media.split(';').next().unwrap_or("").trim();
     if media.eq_ignore_ascii_case(merge_patch::MEDIA_TYPE) {
-        let view = merge_patch::change(http, &promotion_id, asked.body).await?;
-        return Ok(show(http, 200, &view));
+        let view = merge_patch::change(context, &promotion_id, request.body).await?;
+        return Ok(show(context, 200, &view));
     }
     let command = Command::ChangePromotion {
         promotion_id: promotion_id.clone(),
-        change: Box::new(parse_change(asked.body)?),
+        change: Box::new(parse_change(request.body)?),
     };
-    run(http, &promotion_id, command).await
+    run(context, &promotion_id, command).await
 }
 
 /// Stops a promotion, or resumes it.
 pub(crate) async fn stop(
-    http: &Http,
+    context: &ServerContext,
     id: &str,
     stopped: bool,
     query: Option<&str>,
     body: &[u8],
-) -> Outcome {
-    let promotion_id = parse_named(id, query)?;
+) -> ApiResult {
+    let promotion_id = parse_target(id, query)?;
     check_no_body(body)?;
     run(
-        http,
+        context,
         &promotion_id.clone(),
         Command::StopPromotion {
             promotion_id,
@@ -177,19 +181,29 @@ struct CallOffBody {
 }
 
 /// Ends a promotion and gives its orders back.
-pub(crate) async fn call_off(http: &Http, id: &str, query: Option<&str>, body: &[u8]) -> Outcome {
-    let promotion_id = parse_named(id, query)?;
+pub(crate) async fn call_off(
+    context: &ServerContext,
+    id: &str,
+    query: Option<&str>,
+    body: &[u8],
+) -> ApiResult {
+    let promotion_id = parse_target(id, query)?;
     let refund = !body.is_empty() && parse::<Object<CallOffBody>>(body)?.0.refund;
-    let view = http.service.call_off(&promotion_id, refund).await?;
-    Ok(show(http, 200, &view))
+    let view = context.service.call_off(&promotion_id, refund).await?;
+    Ok(show(context, 200, &view))
 }
 
 /// Deletes a promotion.
-pub(crate) async fn delete(http: &Http, id: &str, query: Option<&str>, body: &[u8]) -> Outcome {
-    let promotion_id = parse_named(id, query)?;
+pub(crate) async fn delete(
+    context: &ServerContext,
+    id: &str,
+    query: Option<&str>,
+    body: &[u8],
+) -> ApiResult {
+    let promotion_id = parse_target(id, query)?;
     check_no_body(body)?;
     run(
-        http,
+        context,
         &promotion_id.clone(),
         Command::DeletePromotion { promotion_id },
     )
@@ -197,25 +211,25 @@ pub(crate) async fn delete(http: &Http, id: &str, query: Option<&str>, body: &[u
 }
 
 /// Lists promotions in the order of their ids.
-pub(crate) async fn list(http: &Http, query: Option<&str>) -> Outcome {
+pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let ListQuery {
         state,
         after,
         limit,
     } = parse_list(query)?;
     // One more than asked says whether there is a next page.
-    let mut views = http
+    let mut views = context
         .service
         .list_promotions(state, after, limit + 1)
         .await?;
-    let fitting = fitting(&views).min(limit);
-    let more = views.len() > fitting;
-    views.truncate(fitting);
-    let now = http.service.now();
-    let page = Page {
+    let count_fitting = count_fitting(&views).min(limit);
+    let more = views.len() > count_fitting;
+    views.truncate(count_fitting);
+    let now = context.service.now();
+    let page = PromotionsPage {
         promotions: views
             .iter()
-            .map(|view| PromotionShape::new(view, now))
+            .map(|view| PromotionJson::new(view, now))
             .collect(),
         next: views.last().filter(|_| more).map(|view| &view.promotion.id),
     };
@@ -223,7 +237,7 @@ pub(crate) async fn list(http: &Http, query: Option<&str>) -> Outcome {
 }
 
 /// How many of these have room in one answer: at least the first.
-fn fitting(views: &[PromotionView]) -> usize {
+fn count_fitting(views: &[PromotionView]) -> usize {
     let mut bytes = 0;
     let fits = |view: &&PromotionView| {
         let sku_ids = view.promotion.terms.sku_ids.iter();
@@ -233,16 +247,16 @@ fn fitting(views: &[PromotionView]) -> usize {
     views.iter().take_while(fits).count().max(1)
 }
 
-async fn run(http: &Http, promotion_id: &PromotionId, command: Command) -> Outcome {
-    let (view, _) = http.service.promotion(promotion_id, command).await?;
-    Ok(show(http, 200, &view))
+async fn run(context: &ServerContext, promotion_id: &PromotionId, command: Command) -> ApiResult {
+    let (view, _) = context.service.promotion(promotion_id, command).await?;
+    Ok(show(context, 200, &view))
 }
 
-fn show(http: &Http, status: u16, view: &PromotionView) -> Reply {
-    Reply::json(status, &PromotionShape::new(view, http.service.now()))
+fn show(context: &ServerContext, status: u16, view: &PromotionView) -> Reply {
+    Reply::json(status, &PromotionJson::new(view, context.service.now()))
 }
 
-fn parse_named(id: &str, query: Option<&str>) -> Result<PromotionId, Problem> {
+fn parse_target(id: &str, query: Option<&str>) -> Result<PromotionId, Problem> {
     let promotion_id = path_id("promotion_id", id)?;
     Query::parse(query)?.finish()?;
     Ok(promotion_id)
@@ -328,7 +342,7 @@ mod tests {
                 "{query}"
             );
         }
-        assert_eq!(parse_named("A", Some("x=1")).unwrap_err().field(), "x");
+        assert_eq!(parse_target("A", Some("x=1")).unwrap_err().field(), "x");
     }
 
     #[test]

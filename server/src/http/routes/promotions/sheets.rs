@@ -11,9 +11,9 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::import::{LINES_MAX, numbered_lines, parse_offer};
-use crate::api::reply::response::{Outcome, Reply};
+use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::request::query::Query;
-use crate::api::{Http, Problem};
+use crate::api::{Problem, ServerContext};
 use crate::service::import::{Imported, Offer};
 use crate::sheets::cell::{money, time};
 use crate::sheets::file::Bounds;
@@ -26,24 +26,29 @@ const BOUNDS: Bounds = Bounds {
 };
 
 /// How long a file waits for those before it.
-const TURN_WITHIN: Duration = Duration::from_secs(2);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
-static READING: Semaphore = Semaphore::const_new(1);
+static PREVIEW_PERMITS: Semaphore = Semaphore::const_new(1);
 
 /// Reads a file, and says of each row what an import would.
-pub(crate) async fn preview(http: &Http, query: Option<&str>, body: &[u8]) -> Outcome {
+pub(crate) async fn preview(
+    context: &ServerContext,
+    query: Option<&str>,
+    body: &[u8],
+) -> ApiResult {
     let options = parse_query(query)?;
-    let turn = timeout(TURN_WITHIN, READING.acquire()).await;
-    let turn = turn.map_err(|_| Problem::overloaded("other files are being read; try again"))?;
+    let permit = timeout(QUEUE_TIMEOUT, PREVIEW_PERMITS.acquire()).await;
+    let permit =
+        permit.map_err(|_| Problem::overloaded("other files are being read; try again"))?;
     let file = body.to_vec();
     // The thread has the turn, for it goes on when the caller leaves.
-    let read = tokio::task::spawn_blocking(move || (read(&file, &options), turn)).await;
-    let (read, _turn) =
+    let read = tokio::task::spawn_blocking(move || (read(&file, &options), permit)).await;
+    let (read, _permit) =
         read.map_err(|error| Problem::internal(format!("cannot read the file: {error}")))?;
     let (mut sheet, offers) = read?;
-    let foreseen = http.service.foresee_import(&offers).await;
-    let now =
-        Timestamp::from_millisecond(http.service.now().0.cast_signed()).unwrap_or(Timestamp::MAX);
+    let foreseen = context.service.foresee_import(&offers).await;
+    let now = Timestamp::from_millisecond(context.service.now().0.cast_signed())
+        .unwrap_or(Timestamp::MAX);
     let offered = sheet.rows.iter_mut().filter(|row| row.problems.is_empty());
     for (row, foreseen) in offered.zip(foreseen) {
         match foreseen.map_err(Problem::from) {

@@ -15,17 +15,17 @@ use crate::program::Failure;
 
 /// Why a database did not do what it was asked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{told}")]
+#[error("{message}")]
 pub(super) struct Error {
-    pub(super) cause: Cause,
-    pub(super) told: String,
+    pub(super) cause: ErrorCause,
+    pub(super) message: String,
 }
 
 /// The causes that are told apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(super) enum ErrorCause {
     /// What the address names cannot be used.
-    Address,
+    DatabaseUrl,
     /// Nobody answers, or the connection broke.
     Connection,
     /// User, password or rights.
@@ -35,38 +35,43 @@ pub(super) enum Cause {
     NoColumn,
     DiskFull,
     /// It was in the way of others, or is being restarted: the same may succeed.
-    Passing,
+    Transient,
     Other,
 }
 
 impl Error {
-    pub(super) fn new(cause: Cause, told: impl Into<String>) -> Self {
-        let told = told.into();
+    pub(super) fn new(cause: ErrorCause, message: impl Into<String>) -> Self {
+        let message = message.into();
         let advice = match cause {
-            Cause::Access => {
+            ErrorCause::Access => {
                 "is the password right in QIANG_DATABASE_PASSWORD or --password-file, and has the user all rights on the database?"
             }
-            Cause::NoDatabase => "create it, or name another at the end of the address",
-            Cause::NoTable => "--create-tables makes the tables",
-            Cause::NoColumn => {
+            ErrorCause::NoDatabase => "create it, or name another at the end of the address",
+            ErrorCause::NoTable => "--create-tables makes the tables",
+            ErrorCause::NoColumn => {
                 "a table with this name is there and is of another shape: give the sink a database of its own"
             }
-            Cause::DiskFull => "make space: nothing is lost, the sink goes on from its cursors",
-            Cause::Address | Cause::Connection | Cause::Passing | Cause::Other => {
-                return Self { cause, told };
+            ErrorCause::DiskFull => {
+                "make space: nothing is lost, the sink goes on from its cursors"
+            }
+            ErrorCause::DatabaseUrl
+            | ErrorCause::Connection
+            | ErrorCause::Transient
+            | ErrorCause::Other => {
+                return Self { cause, message };
             }
         };
         Self {
             cause,
-            told: format!("{told}; {advice}"),
+            message: format!("{message}; {advice}"),
         }
     }
 
     /// Whether trying again may help without anybody's doing.
-    pub(super) fn may_pass(&self) -> bool {
+    pub(super) fn is_transient(&self) -> bool {
         matches!(
             self.cause,
-            Cause::Connection | Cause::Passing | Cause::DiskFull
+            ErrorCause::Connection | ErrorCause::Transient | ErrorCause::DiskFull
         )
     }
 }
@@ -74,36 +79,41 @@ impl Error {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error.cause {
-            Cause::Connection => Failure::Connect(error.told),
-            Cause::Access => Failure::Unauthorised(error.told),
-            Cause::Address | Cause::NoDatabase | Cause::NoTable | Cause::NoColumn => {
-                Failure::Usage(error.told)
+            ErrorCause::Connection => Failure::Connect(error.message),
+            ErrorCause::Access => Failure::Unauthorised(error.message),
+            ErrorCause::DatabaseUrl
+            | ErrorCause::NoDatabase
+            | ErrorCause::NoTable
+            | ErrorCause::NoColumn => Failure::Usage(error.message),
+            ErrorCause::DiskFull | ErrorCause::Transient | ErrorCause::Other => {
+                Failure::Server(error.message)
             }
-            Cause::DiskFull | Cause::Passing | Cause::Other => Failure::Server(error.told),
         }
     }
 }
 
 /// A row for a statement: its columns by their names.
-pub(super) type Given = Map<String, Value>;
+pub(super) type RowParams = Map<String, Value>;
 
 /// The same of whatever has a member for each column.
-pub(super) fn given<R: Serialize>(rows: impl IntoIterator<Item = R>) -> Result<Vec<Given>, Error> {
+pub(super) fn given<R: Serialize>(
+    rows: impl IntoIterator<Item = R>,
+) -> Result<Vec<RowParams>, Error> {
     let given = |row| match serde_json::to_value(row) {
         Ok(Value::Object(row)) => Ok(row),
-        Ok(other) => Err(Error::new(Cause::Other, format!("{other} is no row"))),
-        Err(error) => Err(Error::new(Cause::Other, error.to_string())),
+        Ok(other) => Err(Error::new(ErrorCause::Other, format!("{other} is no row"))),
+        Err(error) => Err(Error::new(ErrorCause::Other, error.to_string())),
     };
     rows.into_iter().map(given).collect()
 }
 
 /// Rows as a JSON array.
-pub(super) fn in_json(rows: &[Given]) -> Result<String, Error> {
-    serde_json::to_string(rows).map_err(|error| Error::new(Cause::Other, error.to_string()))
+pub(super) fn in_json(rows: &[RowParams]) -> Result<String, Error> {
+    serde_json::to_string(rows).map_err(|error| Error::new(ErrorCause::Other, error.to_string()))
 }
 
 /// One row of an answer, each column as text.
-pub(super) type Row = Vec<Option<String>>;
+pub(super) type ResultRow = Vec<Option<String>>;
 
 /// A connection.
 pub(super) trait Database: Send {
@@ -111,8 +121,8 @@ pub(super) trait Database: Send {
     fn execute(&mut self, statement: &str) -> Result<(), Error>;
 
     /// Runs a statement on rows, and says how many rows of the database it changed.
-    fn execute_with(&mut self, statement: &Statement, rows: Vec<Given>) -> Result<u64, Error>;
+    fn execute_with(&mut self, statement: &Statement, rows: Vec<RowParams>) -> Result<u64, Error>;
 
     /// Reads an answer.
-    fn read(&mut self, statement: &str) -> Result<Vec<Row>, Error>;
+    fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, Error>;
 }

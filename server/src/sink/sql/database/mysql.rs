@@ -6,7 +6,7 @@ use mysql::prelude::Queryable;
 use mysql::{Conn, Opts, OptsBuilder, SslOpts, Value};
 use serde_json::Value as Json;
 
-use super::{Cause, Database, Error, Given, Row, in_json};
+use super::{Database, Error, ErrorCause, ResultRow, RowParams, in_json};
 use crate::client::trust;
 use crate::sink::sql::dialect::Statement;
 
@@ -14,10 +14,10 @@ use crate::sink::sql::dialect::Statement;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a statement may take until the connection is given up.
-const ANSWER_TIMEOUT: Duration = Duration::from_mins(2);
+const STATEMENT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// What every session begins with. Locks of gaps between rows would be of no use here.
-const SESSION: [&str; 4] = [
+const SESSION_SETUP: [&str; 4] = [
     "SET NAMES utf8mb4 COLLATE utf8mb4_bin",
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
     "SET SESSION innodb_lock_wait_timeout = 20",
@@ -38,39 +38,41 @@ pub(crate) struct MySql(Conn);
 impl MySql {
     /// Connects to the database at `url`.
     pub(crate) fn connect(url: &str, password: Option<&str>) -> Result<Self, Error> {
-        let opts = Opts::from_url(url).map_err(|error| told(&error.into()))?;
+        let opts = Opts::from_url(url).map_err(|error| classify(&error.into()))?;
         if opts.get_db_name().is_none() {
             return Err(Error::new(
-                Cause::NoDatabase,
+                ErrorCause::NoDatabase,
                 "the address names no database",
             ));
         }
         // The driver would not say which file it is.
         if let Some(authority) = opts.get_ssl_opts().and_then(SslOpts::root_cert_path) {
-            let trusted = trust::authorities(Some(authority));
-            trusted.map_err(|error| Error::new(Cause::Address, error.to_string()))?;
+            let trusted = trust::with_roots(Some(authority));
+            trusted.map_err(|error| Error::new(ErrorCause::DatabaseUrl, error.to_string()))?;
         }
         let opts = OptsBuilder::from_opts(opts)
             .pass(password)
             .tcp_connect_timeout(Some(CONNECT_TIMEOUT))
-            .read_timeout(Some(ANSWER_TIMEOUT))
-            .write_timeout(Some(ANSWER_TIMEOUT))
+            .read_timeout(Some(STATEMENT_TIMEOUT))
+            .write_timeout(Some(STATEMENT_TIMEOUT))
             .stmt_cache_size(STATEMENTS_MAX)
-            .init(SESSION.to_vec());
-        Conn::new(opts).map(Self).map_err(|error| told(&error))
+            .init(SESSION_SETUP.to_vec());
+        Conn::new(opts).map(Self).map_err(|error| classify(&error))
     }
 }
 
 impl Database for MySql {
     fn execute(&mut self, statement: &str) -> Result<(), Error> {
-        self.0.query_drop(statement).map_err(|error| told(&error))
+        self.0
+            .query_drop(statement)
+            .map_err(|error| classify(&error))
     }
 
-    fn execute_with(&mut self, statement: &Statement, rows: Vec<Given>) -> Result<u64, Error> {
+    fn execute_with(&mut self, statement: &Statement, rows: Vec<RowParams>) -> Result<u64, Error> {
         let values = match statement {
             Statement::OfArray(statement) => {
                 let run = self.0.exec_drop(statement, (in_json(&rows)?,));
-                run.map_err(|error| told(&error))?;
+                run.map_err(|error| classify(&error))?;
                 return Ok(self.0.affected_rows());
             }
             Statement::OfValues(values) => values,
@@ -85,14 +87,14 @@ impl Database for MySql {
                 parameters.extend(columns.map(|column| value(row.remove(column.name))));
             }
             let run = self.0.exec_drop(values.of_rows(now), parameters);
-            run.map_err(|error| told(&error))?;
+            run.map_err(|error| classify(&error))?;
             changed += self.0.affected_rows();
         }
         Ok(changed)
     }
 
-    fn read(&mut self, statement: &str) -> Result<Vec<Row>, Error> {
-        let rows: Vec<mysql::Row> = self.0.query(statement).map_err(|error| told(&error))?;
+    fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, Error> {
+        let rows: Vec<mysql::Row> = self.0.query(statement).map_err(|error| classify(&error))?;
         let text = |value: Value| match value {
             Value::NULL => None,
             Value::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
@@ -114,32 +116,32 @@ fn value(given: Option<Json>) -> Value {
 }
 
 /// What an error means, by the server's numbers for them.
-fn told(error: &mysql::Error) -> Error {
+fn classify(error: &mysql::Error) -> Error {
     let mysql::Error::MySqlError(refused) = error else {
         let cause = match error {
-            mysql::Error::UrlError(_) => Cause::Address,
-            _ => Cause::Connection,
+            mysql::Error::UrlError(_) => ErrorCause::DatabaseUrl,
+            _ => ErrorCause::Connection,
         };
-        let told = match error {
+        let message = match error {
             mysql::Error::DriverError(error) => error.to_string(),
             mysql::Error::IoError(error) => error.to_string(),
             mysql::Error::TlsError(error) => error.to_string(),
             error => error.to_string(),
         };
-        return Error::new(cause, told);
+        return Error::new(cause, message);
     };
     let message = &refused.message;
     let cause = match refused.code {
-        1044 | 1045 | 1142 | 1143 | 1227 | 1698 => Cause::Access,
-        1049 => Cause::NoDatabase,
-        1146 => Cause::NoTable,
-        1054 | 1364 | 1366 => Cause::NoColumn,
-        1021 | 1114 => Cause::DiskFull,
+        1044 | 1045 | 1142 | 1143 | 1227 | 1698 => ErrorCause::Access,
+        1049 => ErrorCause::NoDatabase,
+        1146 => ErrorCause::NoTable,
+        1054 | 1364 | 1366 => ErrorCause::NoColumn,
+        1021 | 1114 => ErrorCause::DiskFull,
         // Of a file that could not be written, with the system's number for the reason.
-        3 | 1026 | 1030 if message.contains("28") => Cause::DiskFull,
+        3 | 1026 | 1030 if message.contains("28") => ErrorCause::DiskFull,
         // Too many connections; a shutdown; a lock that was not to be had, or that a deadlock cost.
-        1040 | 1053 | 1077 | 1079 | 1205 | 1213 | 1290 | 1927 | 3024 => Cause::Passing,
-        _ => Cause::Other,
+        1040 | 1053 | 1077 | 1079 | 1205 | 1213 | 1290 | 1927 | 3024 => ErrorCause::Transient,
+        _ => ErrorCause::Other,
     };
     Error::new(cause, format!("{message} ({})", refused.code))
 }

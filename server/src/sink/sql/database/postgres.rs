@@ -8,8 +8,8 @@ use postgres::config::SslMode;
 use postgres::error::SqlState;
 use postgres::{Client, Config, SimpleQueryMessage, Statement};
 
-use super::postgres_tls::Tls;
-use super::{Cause, Database, Error, Given, Row, in_json};
+use super::postgres_tls::MakeTls;
+use super::{Database, Error, ErrorCause, ResultRow, RowParams, in_json};
 use crate::sink::sql::dialect::Statement as OnRows;
 
 /// How long connecting may take.
@@ -17,11 +17,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a session begins with. Times are written and read in UTC.
 /// A machine that is gone keeps its lock for no longer than a minute and a half.
-const SESSION: &str = "SET TIME ZONE 'UTC'; SET client_min_messages = warning; \
+const SESSION_SETUP: &str = "SET TIME ZONE 'UTC'; SET client_min_messages = warning; \
     SET tcp_keepalives_idle = 30; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 6";
 
 /// The parameter of an address that names the authority to trust. The driver has no word for it.
-const AUTHORITY: &str = "sslrootcert";
+const CA_PARAMETER: &str = "sslrootcert";
 
 /// A connection.
 pub(crate) struct Postgres {
@@ -32,8 +32,8 @@ pub(crate) struct Postgres {
 impl Postgres {
     /// Connects to the database at `url`.
     pub(crate) fn connect(url: &str, password: Option<&str>) -> Result<Self, Error> {
-        let (url, authority) = without_authority(url);
-        let mut config: Config = url.parse().map_err(|error| told(&error))?;
+        let (url, authority) = split_ca_parameter(url);
+        let mut config: Config = url.parse().map_err(|error| classify(&error))?;
         config.connect_timeout(CONNECT_TIMEOUT);
         config.application_name("qiang sink");
         if let Some(password) = password {
@@ -41,16 +41,16 @@ impl Postgres {
         }
         let tls = if authority.is_some() || config.get_ssl_mode() == SslMode::Require {
             config.ssl_mode(SslMode::Require);
-            let tls = Tls::trusting(authority.as_deref());
-            tls.map_err(|why| Error::new(Cause::Address, why))?
+            let tls = MakeTls::trusting(authority.as_deref());
+            tls.map_err(|why| Error::new(ErrorCause::DatabaseUrl, why))?
         } else {
             config.ssl_mode(SslMode::Disable);
-            Tls::nobody()
+            MakeTls::no_roots()
         };
-        let mut client = config.connect(tls).map_err(|error| told(&error))?;
+        let mut client = config.connect(tls).map_err(|error| classify(&error))?;
         client
-            .batch_execute(SESSION)
-            .map_err(|error| told(&error))?;
+            .batch_execute(SESSION_SETUP)
+            .map_err(|error| classify(&error))?;
         Ok(Self {
             client,
             statements: HashMap::new(),
@@ -64,7 +64,7 @@ impl Postgres {
         let prepared = self
             .client
             .prepare(statement)
-            .map_err(|error| told(&error))?;
+            .map_err(|error| classify(&error))?;
         let kept = prepared.clone();
         self.statements.insert(statement.to_owned(), kept);
         Ok(prepared)
@@ -72,12 +72,12 @@ impl Postgres {
 }
 
 /// The address without the authority that it names, and that.
-fn without_authority(url: &str) -> (String, Option<PathBuf>) {
+fn split_ca_parameter(url: &str) -> (String, Option<PathBuf>) {
     let Some((address, parameters)) = url.split_once('?') else {
         return (url.to_owned(), None);
     };
-    let of_authority = |parameter: &&str| parameter.starts_with(AUTHORITY);
-    let (authority, rest): (Vec<&str>, Vec<&str>) = parameters.split('&').partition(of_authority);
+    let ca_file = |parameter: &&str| parameter.starts_with(CA_PARAMETER);
+    let (authority, rest): (Vec<&str>, Vec<&str>) = parameters.split('&').partition(ca_file);
     let authority = authority.first().and_then(|given| given.split_once('='));
     let authority = authority.map(|(_, path)| PathBuf::from(path));
     (format!("{address}?{}", rest.join("&")), authority)
@@ -86,22 +86,22 @@ fn without_authority(url: &str) -> (String, Option<PathBuf>) {
 impl Database for Postgres {
     fn execute(&mut self, statement: &str) -> Result<(), Error> {
         let run = self.client.batch_execute(statement);
-        run.map_err(|error| told(&error))
+        run.map_err(|error| classify(&error))
     }
 
-    fn execute_with(&mut self, statement: &OnRows, rows: Vec<Given>) -> Result<u64, Error> {
+    fn execute_with(&mut self, statement: &OnRows, rows: Vec<RowParams>) -> Result<u64, Error> {
         let OnRows::OfArray(statement) = statement else {
             unreachable!("PostgreSQL takes rows as an array: see Dialect::add");
         };
         let prepared = self.prepared(statement)?;
         let run = self.client.execute(&prepared, &[&in_json(&rows)?]);
-        run.map_err(|error| told(&error))
+        run.map_err(|error| classify(&error))
     }
 
-    fn read(&mut self, statement: &str) -> Result<Vec<Row>, Error> {
-        let answer = self.client.simple_query(statement);
+    fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, Error> {
+        let response = self.client.simple_query(statement);
         let mut rows = Vec::new();
-        for message in answer.map_err(|error| told(&error))? {
+        for message in response.map_err(|error| classify(&error))? {
             if let SimpleQueryMessage::Row(row) = message {
                 let text = |column| row.get(column).map(str::to_owned);
                 rows.push((0..row.len()).map(text).collect());
@@ -112,7 +112,7 @@ impl Database for Postgres {
 }
 
 /// What an error means, by its SQLSTATE.
-fn told(error: &postgres::Error) -> Error {
+fn classify(error: &postgres::Error) -> Error {
     let Some(refused) = error.as_db_error() else {
         // The driver says only where it arose.
         let mut cause: &dyn std::error::Error = error;
@@ -122,25 +122,25 @@ fn told(error: &postgres::Error) -> Error {
         let cause_of = if error.to_string().contains("configuration")
             || error.to_string().contains("connection string")
         {
-            Cause::Address
+            ErrorCause::DatabaseUrl
         } else {
-            Cause::Connection
+            ErrorCause::Connection
         };
         return Error::new(cause_of, cause.to_string());
     };
     let code = refused.code();
     let cause = match code.code().get(..2) {
-        _ if *code == SqlState::INVALID_CATALOG_NAME => Cause::NoDatabase,
-        _ if *code == SqlState::INSUFFICIENT_PRIVILEGE => Cause::Access,
-        _ if *code == SqlState::UNDEFINED_TABLE => Cause::NoTable,
+        _ if *code == SqlState::INVALID_CATALOG_NAME => ErrorCause::NoDatabase,
+        _ if *code == SqlState::INSUFFICIENT_PRIVILEGE => ErrorCause::Access,
+        _ if *code == SqlState::UNDEFINED_TABLE => ErrorCause::NoTable,
         _ if *code == SqlState::UNDEFINED_COLUMN || *code == SqlState::DATATYPE_MISMATCH => {
-            Cause::NoColumn
+            ErrorCause::NoColumn
         }
-        _ if *code == SqlState::DISK_FULL => Cause::DiskFull,
-        Some("28") => Cause::Access,
+        _ if *code == SqlState::DISK_FULL => ErrorCause::DiskFull,
+        Some("28") => ErrorCause::Access,
         // Connections, transactions that were in each other's way, resources, an operator's doing.
-        Some("08" | "40" | "53" | "55" | "57") => Cause::Passing,
-        _ => Cause::Other,
+        Some("08" | "40" | "53" | "55" | "57") => ErrorCause::Transient,
+        _ => ErrorCause::Other,
     };
     Error::new(cause, format!("{} ({})", refused.message(), code.code()))
 }
@@ -152,9 +152,9 @@ mod tests {
     #[test]
     fn an_authority_is_taken_out_of_the_address() {
         let url = "postgres://shop@db/shop?sslmode=require&sslrootcert=/etc/ca.pem";
-        let (url, authority) = without_authority(url);
+        let (url, authority) = split_ca_parameter(url);
         assert_eq!(url, "postgres://shop@db/shop?sslmode=require");
         assert_eq!(authority, Some(PathBuf::from("/etc/ca.pem")));
-        assert!(without_authority("postgres://shop@db/shop").1.is_none());
+        assert!(split_ca_parameter("postgres://shop@db/shop").1.is_none());
     }
 }

@@ -17,30 +17,30 @@ use crate::client::trust;
 
 /// Makes TLS of connections.
 #[derive(Clone)]
-pub(super) struct Tls(Arc<ClientConfig>);
+pub(super) struct MakeTls(Arc<ClientConfig>);
 
-impl Tls {
+impl MakeTls {
     /// For servers with a certificate of the authority in a file, or of one that this machine
     /// trusts.
     pub(super) fn trusting(authority: Option<&Path>) -> Result<Self, String> {
-        let trusted = trust::authorities(authority).map_err(|error| error.to_string())?;
+        let trusted = trust::with_roots(authority).map_err(|error| error.to_string())?;
         Ok(Self(Arc::new(trusted)))
     }
 
     /// For connections without TLS.
-    pub(super) fn nobody() -> Self {
-        Self(Arc::new(trust::nobody()))
+    pub(super) fn no_roots() -> Self {
+        Self(Arc::new(trust::no_roots()))
     }
 }
 
 /// The same, with whom to expect.
-pub(super) struct Connector(Tls, ServerName<'static>);
+pub(super) struct Connector(MakeTls, ServerName<'static>);
 
 /// A connection in TLS.
-pub(super) struct Secured<S>(client::TlsStream<S>);
+pub(super) struct SecureStream<S>(client::TlsStream<S>);
 
-impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> MakeTlsConnect<S> for Tls {
-    type Stream = Secured<S>;
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> MakeTlsConnect<S> for MakeTls {
+    type Stream = SecureStream<S>;
     type TlsConnect = Connector;
     type Error = io::Error;
 
@@ -57,24 +57,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> MakeTlsConnect<S> for T
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> TlsConnect<S> for Connector {
-    type Stream = Secured<S>;
+    type Stream = SecureStream<S>;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Secured<S>>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<SecureStream<S>>> + Send>>;
 
     fn connect(self, stream: S) -> Self::Future {
-        let Connector(Tls(trusted), name) = self;
+        let Connector(MakeTls(trusted), name) = self;
         let connector = tokio_rustls::TlsConnector::from(trusted);
-        Box::pin(async move { connector.connect(name, stream).await.map(Secured) })
+        Box::pin(async move { connector.connect(name, stream).await.map(SecureStream) })
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream for Secured<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream for SecureStream<S> {
     fn channel_binding(&self) -> ChannelBinding {
         ChannelBinding::none()
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for SecureStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -84,7 +84,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for SecureStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -23,11 +23,11 @@ use super::reply::time::Time;
 pub(crate) const MESSAGES_MAX: usize = 256;
 
 /// How long the last message of a past promotion waits for listeners that are slow or away.
-const PAST_KEPT: Duration = Duration::from_mins(10);
+const CLOSED_RETENTION: Duration = Duration::from_mins(10);
 
 /// A change of a promotion's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Change {
+pub(crate) struct StateChange {
     promotion_id: PromotionId,
     event: &'static str,
     state: PromotionState,
@@ -40,15 +40,15 @@ pub(crate) struct LastStates(HashMap<PromotionId, PromotionState>);
 impl LastStates {
     /// Takes in the next look: what has changed, and which promotions are past. `state_of` tells
     /// what became of these.
-    pub(crate) fn look(
+    pub(crate) fn scan(
         &mut self,
         states: Vec<(PromotionId, PromotionState)>,
         state_of: impl Fn(&PromotionId) -> Option<PromotionState>,
-    ) -> (Vec<Change>, Vec<PromotionId>) {
+    ) -> (Vec<StateChange>, Vec<PromotionId>) {
         let mut changes = Vec::new();
         let mut note = |promotion_id: &PromotionId, before, state| {
             if before != Some(state) {
-                changes.push(Change {
+                changes.push(StateChange {
                     promotion_id: promotion_id.clone(),
                     event: event(before, state),
                     state,
@@ -83,83 +83,84 @@ fn event(before: Option<PromotionState>, state: PromotionState) -> &'static str 
 
 /// The last message of each promotion.
 #[derive(Debug)]
-pub(crate) struct News {
+pub(crate) struct EventFeed {
     /// Stands in every id: numbers of another node, or from before a start, mean nothing here.
     origin: String,
     last: u64,
     numbers: HashMap<PromotionId, u64>,
-    messages: BTreeMap<u64, Message>,
+    messages: BTreeMap<u64, EventMessage>,
     /// Since when promotions are past, and the numbers of their messages; the earliest first.
-    past: VecDeque<(Instant, PromotionId, u64)>,
+    closed: VecDeque<(Instant, PromotionId, u64)>,
     /// When the last look began that is all in here.
-    pub(crate) looked_at: watch::Sender<Instant>,
+    pub(crate) scanned_at: watch::Sender<Instant>,
 }
 
 #[derive(Debug)]
-struct Message {
+struct EventMessage {
     text: String,
-    is_past: bool,
+    is_closed: bool,
 }
 
 /// The data of a message.
 #[derive(Serialize)]
-struct Said<'a> {
+struct EventData<'a> {
     promotion_id: &'a PromotionId,
     state: &'static str,
     at: Time,
 }
 
-impl News {
+impl EventFeed {
     /// None yet.
     pub(crate) fn new(origin: String) -> Self {
-        News {
+        EventFeed {
             origin,
             last: 0,
             numbers: HashMap::new(),
             messages: BTreeMap::new(),
-            past: VecDeque::new(),
-            looked_at: watch::Sender::new(Instant::now()),
+            closed: VecDeque::new(),
+            scanned_at: watch::Sender::new(Instant::now()),
         }
     }
 
     /// Takes in a change that was seen `at` this time.
-    pub(crate) fn add(&mut self, change: &Change, at: UnixMs) {
-        let said = Said {
+    pub(crate) fn add(&mut self, change: &StateChange, at: UnixMs) {
+        let payload = EventData {
             promotion_id: &change.promotion_id,
             state: change.state.as_str(),
             at: Time(at),
         };
-        let data = serde_json::to_string(&said).expect("all keys are texts");
+        let data = serde_json::to_string(&payload).expect("all keys are texts");
         self.last += 1;
         let before = self.numbers.insert(change.promotion_id.clone(), self.last);
         if let Some(before) = before {
             self.messages.remove(&before);
         }
         let text = format!("event: {}\ndata: {data}\n\n", change.event);
-        let is_past = false;
-        self.messages.insert(self.last, Message { text, is_past });
+        let is_closed = false;
+        self.messages
+            .insert(self.last, EventMessage { text, is_closed });
     }
 
-    /// All changes of the look that `began` then were added, and it found these promotions past.
-    pub(crate) fn end_look(&mut self, past: &[PromotionId], began: Instant) {
-        for id in past {
+    /// All changes of the look that `started_at` then were added, and it found these promotions past.
+    pub(crate) fn end_scan(&mut self, closed: &[PromotionId], started_at: Instant) {
+        for id in closed {
             if let Some(number) = self.numbers.get(id)
                 && let Some(message) = self.messages.get_mut(number)
             {
-                message.is_past = true;
-                self.past.push_back((began, id.clone(), *number));
+                message.is_closed = true;
+                self.closed.push_back((started_at, id.clone(), *number));
             }
         }
         let old = self
-            .past
-            .partition_point(|(since, ..)| *since + PAST_KEPT <= began);
-        for (_, id, number) in self.past.drain(..old) {
+            .closed
+            .partition_point(|(since, ..)| *since + CLOSED_RETENTION <= started_at);
+        for (_, id, number) in self.closed.drain(..old) {
             // Otherwise there has been news of it since.
             if self.messages.remove(&number).is_some() {
                 self.numbers.remove(&id);
             }
         }
-        self.looked_at.send_replace(began);
+        self.scanned_at.send_replace(started_at);
     }
 
     /// The number of the latest message.
@@ -181,7 +182,7 @@ impl News {
         let after = (Bound::Excluded(number), Bound::Unbounded);
         let (mut text, mut last) = (String::new(), None);
         let messages = self.messages.range(after);
-        let messages = messages.filter(|(number, message)| !message.is_past || **number > since);
+        let messages = messages.filter(|(number, message)| !message.is_closed || **number > since);
         for (number, message) in messages.take(MESSAGES_MAX) {
             write!(text, "id: {}-{number}\n{}", self.origin, message.text)
                 .expect("memory takes every text");
@@ -192,5 +193,5 @@ impl News {
 }
 
 #[cfg(test)]
-#[path = "news_tests.rs"]
+#[path = "event_feed_tests.rs"]
 mod tests;

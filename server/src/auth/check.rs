@@ -13,14 +13,14 @@ use tokio_rustls::TlsAcceptor;
 
 use super::certificate::Certificate;
 use super::host::{is_origin_of, is_public_name};
-use super::roles::{Access, OtherRole, Role};
+use super::roles::{Role, RoleConflict, TokenTable};
 use super::{Caller, Denied, tls};
 use crate::settings::node_config::HttpSection;
 use crate::settings::tokens;
 
 /// Why nobody can be let in as the settings say.
 #[derive(Debug, thiserror::Error)]
-pub enum DoorError {
+pub enum AuthError {
     /// Tokens of a role cannot be used.
     #[error("{key}: {source}")]
     Tokens {
@@ -39,34 +39,34 @@ pub enum DoorError {
 
 /// How callers come in.
 #[derive(Default)]
-pub struct Door {
-    access: Option<RwLock<Access>>,
-    tls: Option<RwLock<Tls>>,
+pub struct Auth {
+    token_table: Option<RwLock<TokenTable>>,
+    tls: Option<RwLock<ServerTls>>,
 }
 
 /// TLS as it is spoken, and the certificate that it shows.
-struct Tls {
+struct ServerTls {
     acceptor: TlsAcceptor,
     certificate: Certificate,
     path: PathBuf,
 }
 
-impl Tls {
+impl ServerTls {
     fn unusable(&self, why: String) -> TlsError {
         let path = self.path.clone();
         TlsError::Certificate { path, why }
     }
 }
 
-impl Door {
+impl Auth {
     /// Reads the tokens and the certificate that the settings name.
     ///
     /// # Errors
     /// A file cannot be read, or what is in it cannot be used.
-    pub fn load(section: &HttpSection) -> Result<Self, DoorError> {
-        let access = read_tokens(section)?;
-        Ok(Door {
-            access: section.has_tokens().then(|| RwLock::new(access)),
+    pub fn load(section: &HttpSection) -> Result<Self, AuthError> {
+        let token_table = read_tokens(section)?;
+        Ok(Auth {
+            token_table: section.has_tokens().then(|| RwLock::new(token_table)),
             tls: read_tls(section)?.map(RwLock::new),
         })
     }
@@ -77,24 +77,24 @@ impl Door {
     /// # Errors
     /// As [`Self::load`], or the certificate is not valid now, or another host's; nothing has
     /// changed then.
-    pub fn renew(&self, section: &HttpSection, host: &str) -> Result<(), DoorError> {
+    pub fn reload(&self, section: &HttpSection, host: &str) -> Result<(), AuthError> {
         let (new_access, new_tls) = (read_tokens(section)?, read_tls(section)?);
         if let (Some(tls), Some(new)) = (&self.tls, new_tls) {
             let mut tls = tls.write().unwrap_or_else(PoisonError::into_inner);
             let (next, present) = (&new.certificate, &tls.certificate);
-            let checked = next.check_after(present, host, Timestamp::now());
+            let checked = next.check_replacement(present, host, Timestamp::now());
             checked.map_err(|why| new.unusable(why))?;
             *tls = new;
         }
-        if let Some(access) = &self.access {
-            *access.write().unwrap_or_else(PoisonError::into_inner) = new_access;
+        if let Some(token_table) = &self.token_table {
+            *token_table.write().unwrap_or_else(PoisonError::into_inner) = new_access;
         }
         Ok(())
     }
 
     /// What to tell operators where the certificate is not valid now. A node runs with it all the
     /// same: the cluster may need its vote.
-    pub fn certificate_out_of_time(&self) -> Option<String> {
+    pub fn certificate_warning(&self) -> Option<String> {
         let tls = self.tls.as_ref()?.read();
         let tls = tls.unwrap_or_else(PoisonError::into_inner);
         let why = tls.certificate.check_time(Timestamp::now()).err()?;
@@ -106,11 +106,11 @@ impl Door {
 
     /// Whether callers must show a token.
     pub fn needs_tokens(&self) -> bool {
-        self.access.is_some()
+        self.token_table.is_some()
     }
 
     /// Whether TLS is spoken.
-    pub fn is_secured(&self) -> bool {
+    pub fn uses_tls(&self) -> bool {
         self.tls.is_some()
     }
 
@@ -122,9 +122,9 @@ impl Door {
 
     /// Whether the caller may do everything.
     pub(crate) fn is_admin(&self, caller: &Caller<'_>) -> bool {
-        self.access.as_ref().is_none_or(|access| {
-            let access = access.read().unwrap_or_else(PoisonError::into_inner);
-            caller.token().and_then(|token| access.role_of(token)) == Some(Role::Admin)
+        self.token_table.as_ref().is_none_or(|token_table| {
+            let token_table = token_table.read().unwrap_or_else(PoisonError::into_inner);
+            caller.token().and_then(|token| token_table.role_of(token)) == Some(Role::Admin)
         })
     }
 
@@ -139,7 +139,7 @@ impl Door {
         method: &Method,
         caller: &Caller<'_>,
     ) -> Result<(), Denied> {
-        if self.access.is_none() {
+        if self.token_table.is_none() {
             return refuse_foreign_page(method, caller);
         }
         self.check_token(needed, caller.token())
@@ -152,20 +152,20 @@ impl Door {
     pub(crate) fn check_token(
         &self,
         needed: Option<Role>,
-        shown: Option<&[u8]>,
+        token: Option<&[u8]>,
     ) -> Result<(), Denied> {
-        let Some(access) = &self.access else {
+        let Some(token_table) = &self.token_table else {
             return Ok(());
         };
-        let access = access.read().unwrap_or_else(PoisonError::into_inner);
-        access.check(needed, shown)
+        let token_table = token_table.read().unwrap_or_else(PoisonError::into_inner);
+        token_table.check(needed, token)
     }
 
     /// Whether this is a token that the door knows.
     pub(crate) fn knows(&self, token: &[u8]) -> bool {
-        self.access.as_ref().is_some_and(|access| {
-            let access = access.read().unwrap_or_else(PoisonError::into_inner);
-            access.role_of(token).is_some()
+        self.token_table.as_ref().is_some_and(|token_table| {
+            let token_table = token_table.read().unwrap_or_else(PoisonError::into_inner);
+            token_table.role_of(token).is_some()
         })
     }
 }
@@ -192,21 +192,21 @@ fn is_foreign_page(caller: &Caller<'_>) -> bool {
     }
 }
 
-fn read_tokens(section: &HttpSection) -> Result<Access, DoorError> {
-    let mut access = Access::default();
+fn read_tokens(section: &HttpSection) -> Result<TokenTable, AuthError> {
+    let mut token_table = TokenTable::default();
     for (role, key, list) in [
         (Role::Client, "http.client_tokens", &section.client_tokens),
         (Role::Admin, "http.admin_tokens", &section.admin_tokens),
     ] {
         let tokens = list.load();
-        let tokens = tokens.map_err(|source| DoorError::Tokens { key, source })?;
-        let admitted = access.admit(role, &tokens);
-        admitted.map_err(|OtherRole| DoorError::BothRoles)?;
+        let tokens = tokens.map_err(|source| AuthError::Tokens { key, source })?;
+        let admitted = token_table.add(role, &tokens);
+        admitted.map_err(|RoleConflict| AuthError::BothRoles)?;
     }
-    Ok(access)
+    Ok(token_table)
 }
 
-fn read_tls(section: &HttpSection) -> Result<Option<Tls>, TlsError> {
+fn read_tls(section: &HttpSection) -> Result<Option<ServerTls>, TlsError> {
     let Some((path, key)) = section.tls() else {
         return Ok(None);
     };
@@ -217,7 +217,7 @@ fn read_tls(section: &HttpSection) -> Result<Option<Tls>, TlsError> {
         path: path.to_owned(),
         why: "the time for which it is valid cannot be read".to_owned(),
     })?;
-    Ok(Some(Tls {
+    Ok(Some(ServerTls {
         acceptor,
         certificate,
         path: path.to_owned(),
@@ -235,11 +235,11 @@ mod tests {
         toml::from_str(toml).unwrap()
     }
 
-    fn asked(door: &Door, token: &str) -> bool {
+    fn is_allowed(auth: &Auth, token: &str) -> bool {
         let request = Request::get("/v1/config").header("authorization", format!("Bearer {token}"));
         let (head, ()) = request.body(()).unwrap().into_parts();
         let caller = Caller::of(&head.headers);
-        door.check(Some(Role::Client), &head.method, &caller)
+        auth.check(Some(Role::Client), &head.method, &caller)
             .is_ok()
     }
 
@@ -248,7 +248,7 @@ mod tests {
         let both = section(&format!(
             "client_tokens = \"{TOKEN}\"\nadmin_tokens = \"{TOKEN}\""
         ));
-        assert!(matches!(Door::load(&both), Err(DoorError::BothRoles)));
+        assert!(matches!(Auth::load(&both), Err(AuthError::BothRoles)));
     }
 
     #[test]
@@ -258,28 +258,28 @@ mod tests {
         let settings = section(&format!("client_tokens = \"@{}\"", file.path().display()));
         let next = TOKEN.to_uppercase();
         write(TOKEN);
-        let door = Door::load(&settings).unwrap();
-        assert!(door.needs_tokens() && !door.is_secured());
-        assert!(asked(&door, TOKEN) && !asked(&door, &next));
+        let auth = Auth::load(&settings).unwrap();
+        assert!(auth.needs_tokens() && !auth.uses_tls());
+        assert!(is_allowed(&auth, TOKEN) && !is_allowed(&auth, &next));
         write(&next);
-        door.renew(&settings, "node").unwrap();
-        assert!(!asked(&door, TOKEN) && asked(&door, &next));
+        auth.reload(&settings, "node").unwrap();
+        assert!(!is_allowed(&auth, TOKEN) && is_allowed(&auth, &next));
         for unusable in ["", "short"] {
             write(unusable);
-            door.renew(&settings, "node").unwrap_err();
-            assert!(asked(&door, &next));
+            auth.reload(&settings, "node").unwrap_err();
+            assert!(is_allowed(&auth, &next));
         }
     }
 
     #[test]
     fn without_tokens_a_node_answers_to_no_name_that_others_give_out() {
-        let door = Door::default();
-        let answers_to = |host: &str| {
+        let auth = Auth::default();
+        let accepts_host = |host: &str| {
             let caller = Caller {
                 host: Some(host.as_bytes()),
                 ..Caller::default()
             };
-            door.check(Some(Role::Client), &Method::GET, &caller)
+            auth.check(Some(Role::Client), &Method::GET, &caller)
                 .is_ok()
         };
         for host in [
@@ -289,19 +289,19 @@ mod tests {
             "shop.localhost",
             "qiang",
         ] {
-            assert!(answers_to(host), "{host}");
+            assert!(accepts_host(host), "{host}");
         }
         for host in [
             "evil.example:7400",
             "EVIL.example.",
             "127.0.0.1.evil.example",
         ] {
-            assert!(!answers_to(host), "{host}");
+            assert!(!accepts_host(host), "{host}");
         }
     }
 
     #[test]
     fn without_tokens_everybody_may_ask() {
-        assert!(asked(&Door::default(), "any"));
+        assert!(is_allowed(&Auth::default(), "any"));
     }
 }

@@ -8,22 +8,22 @@ fn id(text: &str) -> PromotionId {
 }
 
 /// News of these looks at promotions, one after the other.
-fn news_of(looks: &[&[(&str, PromotionState)]]) -> News {
-    let (mut known, mut news) = (LastStates::default(), News::new("1-5".to_owned()));
-    for look in looks {
-        let states = look.iter().map(|(name, state)| (id(name), *state));
-        let (changes, past) = known.look(states.collect(), |_| Some(Ended));
+fn feed_of(scans: &[&[(&str, PromotionState)]]) -> EventFeed {
+    let (mut known, mut feed) = (LastStates::default(), EventFeed::new("1-5".to_owned()));
+    for scan in scans {
+        let states = scan.iter().map(|(name, state)| (id(name), *state));
+        let (changes, closed) = known.scan(states.collect(), |_| Some(Ended));
         for change in changes {
-            news.add(&change, UnixMs(7));
+            feed.add(&change, UnixMs(7));
         }
-        news.end_look(&past, Instant::now());
+        feed.end_scan(&closed, Instant::now());
     }
-    news
+    feed
 }
 
 /// Ids, events and promotions after `number`.
-fn told(news: &News, number: u64) -> Vec<String> {
-    let text = news
+fn events_after(feed: &EventFeed, number: u64) -> Vec<String> {
+    let text = feed
         .after(number, number)
         .map_or(Bytes::new(), |(text, _)| text);
     let text = String::from_utf8(text.to_vec()).unwrap();
@@ -44,7 +44,7 @@ fn told(news: &News, number: u64) -> Vec<String> {
 fn every_change_of_state_has_its_name() {
     let mut known = LastStates::default();
     let mut seen = |state| {
-        let (changes, _) = known.look(vec![(id("A"), state)], |_| None);
+        let (changes, _) = known.scan(vec![(id("A"), state)], |_| None);
         changes.first().map(|change| change.event)
     };
     for (state, event) in [
@@ -64,26 +64,29 @@ fn every_change_of_state_has_its_name() {
 
 #[test]
 fn a_message_is_an_event_with_an_id_and_the_state() {
-    let (text, last) = news_of(&[&[("A", Deleted)]]).after(0, 0).unwrap();
+    let (text, last) = feed_of(&[&[("A", Deleted)]]).after(0, 0).unwrap();
     let expected = "id: 1-5-1\nevent: ended\ndata: {\"promotion_id\":\"A\",\"state\":\"deleted\",\"at\":\"1970-01-01T00:00:00.007Z\"}\n\n";
     assert_eq!((&text[..], last), (expected.as_bytes(), 1));
 }
 
 #[test]
 fn of_each_promotion_the_last_change_is_told_and_only_to_who_has_not_heard_it() {
-    let news = news_of(&[
+    let feed = feed_of(&[
         &[("A", Active), ("B", Active)],
         &[("A", SoldOut), ("B", Active)],
         &[("A", Active), ("B", Active)],
     ]);
-    assert_eq!(told(&news, 0), ["1-5-2 active B", "1-5-4 restocked A"]);
-    assert_eq!(told(&news, 2), ["1-5-4 restocked A"]);
-    assert_eq!(news.after(4, 4), None);
+    assert_eq!(
+        events_after(&feed, 0),
+        ["1-5-2 active B", "1-5-4 restocked A"]
+    );
+    assert_eq!(events_after(&feed, 2), ["1-5-4 restocked A"]);
+    assert_eq!(feed.after(4, 4), None);
 }
 
 #[test]
 fn an_id_from_elsewhere_is_before_everything() {
-    let news = news_of(&[]);
+    let feed = feed_of(&[]);
     for (id, number) in [
         ("1-5-17", 17),
         ("1-6-17", 0),
@@ -91,7 +94,7 @@ fn an_id_from_elsewhere_is_before_everything() {
         ("", 0),
         ("1-5-x", 0),
     ] {
-        assert_eq!(news.number_of(id), number, "{id}");
+        assert_eq!(feed.number_of(id), number, "{id}");
     }
 }
 
@@ -101,26 +104,26 @@ fn much_is_told_in_parts() {
         .map(|number| format!("P{number}"))
         .collect();
     let many: Vec<_> = many.iter().map(|name| (name.as_str(), Active)).collect();
-    let news = news_of(&[&many]);
-    let (_, last) = news.after(0, 0).unwrap();
-    assert_eq!(told(&news, last).len(), 1);
+    let feed = feed_of(&[&many]);
+    let (_, last) = feed.after(0, 0).unwrap();
+    assert_eq!(events_after(&feed, last).len(), 1);
 }
 
 #[test]
 fn a_past_promotion_is_told_for_a_while_and_only_to_who_listened_before() {
-    let mut news = news_of(&[&[("A", Active)], &[]]);
-    assert_eq!(told(&news, 1), ["1-5-2 ended A"]);
-    assert_eq!(news.after(0, news.last()), None);
-    news.end_look(&[], Instant::now() + PAST_KEPT);
+    let mut feed = feed_of(&[&[("A", Active)], &[]]);
+    assert_eq!(events_after(&feed, 1), ["1-5-2 ended A"]);
+    assert_eq!(feed.after(0, feed.last()), None);
+    feed.end_scan(&[], Instant::now() + CLOSED_RETENTION);
     assert!(
-        news.messages.is_empty() && news.numbers.is_empty(),
-        "{news:?}"
+        feed.messages.is_empty() && feed.numbers.is_empty(),
+        "{feed:?}"
     );
 }
 
 #[test]
 fn a_past_promotion_that_goes_on_stays() {
-    let mut news = news_of(&[&[("A", Active)], &[], &[("A", Active)]]);
-    news.end_look(&[], Instant::now() + PAST_KEPT);
-    assert_eq!(told(&news, 0), ["1-5-3 active A"]);
+    let mut feed = feed_of(&[&[("A", Active)], &[], &[("A", Active)]]);
+    feed.end_scan(&[], Instant::now() + CLOSED_RETENTION);
+    assert_eq!(events_after(&feed, 0), ["1-5-3 active A"]);
 }

@@ -13,12 +13,12 @@ use super::Failure;
 const FILE_MODE: u32 = 0o600;
 
 /// Under a name of its own, and removed if it never gets the other.
-pub(crate) struct Unfinished {
+pub(crate) struct AtomicFile {
     path: PathBuf,
     file: File,
 }
 
-impl Unfinished {
+impl AtomicFile {
     /// Begins a file that is to be `target`, which must not exist yet.
     pub(crate) fn begin(target: &Path) -> Result<Self, Failure> {
         if target.exists() {
@@ -41,7 +41,7 @@ impl Unfinished {
         let file = opened.map_err(|error| {
             Failure::Usage(format!("cannot create {}: {error}", path.display()))
         })?;
-        Ok(Unfinished { path, file })
+        Ok(AtomicFile { path, file })
     }
 
     /// Where it is written to.
@@ -88,7 +88,7 @@ impl Unfinished {
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
         // It is gone already if it was renamed; otherwise there is
         // nothing better to do than to try.
@@ -106,13 +106,13 @@ mod tests {
     fn two_that_are_to_have_one_name_keep_out_of_each_others_way() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("backup");
-        let [mut first, mut second, third] = [(); 3].map(|()| Unfinished::create(&target).unwrap());
+        let [mut first, mut second, third] = [(); 3].map(|()| AtomicFile::create(&target).unwrap());
         first.file.write_all(b"first").unwrap();
         second.file.write_all(b"second").unwrap();
         drop(third);
         first.finish(&target).unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"first");
-        let late = Unfinished::create(&target).unwrap().finish(&target);
+        let late = AtomicFile::create(&target).unwrap().finish(&target);
         assert!(late.is_err(), "the name is taken");
         second.replace(&target).unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"second");

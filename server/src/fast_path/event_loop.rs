@@ -15,20 +15,20 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
-use super::connection::{Connection, Fate};
-use super::http::Present;
-use super::inbox::{Address, Asker, Inbox, Letter, Newcomer};
-use super::round::Round;
-use crate::api::Http;
-use crate::api::connection::client::Client;
+use super::connection::{Connection, NextAction};
+use super::http::HeaderCache;
+use super::inbox::{Inbox, Message, NewConnection, ReplyTo};
+use super::read_batch::ReadBatch;
+use crate::api::ServerContext;
+use crate::api::connection::client::ClientInfo;
 use crate::http::serve_by_hyper;
-use crate::service::Outcomes;
+use crate::service::GrabResults;
 
 /// What the inbox shows up as.
 pub(super) const INBOX: Token = Token(usize::MAX);
 
 /// Events that are taken at once.
-const EVENTS: usize = 1024;
+const EVENTS_MAX: usize = 1024;
 
 /// Bytes that are read at once.
 const READ_BYTES: usize = 64 << 10;
@@ -36,82 +36,86 @@ const READ_BYTES: usize = 64 << 10;
 /// How often connections are looked at for what takes too long.
 const TICK: Duration = Duration::from_millis(50);
 
-pub(super) struct Thread<'a> {
-    http: &'a Arc<Http>,
+pub(super) struct EventLoop<'a> {
+    context: &'a Arc<ServerContext>,
     poll: &'a mut Poll,
     inbox: &'a Arc<Inbox>,
     connections: FxHashMap<Token, Connection<'a>>,
     /// Connections that something is to be done for in this round.
     ready: Vec<Token>,
-    round: Round<'a>,
-    looked_at: Instant,
-    present: Present,
+    batch: ReadBatch<'a>,
+    checked_at: Instant,
+    headers: HeaderCache,
 }
 
-impl<'a> Thread<'a> {
-    pub(super) fn new(http: &'a Arc<Http>, poll: &'a mut Poll, inbox: &'a Arc<Inbox>) -> Self {
-        Thread {
-            http,
+impl<'a> EventLoop<'a> {
+    pub(super) fn new(
+        context: &'a Arc<ServerContext>,
+        poll: &'a mut Poll,
+        inbox: &'a Arc<Inbox>,
+    ) -> Self {
+        EventLoop {
+            context,
             poll,
             inbox,
             connections: FxHashMap::default(),
             ready: Vec::new(),
-            round: Round::new(http, inbox),
-            looked_at: Instant::now(),
-            present: Present::default(),
+            batch: ReadBatch::new(context, inbox),
+            checked_at: Instant::now(),
+            headers: HeaderCache::default(),
         }
     }
 
     /// Serves until the inbox says that it is over; what is under way then is given up.
     pub(super) fn run(mut self) {
-        let mut events = Events::with_capacity(EVENTS);
+        let mut events = Events::with_capacity(EVENTS_MAX);
         let mut buffer = vec![0; READ_BYTES];
-        while !self.inbox.is_over.load(Ordering::Acquire) {
-            let patience = if self.ready.is_empty() {
+        while !self.inbox.is_stopped.load(Ordering::Acquire) {
+            let timeout = if self.ready.is_empty() {
                 TICK
             } else {
                 Duration::ZERO
             };
-            if let Err(error) = self.poll.poll(&mut events, Some(patience))
+            if let Err(error) = self.poll.poll(&mut events, Some(timeout))
                 && error.kind() != ErrorKind::Interrupted
             {
                 tracing::error!(%error, "cannot wait for connections; trying again");
                 sleep(TICK);
             }
-            self.open_inbox();
-            events.iter().for_each(|event| self.note(event));
+            self.drain_inbox();
+            events.iter().for_each(|event| self.on_event(event));
             // First what has come already: it may be what a connection is about to end for.
             self.serve(&mut buffer);
-            if self.looked_at.elapsed() >= TICK {
-                self.look();
+            if self.checked_at.elapsed() >= TICK {
+                self.check_timeouts();
             }
         }
     }
 
-    fn open_inbox(&mut self) {
-        for letter in self.inbox.open() {
-            match letter {
-                Letter::Connection(newcomer) => self.begin(*newcomer),
-                Letter::Answers(askers, outcomes) => self.deliver(askers, outcomes),
-                Letter::Woken(token) => self.on_ready(token),
+    fn drain_inbox(&mut self) {
+        for message in self.inbox.drain() {
+            match message {
+                Message::Connection(new_connection) => self.register(*new_connection),
+                Message::Results(recipients, outcomes) => self.deliver(recipients, outcomes),
+                Message::Woken(token) => self.on_ready(token),
             }
         }
     }
 
-    fn deliver(&mut self, askers: Vec<Asker>, outcomes: Outcomes) {
-        for (asker, outcome) in zip(askers, outcomes) {
-            if let Some(connection) = self.connections.get_mut(&asker.connection) {
-                connection.take(asker.number, outcome);
+    fn deliver(&mut self, recipients: Vec<ReplyTo>, outcomes: GrabResults) {
+        for (reply_to, outcome) in zip(recipients, outcomes) {
+            if let Some(connection) = self.connections.get_mut(&reply_to.connection) {
+                connection.on_result(reply_to.sequence, outcome);
                 if !std::mem::replace(&mut connection.is_ready, true) {
-                    self.ready.push(asker.connection);
+                    self.ready.push(reply_to.connection);
                 }
             }
         }
     }
 
-    fn begin(&mut self, newcomer: Newcomer) {
+    fn register(&mut self, new_connection: NewConnection) {
         let token = self.inbox.next_token();
-        let mut connection = Connection::new(self.http, token, newcomer);
+        let mut connection = Connection::new(self.context, token, new_connection);
         let interests = Interest::READABLE | Interest::WRITABLE;
         let registry = self.poll.registry();
         match registry.register(connection.socket(), token, interests) {
@@ -126,10 +130,10 @@ impl<'a> Thread<'a> {
         }
     }
 
-    fn note(&mut self, event: &Event) {
+    fn on_event(&mut self, event: &Event) {
         if let Some(connection) = self.connections.get_mut(&event.token()) {
             if event.is_readable() || event.is_read_closed() {
-                connection.note_readable(event.is_read_closed());
+                connection.on_readable(event.is_read_closed());
             }
             self.on_ready(event.token());
         }
@@ -144,10 +148,10 @@ impl<'a> Thread<'a> {
     }
 
     /// Looks at all connections.
-    fn look(&mut self) {
-        self.looked_at = Instant::now();
+    fn check_timeouts(&mut self) {
+        self.checked_at = Instant::now();
         for (token, connection) in &mut self.connections {
-            let has_changed = connection.look(self.looked_at);
+            let has_changed = connection.check_timeouts(self.checked_at);
             if has_changed && !std::mem::replace(&mut connection.is_ready, true) {
                 self.ready.push(*token);
             }
@@ -157,39 +161,35 @@ impl<'a> Thread<'a> {
     /// Takes the grabs of all who are ready, then sends what answers there are.
     fn serve(&mut self, buffer: &mut [u8]) {
         let ready = std::mem::take(&mut self.ready);
-        self.round.began = Instant::now();
+        self.batch.started_at = Instant::now();
         for token in &ready {
             if let Some(connection) = self.connections.get_mut(token) {
-                connection.hear(&mut self.round, buffer);
+                connection.read_requests(&mut self.batch, buffer);
             }
         }
-        self.round.ask();
-        self.present.renew(self.http);
+        self.batch.submit();
+        self.headers.refresh(self.context);
         let now = Instant::now();
         for token in ready {
             let Some(connection) = self.connections.get_mut(&token) else {
                 continue;
             };
             connection.is_ready = false;
-            let address = Address {
-                inbox: self.inbox,
-                connection: token,
-            };
-            match connection.answer(now, &mut self.present, &address) {
-                Fate::Stays => {}
-                Fate::GoesOn => self.on_ready(token),
-                Fate::Closes => drop(self.end(token)),
-                Fate::Leaves => {
-                    if let Some((stream, client)) = self.end(token) {
-                        serve_by_hyper(self.http, stream.into(), client);
+            match connection.write_responses(now, &mut self.headers, self.inbox) {
+                NextAction::Wait => {}
+                NextAction::Continue => self.on_ready(token),
+                NextAction::Close => drop(self.remove(token)),
+                NextAction::HandOverToHyper => {
+                    if let Some((stream, client)) = self.remove(token) {
+                        serve_by_hyper(self.context, stream.into(), client);
                     }
                 }
             }
         }
     }
 
-    fn end(&mut self, token: Token) -> Option<(TcpStream, Client)> {
-        let (mut stream, client) = self.connections.remove(&token)?.leave();
+    fn remove(&mut self, token: Token) -> Option<(TcpStream, ClientInfo)> {
+        let (mut stream, client) = self.connections.remove(&token)?.into_parts();
         self.inbox.connections.fetch_sub(1, Ordering::Relaxed);
         if let Err(error) = self.poll.registry().deregister(&mut stream) {
             tracing::warn!(%error, "cannot give a connection away; closing it");
@@ -199,7 +199,7 @@ impl<'a> Thread<'a> {
     }
 }
 
-impl Drop for Thread<'_> {
+impl Drop for EventLoop<'_> {
     fn drop(&mut self) {
         let open = self.connections.len();
         self.inbox.connections.fetch_sub(open, Ordering::Relaxed);

@@ -11,10 +11,10 @@ use fxhash::FxHashMap;
 use qiang_engine::{PromotionId, UnixMs};
 use serde::{Deserialize, Serialize};
 
-use super::book::Book;
-use super::kind::Kind;
+use super::kind::CountKind;
 use super::sale::Sale;
-use super::series::{Cell, DAY, HOUR, LAST_SECOND, MINUTE, Second, floor, second_of};
+use super::series::{Bucket, DAY, HOUR, LAST_SECOND, MINUTE, Second, floor, second_of};
+use super::store::TimelineStore;
 
 /// Lengths of steps below a day. Each divides the next, so that short steps add up to long ones.
 const STEPS: [Second; 10] = [
@@ -32,7 +32,7 @@ const STEPS: [Second; 10] = [
 
 /// What a picture is to show.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Question {
+pub(crate) struct TimelineQuery {
     /// Absent for all together.
     pub(crate) promotion_id: Option<PromotionId>,
     /// Absent for the first second in which buyers did anything.
@@ -43,7 +43,7 @@ pub(crate) struct Question {
     pub(crate) steps_max: u32,
 }
 
-impl Question {
+impl TimelineQuery {
     fn seconds(&self) -> Range<Second> {
         let to = self.to.map(|to| second_of(to.plus_ms(999)));
         self.from.map_or(0, second_of)..to.unwrap_or(LAST_SECOND + 1)
@@ -51,14 +51,14 @@ impl Question {
 
     /// The time to be shown, where things happened during `active`.
     fn span(&self, active: Option<&Range<Second>>) -> Option<Range<Second>> {
-        let asked = self.seconds();
+        let requested = self.seconds();
         let start = if self.from.is_some() {
-            asked.start
+            requested.start
         } else {
             active?.start
         };
         let end = if self.to.is_some() {
-            asked.end
+            requested.end
         } else {
             active?.end
         };
@@ -84,7 +84,7 @@ fn cover(ranges: impl Iterator<Item = Range<Second>>) -> Option<Range<Second>> {
 
 /// One node's answer to a question.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Part {
+pub(super) struct NodeTimeline {
     /// Whether the node has a promotion that is asked about.
     pub(super) is_known: bool,
     /// How much it has read: the sum of all that flows have counted, and the last entry.
@@ -92,7 +92,7 @@ pub(super) struct Part {
     /// From the first to the last thing that buyers did in the time asked for.
     active: Option<Range<Second>>,
     step: Second,
-    counts: BTreeMap<(Second, Kind), u64>,
+    counts: BTreeMap<(Second, CountKind), u64>,
     /// What remained when the time asked for began, and how each step changed that.
     remaining: i64,
     changes: BTreeMap<Second, i64>,
@@ -100,26 +100,36 @@ pub(super) struct Part {
     sold_out_at: Option<UnixMs>,
 }
 
-impl Part {
-    /// What `book` says. `shown` are the promotions in question, each with what remains of it now.
-    pub(super) fn of(book: &Book, question: &Question, shown: &[(PromotionId, i64)]) -> Self {
+impl NodeTimeline {
+    /// What `store` says. `shown` are the promotions in question, each with what remains of it now.
+    pub(super) fn of(
+        store: &TimelineStore,
+        timeline_query: &TimelineQuery,
+        shown: &[(PromotionId, i64)],
+    ) -> Self {
         let nothing = Sale::default();
-        let sale_of = |id| book.promotions.get(id).unwrap_or(&nothing);
-        let sale = question.promotion_id.as_ref().map_or(&book.all, sale_of);
-        let asked = question.seconds();
-        let is_wanted = |cell: &&Cell| cell.second < asked.end && cell.kind.is_of_buyers();
-        let cells = sale.since(asked.start).filter(is_wanted);
+        let sale_of = |id| store.promotions.get(id).unwrap_or(&nothing);
+        let sale = timeline_query
+            .promotion_id
+            .as_ref()
+            .map_or(&store.all, sale_of);
+        let requested = timeline_query.seconds();
+        let is_wanted =
+            |cell: &&Bucket| cell.second < requested.end && cell.kind.is_buyer_activity();
+        let cells = sale.since(requested.start).filter(is_wanted);
         let active = cover(cells.clone().map(|cell| cell.second..cell.end()));
         let widest = cells.clone().map(|cell| cell.width.seconds()).max();
-        let span = question.span(active.as_ref());
-        let step = span.map_or(1, |span| question.step(&span, widest.unwrap_or(1)).min(DAY));
+        let span = timeline_query.span(active.as_ref());
+        let step = span.map_or(1, |span| {
+            timeline_query.step(&span, widest.unwrap_or(1)).min(DAY)
+        });
         let read = sale.flows.series.cells().iter().map(|cell| cell.count);
-        let mut part = Part {
+        let mut part = NodeTimeline {
             is_known: !shown.is_empty(),
-            read: (read.sum(), book.read_index),
+            read: (read.sum(), store.read_index),
             active,
             step,
-            ..Part::default()
+            ..NodeTimeline::default()
         };
         for cell in cells {
             let key = (floor(cell.second, step), cell.kind);
@@ -129,13 +139,13 @@ impl Part {
         for (id, shown) in shown {
             let flows = &sale_of(id).flows;
             part.remaining += flows.remaining(*shown);
-            for cell in flows.series.since(asked.start) {
+            for cell in flows.series.since(requested.start) {
                 part.remaining -= cell.change();
-                if cell.second < asked.end {
+                if cell.second < requested.end {
                     *changes.entry(floor(cell.second, step)).or_default() += cell.change();
                 }
             }
-            if question.promotion_id.is_some() {
+            if timeline_query.promotion_id.is_some() {
                 part.first_granted_at = flows.first_granted_at;
                 part.sold_out_at = flows.sold_out_at(*shown);
             }
@@ -147,12 +157,12 @@ impl Part {
 
 /// A sale over time. All rows have a number for each step.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Picture {
+pub(crate) struct MergedTimeline {
     /// When the first step begins, if there is one.
     pub(crate) from: Option<UnixMs>,
     pub(crate) step_ms: u64,
     /// The kinds of which there was anything.
-    pub(crate) counts: BTreeMap<Kind, Vec<u64>>,
+    pub(crate) counts: BTreeMap<CountKind, Vec<u64>>,
     /// Units at the end of each step.
     pub(crate) remaining: Vec<u64>,
     pub(crate) first_granted_at: Option<UnixMs>,
@@ -161,44 +171,44 @@ pub(crate) struct Picture {
     pub(crate) missing_nodes: Vec<u64>,
 }
 
-impl Picture {
-    pub(super) fn of(question: &Question, mut parts: Vec<Part>) -> Self {
+impl MergedTimeline {
+    pub(super) fn of(timeline_query: &TimelineQuery, mut parts: Vec<NodeTimeline>) -> Self {
         let active = cover(parts.iter().filter_map(|part| part.active.clone()));
         let longest = parts.iter().map(|part| part.step).max().unwrap_or(1);
         parts.sort_by_key(|part| (part.is_known, part.read));
         let best = parts.pop().unwrap_or_default();
-        let mut picture = Picture {
+        let mut merged = MergedTimeline {
             step_ms: 1000,
             first_granted_at: best.first_granted_at,
             sold_out_at: best.sold_out_at,
-            ..Picture::default()
+            ..MergedTimeline::default()
         };
-        let Some(span) = question.span(active.as_ref()) else {
-            return picture;
+        let Some(span) = timeline_query.span(active.as_ref()) else {
+            return merged;
         };
-        let step = question.step(&span, longest);
+        let step = timeline_query.step(&span, longest);
         let (start, steps) = (floor(span.start, step), count_steps(&span, step) as usize);
-        let place = |second: Second| (second.saturating_sub(start) / step) as usize;
-        picture.from = Some(UnixMs(u64::from(start) * 1000));
-        picture.step_ms = u64::from(step) * 1000;
+        let step_index = |second: Second| (second.saturating_sub(start) / step) as usize;
+        merged.from = Some(UnixMs(u64::from(start) * 1000));
+        merged.step_ms = u64::from(step) * 1000;
         let others = parts.iter().flat_map(|part| &part.counts);
-        let refusals = others.filter(|((_, kind), _)| matches!(kind, Kind::Refused(_)));
+        let refusals = others.filter(|((_, kind), _)| matches!(kind, CountKind::Refused(_)));
         for ((second, kind), count) in refusals.chain(&best.counts) {
-            let row = picture.counts.entry(*kind);
+            let row = merged.counts.entry(*kind);
             if let Some(sum) = row
                 .or_insert_with(|| vec![0; steps])
-                .get_mut(place(*second))
+                .get_mut(step_index(*second))
             {
                 *sum += count;
             }
         }
         let (mut remaining, mut changes) = (best.remaining, best.changes.into_iter().peekable());
         for at in 0..steps {
-            while let Some((_, change)) = changes.next_if(|(second, _)| place(*second) <= at) {
+            while let Some((_, change)) = changes.next_if(|(second, _)| step_index(*second) <= at) {
                 remaining += change;
             }
-            picture.remaining.push(remaining.try_into().unwrap_or(0));
+            merged.remaining.push(remaining.try_into().unwrap_or(0));
         }
-        picture
+        merged
     }
 }

@@ -13,10 +13,10 @@ use qiang_engine::skim::Skimmed;
 use qiang_engine::{PromotionId, Record, UnixMs};
 use serde::{Deserialize, Serialize};
 
-use super::kind::{Kind, Reason};
-use super::refusals::Tally;
-use super::sale::{Flows, Sale};
-use super::series::{DAY, HOUR, MINUTE, Second, Width, second_of};
+use super::kind::{CountKind, RefusalReason};
+use super::refusals::RefusalCounts;
+use super::sale::{FlowTotals, Sale};
+use super::series::{BucketWidth, DAY, HOUR, MINUTE, Second, second_of};
 
 /// Seconds in which anything happened that are kept as seconds: of a promotion, and of all
 /// together, for which it is a night.
@@ -30,30 +30,30 @@ const BUSIEST: usize = 50;
 const BUSY_WITHIN: Second = 5 * MINUTE;
 
 /// One of the busiest promotions, with all refusals that this node gave for it.
-pub(crate) type Busy = (PromotionId, BTreeMap<Reason, u64>);
+pub(crate) type BusyPromotion = (PromotionId, BTreeMap<RefusalReason, u64>);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Book {
+pub(super) struct TimelineStore {
     /// The history that the flows belong to.
     pub(super) history: String,
     /// The last entry of the log that was read or passed over.
     pub(super) read_index: u64,
     pub(super) all: Sale,
     pub(super) promotions: FxHashMap<PromotionId, Sale>,
-    /// The room that all this takes, as a number of cells; exact after [`Book::tidy`].
+    /// The room that all this takes, as a number of cells; exact after [`TimelineStore::compact`].
     pub(super) weight: usize,
 }
 
-impl Book {
+impl TimelineStore {
     /// Counts one flow.
-    pub(super) fn fold(&mut self, flow: Skimmed<'_>) {
+    pub(super) fn apply(&mut self, flow: Skimmed<'_>) {
         match flow {
             Skimmed::Grant(item, at) => self.grant(std::slice::from_ref(item), true, at),
-            Skimmed::Record(record) => self.fold_record(record, record.at()),
+            Skimmed::Record(record) => self.apply_record(record, record.at()),
         }
     }
 
-    fn fold_record(&mut self, record: &Record, at: UnixMs) {
+    fn apply_record(&mut self, record: &Record, at: UnixMs) {
         match record {
             Record::PromotionCreated { promotion } => {
                 self.create(&promotion.id, promotion.counters.original, at);
@@ -61,9 +61,9 @@ impl Book {
             Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
                 let units = changed.add_quantity;
                 let kind = if units < 0 {
-                    Kind::Withdrawn
+                    CountKind::Withdrawn
                 } else {
-                    Kind::Offered
+                    CountKind::Offered
                 };
                 self.count(&changed.promotion_id, kind, units.unsigned_abs(), at);
             }
@@ -72,7 +72,7 @@ impl Book {
                 let is_home = !matches!(role, Some(CartRole::Guest { .. }));
                 self.grant(&granted.items, is_home, at);
             }
-            Record::Confirmed { lines, .. } => self.count_items(lines, Kind::Confirmed, at),
+            Record::Confirmed { lines, .. } => self.count_items(lines, CountKind::Confirmed, at),
             Record::Returned {
                 lines,
                 reason,
@@ -81,16 +81,16 @@ impl Book {
             } => {
                 let kind = match (from, reason) {
                     (ReturnedFrom::Unknown { .. }, _) => return,
-                    (ReturnedFrom::Confirmed { .. }, _) => Kind::Refunded,
-                    (_, ReturnReason::Expired) => Kind::Expired,
-                    _ => Kind::Cancelled,
+                    (ReturnedFrom::Confirmed { .. }, _) => CountKind::Refunded,
+                    (_, ReturnReason::Expired) => CountKind::Expired,
+                    _ => CountKind::Cancelled,
                 };
                 self.count_items(lines, kind, at);
             }
             Record::OrderChanged(changed) => {
                 let kind = match changed.state {
-                    OrderState::Confirmed { .. } => Kind::Refunded,
-                    _ => Kind::Cancelled,
+                    OrderState::Confirmed { .. } => CountKind::Refunded,
+                    _ => CountKind::Cancelled,
                 };
                 self.count_items(&changed.lines, kind, at);
             }
@@ -98,7 +98,7 @@ impl Book {
                 for item in order.iter().flat_map(|order| &order.items) {
                     self.count(
                         &item.promotion_id,
-                        Kind::Cancelled,
+                        CountKind::Cancelled,
                         item.quantity.into(),
                         at,
                     );
@@ -111,35 +111,35 @@ impl Book {
     /// A promotion begins. One that was forgotten may have had its id.
     pub(super) fn create(&mut self, id: &PromotionId, units: u64, at: UnixMs) {
         self.change(id, |sale| {
-            if std::mem::take(&mut sale.flows) != Flows::default() {
+            if std::mem::take(&mut sale.flows) != FlowTotals::default() {
                 sale.refusals.forget_before(second_of(at));
             }
             sale.flows.is_whole = true;
             0
         });
-        self.count(id, Kind::Offered, units, at);
+        self.count(id, CountKind::Offered, units, at);
     }
 
     fn grant(&mut self, items: &[Item], is_home: bool, at: UnixMs) {
         if is_home {
-            self.weight += self.all.flows.add(Kind::Orders, 1, at);
+            self.weight += self.all.flows.add(CountKind::Orders, 1, at);
         }
         for item in items {
             let units = item.quantity.into();
-            self.weight += self.all.flows.add(Kind::Granted, units, at);
+            self.weight += self.all.flows.add(CountKind::Granted, units, at);
             self.change(&item.promotion_id, |Sale { flows, .. }| {
-                flows.add(Kind::Orders, 1, at) + flows.add(Kind::Granted, units, at)
+                flows.add(CountKind::Orders, 1, at) + flows.add(CountKind::Granted, units, at)
             });
         }
     }
 
-    fn count_items(&mut self, items: &[Item], kind: Kind, at: UnixMs) {
+    fn count_items(&mut self, items: &[Item], kind: CountKind, at: UnixMs) {
         for item in items {
             self.count(&item.promotion_id, kind, item.quantity.into(), at);
         }
     }
 
-    fn count(&mut self, id: &PromotionId, kind: Kind, units: u64, at: UnixMs) {
+    fn count(&mut self, id: &PromotionId, kind: CountKind, units: u64, at: UnixMs) {
         if units > 0 {
             self.weight += self.all.flows.add(kind, units, at);
             self.change(id, |sale| sale.flows.add(kind, units, at));
@@ -156,7 +156,7 @@ impl Book {
         };
     }
 
-    pub(super) fn add_refusals(&mut self, tally: &Tally) {
+    pub(super) fn add_refusals(&mut self, tally: &RefusalCounts) {
         let named = tally.named.iter().map(|(id, series)| (Some(id), series));
         for (id, series) in named.chain([(None, &tally.unnamed)]) {
             for cell in series.cells() {
@@ -170,7 +170,7 @@ impl Book {
     }
 
     /// Goes on at entry `next`, without the flows before it.
-    pub(super) fn pass_over(&mut self, next: u64) {
+    pub(super) fn skip_to(&mut self, next: u64) {
         self.read_index = next - 1;
         for sale in self.promotions.values_mut() {
             sale.flows.on_gap();
@@ -181,12 +181,12 @@ impl Book {
     pub(super) fn begin_history(&mut self, history: String) {
         (self.history, self.read_index) = (history, 0);
         for sale in self.promotions.values_mut().chain([&mut self.all]) {
-            sale.flows = Flows::default();
+            sale.flows = FlowTotals::default();
         }
     }
 
     /// Makes what is old coarser, and more than that if it still weighs nearly `weight_max`.
-    pub(super) fn tidy(&mut self, weight_max: usize, now: Second) {
+    pub(super) fn compact(&mut self, weight_max: usize, now: Second) {
         self.all.age(SECONDS_KEPT_OF_ALL);
         self.weight = self.all.weight();
         for sale in self.promotions.values_mut() {
@@ -205,11 +205,11 @@ impl Book {
         // what is left of them.
         let measures = [
             (0, 31 * DAY, None),
-            (0, DAY, Some(Width::Minute)),
-            (BUSIEST, 0, Some(Width::Minute)),
-            (BUSIEST, 0, Some(Width::Hour)),
+            (0, DAY, Some(BucketWidth::Minute)),
+            (BUSIEST, 0, Some(BucketWidth::Minute)),
+            (BUSIEST, 0, Some(BucketWidth::Hour)),
             (BUSIEST, 0, None),
-            (0, 0, Some(Width::Hour)),
+            (0, 0, Some(BucketWidth::Hour)),
             (0, 0, None),
         ];
         for (spared, quiet_for, width) in measures {
@@ -234,11 +234,15 @@ impl Book {
     }
 
     /// The busiest of those that are `wanted`.
-    pub(super) fn busiest(&self, now: Second, wanted: impl Fn(&PromotionId) -> bool) -> Vec<Busy> {
+    pub(super) fn busiest(
+        &self,
+        now: Second,
+        wanted: impl Fn(&PromotionId) -> bool,
+    ) -> Vec<BusyPromotion> {
         let with_refusals = |id: &PromotionId| {
             let mut refusals = BTreeMap::new();
             for cell in self.promotions[id].refusals.cells() {
-                if let Kind::Refused(reason) = cell.kind {
+                if let CountKind::Refused(reason) = cell.kind {
                     *refusals.entry(reason).or_default() += cell.count;
                 }
             }

@@ -12,7 +12,7 @@ use super::{ChannelName, GrabBody, ItemsBody, grab_of};
 use crate::api::Problem;
 
 /// What a grab says besides its items.
-pub(crate) struct Words<'a> {
+pub(crate) struct GrabFields<'a> {
     pub(crate) order_id: &'a [u8],
     pub(crate) pin: &'a [u8],
     pub(crate) ip: &'a [u8],
@@ -23,22 +23,23 @@ pub(crate) struct Words<'a> {
 ///
 /// # Errors
 /// 400 `invalid_request` naming the member that is wrong.
-pub(crate) fn parse_words<'a>(
-    words: &Words<'a>,
+pub(crate) fn parse_grab_fields<'a>(
+    args: &GrabFields<'a>,
     items: impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])>,
 ) -> Result<Grab, Problem> {
-    let ip = text_of("ip", words.ip)?;
-    let channel = ChannelName::of(text_of("channel", words.channel)?);
-    let wrong = |field, what: &str| Problem::invalid(field, what);
+    let ip = utf8_arg("ip", args.ip)?;
+    let channel = ChannelName::of(utf8_arg("channel", args.channel)?);
+    let invalid = |field, what: &str| Problem::invalid(field, what);
     if items.len() == 0 || items.len() > ITEMS_MAX {
         let what = format!("a grab has 1 to {ITEMS_MAX}, each a promotion and a quantity");
-        return Err(wrong("items", &what));
+        return Err(invalid("items", &what));
     }
     grab_of(GrabBody {
-        order_id: id_of_word("order_id", words.order_id)?,
-        pin: id_of_word("pin", words.pin)?,
-        ip: ip.parse().map_err(|_| wrong("ip", "is no IP address"))?,
-        channel: channel.ok_or_else(|| wrong("channel", "must be one of app, wechat, qq, web"))?,
+        order_id: parse_id_arg("order_id", args.order_id)?,
+        pin: parse_id_arg("pin", args.pin)?,
+        ip: ip.parse().map_err(|_| invalid("ip", "is no IP address"))?,
+        channel: channel
+            .ok_or_else(|| invalid("channel", "must be one of app, wechat, qq, web"))?,
         items: ItemsBody(items.enumerate().map(item_of).collect::<Result<_, _>>()?),
     })
 }
@@ -49,8 +50,8 @@ fn item_of((at, (promotion_id, quantity)): (usize, (&[u8], &[u8]))) -> Result<It
     let quantity = quantity.filter(|quantity| (1..=QUANTITY_MAX).contains(&u64::from(*quantity)));
     Ok(Item {
         // Which item it is of is only worked out for a wrong one.
-        promotion_id: id_of_word("promotion_id", promotion_id)
-            .or_else(|_| id_of_word(&format!("items[{at}].promotion_id"), promotion_id))?,
+        promotion_id: parse_id_arg("promotion_id", promotion_id)
+            .or_else(|_| parse_id_arg(&format!("items[{at}].promotion_id"), promotion_id))?,
         quantity: quantity.ok_or_else(|| {
             let what = format!("must be a whole number from 1 to {QUANTITY_MAX}");
             Problem::invalid(&format!("items[{at}].quantity"), &what)
@@ -62,11 +63,14 @@ fn item_of((at, (promotion_id, quantity)): (usize, (&[u8], &[u8]))) -> Result<It
 ///
 /// # Errors
 /// 400 `invalid_request` naming it.
-pub(crate) fn id_of_word<T: FromStr<Err = IdError>>(name: &str, word: &[u8]) -> Result<T, Problem> {
-    let id = text_of(name, word)?.parse();
+pub(crate) fn parse_id_arg<T: FromStr<Err = IdError>>(
+    name: &str,
+    arg: &[u8],
+) -> Result<T, Problem> {
+    let id = utf8_arg(name, arg)?.parse();
     id.map_err(|error: IdError| Problem::invalid(name, &error.to_string()))
 }
 
-fn text_of<'a>(name: &str, word: &'a [u8]) -> Result<&'a str, Problem> {
-    str::from_utf8(word).map_err(|_| Problem::invalid(name, "is not UTF-8"))
+fn utf8_arg<'a>(name: &str, arg: &'a [u8]) -> Result<&'a str, Problem> {
+    str::from_utf8(arg).map_err(|_| Problem::invalid(name, "is not UTF-8"))
 }
