@@ -32,7 +32,7 @@ use crate::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Bytes of log for which no snapshot is made yet: folding as much takes some five seconds, as
-/// measured in docs/performance.md.
+/// measured in docs/operations/performance.md.
 const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Bytes of a snapshot that load about as fast as one small entry is replayed.
