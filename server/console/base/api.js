@@ -1,4 +1,4 @@
-// Every request that the console sends: the routes of docs/api.md that it uses, and nothing else.
+// Every HTTP API request that the console sends. See docs/reference/conventions.md for the routes.
 //
 // Invariant: a request ends within its deadline, and whatever is no success is thrown as a
 // `Problem`.

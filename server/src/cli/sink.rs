@@ -118,7 +118,7 @@ struct WebhookArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
     qiang sink kafka flows --brokers kafka-1:9092,kafka-2:9092 --state kafka.json\n\n\
-    Needs the program qiang-sink-kafka beside this one, or in PATH: docs/sinks.md says how to build it.")]
+    Needs the program qiang-sink-kafka beside this one, or in PATH: docs/guides/sinks.md says how to build it.")]
 struct KafkaArgs {
     /// The topic
     topic: String,

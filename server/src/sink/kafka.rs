@@ -112,7 +112,7 @@ impl Producer {
                 _ => error.to_string(),
             };
             Failure::Usage(format!(
-                "the program {PROGRAM}, which speaks Kafka's protocol, cannot be started: {why}; docs/sinks.md says how to build it"
+                "the program {PROGRAM}, which speaks Kafka's protocol, cannot be started: {why}; docs/guides/sinks.md says how to build it"
             ))
         })?;
         let to = child.stdin.take().expect("it was asked for");

@@ -124,7 +124,7 @@ impl Writer {
                     let message = failure.to_string();
                     if message.contains("other_history") || message.contains("flows_forgotten") {
                         print_stderr(
-                            "--reconcile FILE corrects the tables and goes on: see docs/sinks.md",
+                            "--reconcile FILE corrects the tables and goes on: see docs/guides/sinks.md",
                         );
                     }
                     return Err(failure);
