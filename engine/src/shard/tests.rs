@@ -1,6 +1,6 @@
 //! What only the shard itself can see: that nothing stays in memory of orders that are gone.
 
-use super::decide::attempts_of;
+use super::rules::checks::attempts_of;
 use super::{AllShards, DecisionContext, Retention, Shard, Together};
 use crate::command::{CallerLimits, Code, Command, Grab, Rejection, sum_items};
 use crate::ids::{OrderId, Pin, Place, PromotionId, UnixMs};

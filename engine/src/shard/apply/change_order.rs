@@ -1,0 +1,133 @@
+//! Applies and reverts a change of an order: fewer units, another payment deadline or another pin.
+//!
+//! Invariant: an order whose pin or quantities have changed remembers what it was granted, so that
+//! a retry of its grab is still recognised.
+
+use smallvec::SmallVec;
+
+use super::moves::Units;
+use crate::ids::Pin;
+use crate::order::{AsGranted, CartRole, Item};
+use crate::record::OrderChanged;
+use crate::shard::state::holders::Of;
+use crate::shard::state::orders::Line;
+use crate::shard::{ApplyError, Shard};
+
+impl Shard {
+    /// Changes the part of an order, or takes the change back.
+    pub(crate) fn change_order(
+        &mut self,
+        changed: &OrderChanged,
+        forward: bool,
+    ) -> Result<(), ApplyError> {
+        let order_id = &changed.order_id;
+        let state = changed.state;
+        let slot = self.slot_in(order_id, state)?;
+        let as_granted = self.as_granted.remove(&slot);
+        let as_granted = as_granted.unwrap_or_else(|| self.as_it_is(slot));
+        for item in changed.lines.iter().filter(|item| item.quantity > 0) {
+            self.give_back_units(slot, item, Units::of(state), forward)?;
+        }
+        let cart = self.carts.get_mut(&slot);
+        if let Some(CartRole::Home { items, .. }) = cart.map(|cart| &mut cart.role) {
+            for back in &changed.order_lines {
+                let item = items.iter_mut();
+                let mut item = item.filter(|item| item.promotion_id == back.promotion_id);
+                let quantity = item.next().map(|item| &mut item.quantity);
+                take_or_put(quantity, back.quantity, forward)
+                    .ok_or_else(|| ApplyError::WrongState(order_id.clone()))?;
+            }
+        }
+        if let Some((before, after)) = &changed.pin {
+            self.hand_on(slot, if forward { after } else { before });
+        }
+        if let Some((before, after)) = changed.pay_by {
+            let pay_by = if forward { after } else { before };
+            self.leave_state(slot, state);
+            let order = self.orders.get_mut(slot);
+            order.pay_within_ms =
+                u32::try_from(pay_by.ms_since(order.granted_at())).unwrap_or(u32::MAX);
+            self.set_order_state(slot, state);
+        }
+        let is_guest = matches!(
+            self.cart(slot).map(|cart| &cart.role),
+            Some(CartRole::Guest { .. })
+        );
+        if !is_guest && as_granted != self.as_it_is(slot) {
+            self.as_granted.insert(slot, as_granted);
+        }
+        Ok(())
+    }
+
+    /// Gives units of an order back, or takes that back.
+    fn give_back_units(
+        &mut self,
+        slot: u32,
+        item: &Item,
+        held: Units,
+        forward: bool,
+    ) -> Result<(), ApplyError> {
+        let number = self.number(&item.promotion_id)?;
+        let (from, to) = if forward {
+            (held, Units::Returned)
+        } else {
+            (Units::Returned, held)
+        };
+        self.move_units(number, item.quantity, from, to)?;
+        let quantity = self.line_mut(slot, number).map(|line| &mut line.quantity);
+        take_or_put(quantity, item.quantity, forward)
+            .ok_or_else(|| ApplyError::WrongState(self.order_id_at(slot)))?;
+        let line = self.line_mut(slot, number).copied();
+        let line = line.expect("it was there just now");
+        self.count_units(line, item.quantity, !forward);
+        Ok(())
+    }
+
+    /// Somebody else has the order from now on.
+    fn hand_on(&mut self, slot: u32, pin: &Pin) {
+        self.meet_order(&self.order_id_at(slot), Some((pin, self.ip_of(slot))));
+        let lines: SmallVec<[Line; 1]> = self.lines(slot).collect();
+        for line in lines {
+            let (hasher, texts) = (&self.hasher, &mut self.texts);
+            let new = self
+                .pins
+                .refer(hasher, texts, line.promotion, pin.as_bytes());
+            self.pins.add(new, line.quantity);
+            self.pins.subtract(line.pin, line.quantity);
+            self.unchain(slot, line.promotion, Of::Pin);
+            self.pins.release(&self.hasher, &mut self.texts, line.pin);
+            let changed = self.line_mut(slot, line.promotion);
+            changed.expect("it was there just now").pin = new;
+            self.chain(slot, line.promotion, Of::Pin);
+        }
+    }
+
+    /// The order's item of a promotion.
+    pub(crate) fn line_mut(&mut self, slot: u32, promotion: u32) -> Option<&mut Line> {
+        let first = &mut self.orders.get_mut(slot).line;
+        if first.promotion == promotion {
+            return Some(first);
+        }
+        let more = self.more_lines.get_mut(&slot)?;
+        more.iter_mut().find(|line| line.promotion == promotion)
+    }
+
+    /// What the order would be remembered as if it were granted so.
+    fn as_it_is(&self, slot: u32) -> AsGranted {
+        AsGranted {
+            pin: self.pin_of(slot),
+            items: self.whole_items(slot),
+        }
+    }
+}
+
+/// Takes units out of what an order has of an item, or puts them back; `None` if it cannot be.
+fn take_or_put(quantity: Option<&mut u32>, units: u32, take: bool) -> Option<()> {
+    let quantity = quantity?;
+    *quantity = if take {
+        quantity.checked_sub(units)?
+    } else {
+        quantity.checked_add(units)?
+    };
+    Some(())
+}

@@ -1,0 +1,6 @@
+//! Applies records to a shard and reverts them. No other code changes replicated state.
+
+mod change_order;
+pub(super) mod error;
+pub(super) mod moves;
+pub(super) mod records;

@@ -1,0 +1,382 @@
+//! `apply` and `revert`: the only code that changes a shard.
+//!
+//! Here is one arm for each kind of record and its inverse; what the arms share is in `moves`.
+
+use std::sync::Arc;
+
+use super::moves::{NewOrder, Units};
+use crate::ids::{OrderId, PromotionId, UnixMs};
+use crate::order::{GrantedItem, Order, OrderState, ReturnReason};
+use crate::promotion::{CloseReason, Promotion};
+use crate::record::{Granted, PromotionChanged, Record, ReturnedFrom};
+use crate::shard::read::digest;
+use crate::shard::state::orders::{Line, stored_remaining};
+use crate::shard::{ApplyError, Shard};
+
+impl Shard {
+    /// Applies an accepted record. An error means that the record cannot follow this state.
+    pub fn apply(&mut self, record: &Record) -> Result<(), ApplyError> {
+        match record {
+            Record::PromotionCreated { promotion } => self.put_promotion(promotion),
+            Record::PromotionChanged(changed) => self.change_terms(changed, true),
+            Record::PromotionClosed {
+                promotion_id,
+                reason,
+                at,
+                ..
+            } => self.change_promotion(promotion_id, |promotion| {
+                promotion.closed = Some((*reason, *at));
+                promotion.version += 1;
+                true
+            }),
+            Record::Granted(granted) => self.grant(granted, granted.cart.is_some()),
+            Record::GrantedTogether(granted) => self.grant(granted, false),
+            Record::Sealed {
+                order_id,
+                pay_by,
+                items,
+                ..
+            } => self.seal(order_id, *pay_by, items, true),
+            Record::Confirmed {
+                order_id, from, at, ..
+            } => {
+                let slot = self.slot_in(order_id, *from)?;
+                self.move_order(slot, OrderState::Confirmed { at: *at })
+            }
+            Record::Returned {
+                order_id,
+                reason,
+                from,
+                at,
+                ..
+            } => self.give_back(order_id, *reason, from, *at),
+            Record::Undone { order, .. } => self.undo(order.as_deref()),
+            Record::Told {
+                order_id,
+                before,
+                after,
+                ..
+            } => self.set_told(order_id, *before, *after),
+            Record::Forgotten { orders, .. } => self.forget(orders),
+            Record::PromotionForgotten { promotion, .. } => self.take_promotion(&promotion.id),
+            Record::OrderChanged(changed) => self.change_order(changed, true),
+            Record::PromotionReopened { changed, .. } => {
+                self.set_ended(&changed.promotion_id, None)?;
+                self.change_terms(changed, true)
+            }
+            Record::Checkpoint { digest, .. } => self.check_digest(*digest),
+        }
+    }
+
+    /// Takes back the record applied last: the exact inverse of [`Shard::apply`].
+    pub fn revert(&mut self, record: &Record) -> Result<(), ApplyError> {
+        match record {
+            Record::PromotionCreated { promotion } => self.take_promotion(&promotion.id),
+            Record::PromotionChanged(changed) => self.change_terms(changed, false),
+            Record::PromotionClosed {
+                promotion_id,
+                before,
+                ..
+            } => self.change_promotion(promotion_id, |promotion| {
+                promotion.closed = *before;
+                promotion.version -= 1;
+                true
+            }),
+            Record::Granted(granted) => self.ungrant(granted, granted.cart.is_some()),
+            Record::GrantedTogether(granted) => self.ungrant(granted, false),
+            Record::Sealed {
+                order_id,
+                pay_by_before,
+                ..
+            } => self.seal(order_id, *pay_by_before, &[], false),
+            Record::Confirmed {
+                order_id, from, at, ..
+            } => {
+                let slot = self.slot_in(order_id, OrderState::Confirmed { at: *at })?;
+                self.move_order(slot, *from)
+            }
+            Record::Returned {
+                order_id,
+                reason,
+                from,
+                at,
+                ..
+            } => {
+                let returned = OrderState::Returned {
+                    at: *at,
+                    reason: *reason,
+                };
+                let slot = self.slot_in(order_id, returned)?;
+                match from {
+                    ReturnedFrom::Held => self.move_order(slot, OrderState::Held),
+                    ReturnedFrom::Tentative => self.move_order(slot, OrderState::Tentative),
+                    ReturnedFrom::Confirmed { at } => {
+                        self.move_order(slot, OrderState::Confirmed { at: *at })
+                    }
+                    ReturnedFrom::Unknown { .. } => {
+                        self.take_order(slot);
+                        Ok(())
+                    }
+                }
+            }
+            Record::Undone { order, .. } => self.redo(order.as_deref()),
+            Record::Told {
+                order_id,
+                before,
+                after,
+                ..
+            } => self.set_told(order_id, *after, *before),
+            Record::Forgotten { orders, .. } => self.remember(orders),
+            Record::PromotionForgotten { promotion, .. } => self.put_promotion(promotion),
+            Record::OrderChanged(changed) => self.change_order(changed, false),
+            Record::PromotionReopened { changed, ended_at } => {
+                self.change_terms(changed, false)?;
+                self.set_ended(&changed.promotion_id, Some(*ended_at))
+            }
+            Record::Checkpoint { digest, .. } => self.check_digest(*digest),
+        }
+    }
+
+    fn check_digest(&self, recorded: u64) -> Result<(), ApplyError> {
+        let here = self.digest;
+        if here == recorded {
+            Ok(())
+        } else {
+            Err(ApplyError::Diverged { here, recorded })
+        }
+    }
+
+    // Promotions.
+
+    /// Puts a promotion in; also used to load a saved one.
+    pub(crate) fn put_promotion(&mut self, promotion: &Promotion) -> Result<(), ApplyError> {
+        if self.promotion_number(&promotion.id).is_some() {
+            return Err(ApplyError::PromotionThere(promotion.id.clone()));
+        }
+        let number = self.promotions.insert(promotion.clone());
+        if number as usize == self.shown.len() {
+            self.promotion_digests.push(0);
+            self.shared.push(Arc::default());
+            self.shown.push(None);
+            self.is_touched.push(false);
+        }
+        let term = digest::promotion_term(promotion);
+        self.digest = self.digest.wrapping_add(term);
+        self.promotion_digests[number as usize] = term;
+        self.prices.set(number, &promotion.terms);
+        self.attempts_of(number).reset();
+        self.promotion_index
+            .insert(self.hasher.hash(promotion.id.as_bytes()), number);
+        self.touch(number);
+        Ok(())
+    }
+
+    fn take_promotion(&mut self, promotion_id: &PromotionId) -> Result<(), ApplyError> {
+        let number = self.number(promotion_id)?;
+        if self.promotions.has_orders(number) {
+            return Err(ApplyError::HasOrders(promotion_id.clone()));
+        }
+        self.touch(number);
+        let term = self.promotion_digests[number as usize];
+        self.digest = self.digest.wrapping_sub(term);
+        self.promotions.remove(number);
+        self.promotion_index
+            .remove(self.hasher.hash(promotion_id.as_bytes()), number);
+        Ok(())
+    }
+
+    pub(crate) fn number(&self, promotion_id: &PromotionId) -> Result<u32, ApplyError> {
+        self.promotion_number(promotion_id)
+            .ok_or_else(|| ApplyError::NoPromotion(promotion_id.clone()))
+    }
+
+    /// Changes a promotion and the digest with it; `change` says whether it was possible.
+    fn change_promotion(
+        &mut self,
+        promotion_id: &PromotionId,
+        change: impl FnOnce(&mut Promotion) -> bool,
+    ) -> Result<(), ApplyError> {
+        let number = self.number(promotion_id)?;
+        self.promotions.unlist(number);
+        let changed = self.change_promotion_at(number, change);
+        self.promotions.list(number);
+        changed
+    }
+
+    /// The same for a change of its counters alone.
+    pub(crate) fn change_promotion_at(
+        &mut self,
+        number: u32,
+        change: impl FnOnce(&mut Promotion) -> bool,
+    ) -> Result<(), ApplyError> {
+        self.touch(number);
+        let promotion = &mut self.promotions[number as usize];
+        let changed = change(promotion) && promotion.counters.balanced();
+        let term = digest::promotion_term(promotion);
+        let before = std::mem::replace(&mut self.promotion_digests[number as usize], term);
+        self.digest = self.digest.wrapping_sub(before).wrapping_add(term);
+        if changed {
+            Ok(())
+        } else {
+            Err(ApplyError::Unbalanced(promotion.id.clone()))
+        }
+    }
+
+    /// Closes a promotion as ended at this time, or opens it again.
+    fn set_ended(&mut self, id: &PromotionId, at: Option<UnixMs>) -> Result<(), ApplyError> {
+        self.change_promotion(id, |promotion| {
+            promotion.closed = at.map(|at| (CloseReason::Ended, at));
+            true
+        })
+    }
+
+    fn change_terms(
+        &mut self,
+        changed: &PromotionChanged,
+        forward: bool,
+    ) -> Result<(), ApplyError> {
+        let number = self.number(&changed.promotion_id)?;
+        let prefix = self.promotion_at(number).terms.limits.ipv6_prefix;
+        self.change_promotion(&changed.promotion_id, |promotion| {
+            let (terms, stopped, add) = if forward {
+                (
+                    &changed.terms_after,
+                    changed.stopped_after,
+                    changed.add_quantity,
+                )
+            } else {
+                (
+                    &changed.terms_before,
+                    changed.stopped_before,
+                    -changed.add_quantity,
+                )
+            };
+            if let Some(terms) = terms {
+                promotion.terms = terms.clone();
+            }
+            promotion.stopped = stopped;
+            promotion.version = promotion
+                .version
+                .wrapping_add_signed(if forward { 1 } else { -1 });
+            let counters = &mut promotion.counters;
+            counters.added += add;
+            let remaining = counters.remaining.checked_add_signed(add);
+            counters.remaining = remaining.unwrap_or_default();
+            remaining.is_some()
+        })?;
+        let terms = self.promotion_at(number).terms.clone();
+        self.prices.set(number, &terms);
+        if terms.limits.ipv6_prefix != prefix {
+            self.recount_networks(number);
+        }
+        Ok(())
+    }
+
+    // Orders: a grant and its inverse.
+
+    fn grant(&mut self, granted: &Granted, is_tentative: bool) -> Result<(), ApplyError> {
+        let vacancy = self.vacancy(&granted.order_id)?;
+        let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
+        for item in &granted.items {
+            let number = self.number(&item.promotion_id)?;
+            self.move_units(number, item.quantity, Units::Remaining, Units::Held)?;
+            let remaining = self.promotions[number as usize].counters.remaining;
+            lines.push(Line {
+                promotion: number,
+                quantity: item.quantity,
+                remaining: stored_remaining(remaining),
+                price: self.prices.now(number),
+                ..Line::default()
+            });
+        }
+        let order = NewOrder {
+            order_id: &granted.order_id,
+            vacancy,
+            buyer: Some((&granted.pin, granted.ip, granted.channel)),
+            granted_at: granted.at,
+            pay_within_ms: granted.pay_within_ms,
+            state: if is_tentative {
+                OrderState::Tentative
+            } else {
+                OrderState::Held
+            },
+            cart: granted.cart.as_deref(),
+        };
+        self.put_order(order, &mut lines);
+        Ok(())
+    }
+
+    fn ungrant(&mut self, granted: &Granted, is_tentative: bool) -> Result<(), ApplyError> {
+        let state = if is_tentative {
+            OrderState::Tentative
+        } else {
+            OrderState::Held
+        };
+        let slot = self.slot_in(&granted.order_id, state)?;
+        self.return_granted_units(slot)?;
+        self.take_order(slot);
+        Ok(())
+    }
+
+    /// Takes the units of an item out of what remains.
+    pub(crate) fn set_units_aside(&mut self, item: &GrantedItem) -> Result<(), ApplyError> {
+        let number = self.number(&item.promotion_id)?;
+        self.move_units(number, item.quantity, Units::Remaining, Units::Held)
+    }
+
+    /// Undoes the units of a grant as if it had never been.
+    pub(crate) fn return_granted_units(&mut self, slot: u32) -> Result<(), ApplyError> {
+        let lines: smallvec::SmallVec<[Line; 1]> = self.lines(slot).collect();
+        lines.iter().try_for_each(|line| {
+            self.move_units(line.promotion, line.quantity, Units::Held, Units::Remaining)
+        })
+    }
+
+    fn give_back(
+        &mut self,
+        order_id: &OrderId,
+        reason: ReturnReason,
+        from: &ReturnedFrom,
+        at: UnixMs,
+    ) -> Result<(), ApplyError> {
+        let returned = OrderState::Returned { at, reason };
+        let from = match from {
+            ReturnedFrom::Held => OrderState::Held,
+            ReturnedFrom::Tentative => OrderState::Tentative,
+            ReturnedFrom::Confirmed { at } => OrderState::Confirmed { at: *at },
+            ReturnedFrom::Unknown { promotion_id } => {
+                let vacancy = self.vacancy(order_id)?;
+                let line = Line {
+                    promotion: self.number(promotion_id)?,
+                    ..Line::default()
+                };
+                let tombstone = NewOrder {
+                    order_id,
+                    vacancy,
+                    buyer: None,
+                    granted_at: at,
+                    pay_within_ms: 0,
+                    state: returned,
+                    cart: None,
+                };
+                self.put_order(tombstone, &mut [line]);
+                return Ok(());
+            }
+        };
+        let slot = self.slot_in(order_id, from)?;
+        self.move_order(slot, returned)
+    }
+
+    fn forget(&mut self, orders: &[Order]) -> Result<(), ApplyError> {
+        orders.iter().try_for_each(|order| {
+            let slot = self.slot_in(&order.order_id, order.state)?;
+            self.take_order(slot);
+            Ok(())
+        })
+    }
+
+    fn remember(&mut self, orders: &[Order]) -> Result<(), ApplyError> {
+        let mut orders = orders.iter();
+        orders.try_for_each(|order| self.restore_order(order))
+    }
+}

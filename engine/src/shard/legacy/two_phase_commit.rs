@@ -1,0 +1,201 @@
+//! Records that are no longer written and are read for ever, and orders that they left undecided.
+//!
+//! When shards had logs of their own, an order over several of them was a transaction: each shard
+//! set its units aside (a tentative grant), then home sealed the order, and its guests followed
+//! when they were told. Home noted what all of them had acknowledged, and of such an order it still
+//! does, in the entry that decides it: nobody needs to look at it again.
+//!
+//! Invariant: `unsettled` holds the orders of a shard that are tentative, and those it is home of
+//! whose guests may not know their present state. They are settled before anything else is decided.
+
+use crate::ids::{OrderId, Place, UnixMs};
+use crate::order::{
+    CartPart, CartRole, DECIDED_WHOLE, GrantedItem, GrantedItems, Order, OrderState, Told,
+};
+use crate::record::Record;
+use crate::shard::rules::close_order::Outcome;
+use crate::shard::rules::parts::Part;
+use crate::shard::rules::shard_set::{AllShards, Records};
+use crate::shard::{ApplyError, Shard};
+
+impl Shard {
+    /// Home granted an order, or a guest followed it; or the inverse of that.
+    pub(crate) fn seal(
+        &mut self,
+        order_id: &OrderId,
+        pay_by: UnixMs,
+        items: &[GrantedItem],
+        forward: bool,
+    ) -> Result<(), ApplyError> {
+        let (from, to) = if forward {
+            (OrderState::Tentative, OrderState::Held)
+        } else {
+            (OrderState::Held, OrderState::Tentative)
+        };
+        let slot = self.slot_in(order_id, from)?;
+        self.leave_state(slot, from);
+        let order = self.orders.get_mut(slot);
+        order.pay_within_ms =
+            u32::try_from(pay_by.ms_since(order.granted_at())).unwrap_or(u32::MAX);
+        if let Some(CartPart {
+            role: CartRole::Home { items: whole, .. },
+            ..
+        }) = self.carts.get_mut(&slot)
+        {
+            for (item, sealed) in whole.iter_mut().zip(items) {
+                item.remaining = sealed.remaining;
+            }
+            if !forward {
+                whole.iter_mut().for_each(|item| item.remaining = 0);
+            }
+        }
+        self.set_order_state(slot, to);
+        Ok(())
+    }
+
+    /// The units of a tentative order go back, and its id is free.
+    pub(crate) fn undo(&mut self, order: Option<&Order>) -> Result<(), ApplyError> {
+        let Some(order) = order else { return Ok(()) };
+        let slot = self.slot_in(&order.order_id, OrderState::Tentative)?;
+        self.return_granted_units(slot)?;
+        self.take_order(slot);
+        Ok(())
+    }
+
+    /// The inverse of [`Shard::undo`].
+    pub(crate) fn redo(&mut self, order: Option<&Order>) -> Result<(), ApplyError> {
+        let Some(order) = order else { return Ok(()) };
+        for item in &order.items {
+            self.set_units_aside(item)?;
+        }
+        self.restore_order(order)
+    }
+
+    /// Notes what all guests of an order have acknowledged.
+    pub(crate) fn set_told(
+        &mut self,
+        order_id: &OrderId,
+        from: Told,
+        to: Told,
+    ) -> Result<(), ApplyError> {
+        let slot = self.order_slot(order_id);
+        let slot = slot.ok_or_else(|| ApplyError::NoOrder(order_id.clone()))?;
+        match self.carts.get_mut(&slot).map(|cart| &mut cart.role) {
+            Some(CartRole::Home { told, .. }) if *told == from => *told = to,
+            _ => return Err(ApplyError::WrongState(order_id.clone())),
+        }
+        self.note_unsettled(slot);
+        Ok(())
+    }
+
+    /// The record by which the home of such an order notes that its guests know this.
+    fn told(&self, slot: u32, after: Told, at: UnixMs) -> Option<Record> {
+        let CartPart { try_id, role, .. } = self.cart(slot)?;
+        let CartRole::Home { told, .. } = role else {
+            return None;
+        };
+        let is_new = *try_id != DECIDED_WHOLE && after != Told::Nothing && *told != after;
+        is_new.then(|| Record::Told {
+            order_id: self.order_id_at(slot),
+            before: *told,
+            after,
+            at,
+        })
+    }
+
+    /// Keeps `unsettled` true.
+    pub(crate) fn note_unsettled(&mut self, slot: u32) {
+        if !self.orders.get(slot).has_cart() {
+            return;
+        }
+        let state = self.orders.get(slot).state();
+        let is_settled = match self.cart(slot) {
+            Some(CartPart { try_id, .. }) if *try_id == DECIDED_WHOLE => true,
+            Some(CartPart {
+                role: CartRole::Home { told, .. },
+                ..
+            }) => state != OrderState::Tentative && *told == state.to_tell(),
+            _ => state != OrderState::Tentative,
+        };
+        if is_settled {
+            self.unsettled.remove(&slot);
+        } else {
+            self.unsettled.insert(slot);
+        }
+    }
+
+    /// The record that undoes a tentative order.
+    fn undone(&self, slot: u32, at: UnixMs) -> Option<Record> {
+        let try_id = self.cart(slot)?.try_id;
+        (self.orders.get(slot).state() == OrderState::Tentative).then(|| Record::Undone {
+            try_id,
+            order: Some(Box::new(self.order_at(slot))),
+            at,
+        })
+    }
+
+    /// The record by which a guest's tentative part follows home, which has granted the order.
+    fn sealed(&self, slot: u32, pay_by: UnixMs, at: UnixMs) -> Option<Record> {
+        let order = self.orders.get(slot);
+        (order.state() == OrderState::Tentative).then(|| Record::Sealed {
+            order_id: self.order_id_at(slot),
+            lines: self.lines_of(slot),
+            pay_by,
+            pay_by_before: order.pay_by(),
+            items: GrantedItems::new(),
+            at,
+        })
+    }
+}
+
+impl AllShards<'_> {
+    /// What settles the next order from `from` on, a slot of a shard, and where to go on; `None`
+    /// when all are settled. Home's word counts: what it has not granted is undone, and what it has
+    /// decided its guests follow.
+    pub fn settle(self, from: (Place, u32), now: UnixMs) -> Option<((Place, u32), Records)> {
+        let (first, slot) = from;
+        let part = self.places().skip(first.index()).find_map(|place| {
+            let from = if place == first { slot } else { 0 };
+            let slot = *self.shard(place).unsettled.range(from..).next()?;
+            Some(Part { place, slot })
+        })?;
+        let home = self.home_of(part).unwrap_or(part);
+        let order = self.shard(home.place).orders.get(home.slot);
+        let record = |part: &Part| {
+            let shard = self.shard(part.place);
+            let record = match order.state() {
+                OrderState::Tentative => shard.undone(part.slot, now),
+                OrderState::Held => shard.sealed(part.slot, order.pay_by(), now),
+                OrderState::Confirmed { .. } => shard.follow(part.slot, Outcome::Confirmed, now),
+                OrderState::Returned { reason, .. } => {
+                    shard.follow(part.slot, Outcome::Returned(reason), now)
+                }
+            };
+            Some((part.place, record?))
+        };
+        let parts = self.parts_of(home);
+        let mut records: Records = parts.iter().filter_map(record).collect();
+        records.extend(self.told(home, order.state().to_tell(), now));
+        Some(((part.place, part.slot + 1), records))
+    }
+
+    /// What notes at its home how an order has ended, if it is an old one.
+    pub(crate) fn note_told(
+        self,
+        home: Part,
+        outcome: Outcome,
+        now: UnixMs,
+    ) -> Option<(Place, Record)> {
+        let told = match outcome {
+            Outcome::Confirmed => Told::Confirmed,
+            Outcome::Returned(_) => Told::Returned,
+        };
+        self.told(home, told, now)
+    }
+
+    /// What notes at an old order's home that all its guests know this.
+    fn told(self, home: Part, after: Told, now: UnixMs) -> Option<(Place, Record)> {
+        let record = self.shard(home.place).told(home.slot, after, now)?;
+        Some((home.place, record))
+    }
+}

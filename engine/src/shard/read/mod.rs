@@ -1,0 +1,6 @@
+//! Views of a shard: searches, published counters, the digest and snapshots.
+
+pub(super) mod digest;
+pub(super) mod find_orders;
+pub(super) mod published;
+pub(super) mod snapshot;

@@ -1,0 +1,210 @@
+//! Changes of an order that goes on: units of it are given back, it waits longer or shorter for
+//! payment, somebody else has it. What is asked for at once is one decision, and asked for again it
+//! changes nothing.
+//!
+//! Invariant: an order that has another pin or other quantities than it was granted with remembers
+//! those, so that its grab is known when it is repeated. An order that was given back lists what it
+//! had until then, but for units that were not to be sold again: of those it has 0.
+
+use super::checks::reject;
+use super::close_order::Outcome;
+use super::parts::Part;
+use super::shard_set::{AllShards, Records, Together};
+use crate::command::{Code, OrderChange, Rejection};
+use crate::ids::{Pin, Place, UnixMs};
+use crate::limits::PAYMENT_TIMEOUT_MS_MAX;
+use crate::order::{Item, Items, OrderState};
+use crate::record::{OrderChanged, Record};
+use crate::shard::{DecisionContext, Shard};
+
+impl AllShards<'_> {
+    pub(crate) fn decide_change_order(
+        self,
+        change: &OrderChange,
+        moment: &DecisionContext,
+    ) -> Result<Together, Rejection> {
+        let home = self.find(&change.order_id, change.lead.as_ref())?;
+        let shard = self.shard(home.place);
+        let order = shard.orders.get(home.slot);
+        let state = order.state();
+        if !state.live() {
+            return if shard.is_done(home.slot, change) {
+                Ok(self.answer(home))
+            } else {
+                reject(Code::OrderReturned, None)
+            };
+        }
+        let mut kept = shard.whole_order(home.slot);
+        let back = take_out(&mut kept, &change.items)?;
+        let is_paid = matches!(state, OrderState::Confirmed { .. });
+        if is_paid && !back.is_empty() && !change.refund {
+            return reject(Code::OrderConfirmed, None);
+        }
+        let mut changed = OrderChanged {
+            order_id: change.order_id.clone(),
+            lines: Items::new(),
+            order_lines: back.clone(),
+            state,
+            pay_by: None,
+            pin: None,
+            at: moment.now,
+        };
+        let mut records = if !back.is_empty() && kept.iter().all(|item| item.quantity == 0) {
+            let returned = Outcome::Returned(change.reason);
+            let returned = self.follow(&self.parts_of(home), returned, moment.now);
+            if change.restock {
+                returned
+            } else {
+                // Emptied first, it is known by that when the change is repeated.
+                let mut records = self.change_parts(home, &changed);
+                records.extend(returned.into_iter().map(without_units));
+                records
+            }
+        } else {
+            let pay_by = change.pay_by.filter(|_| !is_paid);
+            let pay_by = pay_by.filter(|pay_by| *pay_by != order.pay_by());
+            if let Some(pay_by) = pay_by {
+                check_pay_by(pay_by, order.granted_at(), moment.now)?;
+            }
+            let before = shard.pin_of(home.slot);
+            let pin = change.pin.as_ref().filter(|pin| **pin != before);
+            if let Some(pin) = pin {
+                self.check_new_pin(&kept, pin)?;
+            }
+            if back.is_empty() && pay_by.is_none() && pin.is_none() {
+                return Ok(self.answer(home));
+            }
+            changed.pay_by = pay_by.map(|pay_by| (order.pay_by(), pay_by));
+            changed.pin = pin.map(|pin| (before, pin.clone()));
+            self.change_parts(home, &changed)
+        };
+        if !change.restock {
+            records.extend(back.iter().map(|item| self.taken_away(item, moment.now)));
+        }
+        Ok(Together::Records(records))
+    }
+
+    /// The records that change all parts of an order, home's first. Parts that were once decided
+    /// one by one may have been paid at different times: each is changed from what it is.
+    fn change_parts(self, home: Part, whole: &OrderChanged) -> Records {
+        let parts = self.parts_of(home);
+        let is_cart = self.shard(home.place).cart(home.slot).is_some();
+        let back = |item: Item| {
+            let mut back = whole.order_lines.iter();
+            let back = back.find(|back| back.promotion_id == item.promotion_id);
+            let quantity = back.map_or(0, |back| back.quantity);
+            Item { quantity, ..item }
+        };
+        let record = |part: &Part| {
+            let shard = self.shard(part.place);
+            let (order, lines) = (shard.orders.get(part.slot), shard.lines_of(part.slot));
+            let state = order.state();
+            let changed = OrderChanged {
+                lines: lines.into_iter().map(back).collect(),
+                order_lines: if is_cart && *part == home {
+                    whole.order_lines.clone()
+                } else {
+                    Items::new()
+                },
+                state,
+                pay_by: whole.pay_by.map(|(_, after)| (order.pay_by(), after)),
+                ..whole.clone()
+            };
+            let record = Record::OrderChanged(Box::new(changed));
+            state.live().then_some((part.place, record))
+        };
+        parts.iter().filter_map(record).collect()
+    }
+
+    /// The account may have these units.
+    fn check_new_pin(self, items: &Items, pin: &Pin) -> Result<(), Rejection> {
+        for item in items.iter().filter(|item| item.quantity > 0) {
+            let shard = self.shard(self.place_of(&item.promotion_id));
+            let number = shard.known_promotion(&item.promotion_id)?;
+            shard.check_pin(number, item, pin, None)?;
+            shard.check_room()?;
+        }
+        Ok(())
+    }
+
+    /// The record by which units that went back are not sold again.
+    fn taken_away(self, item: &Item, at: UnixMs) -> (Place, Record) {
+        let place = self.place_of(&item.promotion_id);
+        let units = -i64::from(item.quantity);
+        let record = self
+            .shard(place)
+            .quantity_changed(&item.promotion_id, units, at);
+        (place, record)
+    }
+}
+
+/// The record that gives back a part of an order which was emptied just before.
+fn without_units((place, mut record): (Place, Record)) -> (Place, Record) {
+    if let Record::Returned { lines, .. } = &mut record {
+        lines.iter_mut().for_each(|item| item.quantity = 0);
+    }
+    (place, record)
+}
+
+/// Leaves of `items` what is to remain, and returns what is given back.
+fn take_out(items: &mut Items, remaining: &Items) -> Result<Items, Rejection> {
+    let mut back = Items::new();
+    for Item {
+        promotion_id,
+        quantity,
+    } in remaining
+    {
+        let item = items
+            .iter_mut()
+            .find(|item| item.promotion_id == *promotion_id);
+        let ordered = item.as_ref().map_or(0, |item| item.quantity);
+        let Some(item) = item.filter(|_| *quantity <= ordered) else {
+            return reject(Code::MoreThanOrdered { ordered }, Some(promotion_id));
+        };
+        item.quantity = *quantity;
+        if *quantity < ordered {
+            back.push(Item {
+                promotion_id: promotion_id.clone(),
+                quantity: ordered - quantity,
+            });
+        }
+    }
+    Ok(back)
+}
+
+/// An order waits for payment as long as one may that was granted so, and not until it is too late.
+fn check_pay_by(pay_by: UnixMs, granted_at: UnixMs, now: UnixMs) -> Result<(), Rejection> {
+    if pay_by > now && pay_by.ms_since(granted_at) <= PAYMENT_TIMEOUT_MS_MAX {
+        Ok(())
+    } else {
+        reject(Code::PayByOutOfBounds, None)
+    }
+}
+
+impl Shard {
+    /// Whether an order that was given back is as a change wants it: it has nothing any more, and
+    /// that is all that can still be asked of it.
+    fn is_done(&self, slot: u32, change: &OrderChange) -> bool {
+        let items = self.whole_order(slot);
+        let is_named = |item: &Item| {
+            let mut named = change.items.iter();
+            named.any(|named| named.promotion_id == item.promotion_id)
+        };
+        // Whoever keeps nothing has no use for another pin or more time: those had no effect.
+        let mut had_units = items.iter().filter(|item| item.quantity > 0);
+        let keeps_nothing = !change.items.is_empty() && had_units.all(is_named);
+        let wants_more = change.pay_by.is_some() || change.pin.is_some();
+        // What went back with the whole order is still listed, and on sale again. Of one that never
+        // came nobody knows what it would have had.
+        let never_came = self.orders.get(slot).tombstone();
+        let is_back = |named: &Item| {
+            let mut items = items.iter();
+            let item = items.find(|item| item.promotion_id == named.promotion_id);
+            let is_not_sold_again = || !never_came && item.is_some_and(|item| item.quantity == 0);
+            named.quantity == 0
+                && (never_came || item.is_some())
+                && (change.restock || is_not_sold_again())
+        };
+        change.items.iter().all(is_back) && (keeps_nothing || !wants_more)
+    }
+}

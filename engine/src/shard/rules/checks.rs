@@ -1,0 +1,413 @@
+//! What a shard says to a command about its promotions, and to an item of a grab. It looks and
+//! never changes.
+
+use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, lower_of};
+use crate::ids::{Pin, PromotionId};
+use crate::limits::ORDERS_MAX;
+use crate::order::{CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, Prices};
+use crate::promotion::{CloseReason, Promotion};
+use crate::record::{self, Record};
+use crate::shard::read::published::closed_to;
+use crate::shard::state::holders::Of;
+use crate::shard::state::orders::{Line, stored_remaining};
+use crate::shard::state::prices;
+use crate::shard::{DecisionContext, Shard};
+
+/// What a command comes to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Decision {
+    /// An accepted change: apply it, commit it, then answer with [`Shard::answer`].
+    Record(Record),
+    /// Nothing to change: a read, a replay, or something already done.
+    Answer(Answer),
+}
+
+pub(crate) fn reject<T>(code: Code, promotion_id: Option<&PromotionId>) -> Result<T, Rejection> {
+    Err(Rejection::new(code, promotion_id.cloned()))
+}
+
+/// How many items of a grab count as attempts: those that came as far as the rate check and passed
+/// it, whatever was decided after. `granted` says whether it was granted, or is a replay. A grab
+/// whose order id is known does not come so far.
+pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usize {
+    let rejection = match granted {
+        Ok(true) => return grab.items.len(),
+        Ok(false) => return 0,
+        Err(rejection) => rejection,
+    };
+    let mut items = grab.items.iter();
+    let failing =
+        items.position(|item| Some(&item.promotion_id) == rejection.promotion_id.as_ref());
+    let failing = failing.unwrap_or(0);
+    match rejection.code {
+        Code::OrderMismatch
+        | Code::OrderReturned
+        | Code::PromotionNotFound
+        | Code::NotStarted
+        | Code::Ended
+        | Code::Stopped
+        | Code::Deleted
+        | Code::ChannelClosed
+        | Code::RateLimited { .. } => failing,
+        // All items had passed all checks.
+        Code::ShardFull => grab.items.len(),
+        _ => failing + 1,
+    }
+}
+
+/// The record that grants these items of `grab`, all checks having passed.
+#[inline]
+pub(crate) fn grant_record(
+    grab: &Grab,
+    items: Items,
+    cart: Option<Box<CartPart>>,
+    pay_within_ms: u64,
+    moment: &DecisionContext,
+) -> record::Granted {
+    record::Granted {
+        order_id: grab.order_id.clone(),
+        pin: grab.pin.clone(),
+        ip: grab.ip,
+        channel: grab.channel,
+        items,
+        at: moment.now,
+        pay_within_ms: u32::try_from(pay_within_ms).expect("the longest timeout fits 32 bits"),
+        cart,
+    }
+}
+
+impl Shard {
+    /// Decides a command about promotions at this moment.
+    pub(crate) fn decide_about_promotions(
+        &self,
+        command: &Command,
+        moment: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        match command {
+            Command::CreatePromotion {
+                promotion_id,
+                quantity,
+                terms,
+            } => self.decide_create(promotion_id, *quantity, terms, moment),
+            Command::ChangePromotion {
+                promotion_id,
+                change,
+            } => self.decide_change(promotion_id, change, moment),
+            Command::StopPromotion {
+                promotion_id,
+                stopped,
+            } => self.decide_stop(promotion_id, *stopped, moment),
+            Command::DeletePromotion { promotion_id } => {
+                self.decide_close(promotion_id, CloseReason::Deleted, moment)
+            }
+            Command::EndPromotion { promotion_id } => {
+                self.decide_close(promotion_id, CloseReason::Ended, moment)
+            }
+            Command::FindHolders {
+                promotion_id,
+                paid,
+                from,
+            } => {
+                let number = self.known_promotion(promotion_id)?;
+                Ok(Decision::Answer(self.find_holders(number, *paid, *from)))
+            }
+            Command::GetPromotion { promotion_id } => {
+                let number = self.known_promotion(promotion_id)?;
+                let answer = self.promotion_answer(number, false, moment);
+                Ok(Decision::Answer(answer))
+            }
+            Command::ListPromotions {
+                state,
+                after,
+                limit,
+            } => {
+                let promotions = self.list_promotions(*state, after.as_ref(), *limit, moment);
+                Ok(Decision::Answer(promotions))
+            }
+            Command::Grab(_)
+            | Command::ChangeOrder(_)
+            | Command::Confirm { .. }
+            | Command::Cancel { .. }
+            | Command::FindOrders(_)
+            | Command::GetOrder { .. } => unreachable!("an order is decided over all shards"),
+        }
+    }
+
+    /// What to answer once `record`, which was decided for a command and applied, is committed.
+    pub fn answer(&self, record: &Record, moment: &DecisionContext) -> Answer {
+        match record {
+            Record::PromotionCreated { promotion } => {
+                self.answer_about(&promotion.id, true, moment)
+            }
+            Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
+                self.answer_about(&changed.promotion_id, false, moment)
+            }
+            Record::PromotionClosed { promotion_id, .. } => {
+                self.answer_about(promotion_id, false, moment)
+            }
+            Record::Granted(granted) => Answer::Granted(self.just_granted(granted)),
+            Record::GrantedTogether(record::Granted { order_id, .. }) => self
+                .order_slot(order_id)
+                .map_or(Answer::Done, |slot| self.granted_answer(slot, false)),
+            Record::Confirmed { order_id, .. } | Record::Returned { order_id, .. } => self
+                .order_slot(order_id)
+                .map_or(Answer::Done, |slot| self.order_answer(slot)),
+            Record::OrderChanged(changed) => self
+                .order_slot(&changed.order_id)
+                .map_or(Answer::Done, |slot| self.order_answer(slot)),
+            Record::Sealed { .. }
+            | Record::Undone { .. }
+            | Record::Told { .. }
+            | Record::Forgotten { .. }
+            | Record::PromotionForgotten { .. }
+            | Record::Checkpoint { .. } => Answer::Done,
+        }
+    }
+
+    /// Counts an attempt at a promotion, if there is such a one.
+    pub(crate) fn count_attempt(&self, promotion_id: &PromotionId, moment: &DecisionContext) {
+        if let Some(number) = self.promotion_number(promotion_id) {
+            let terms = &self.promotions[number as usize].terms;
+            self.attempts_of(number).count(terms, moment);
+        }
+    }
+
+    /// The buyer may have the units of an item, and they are there; how long an order of them waits
+    /// for payment at most, in milliseconds.
+    pub(crate) fn check_units(
+        &self,
+        number: u32,
+        item: &Item,
+        grab: &Grab,
+    ) -> Result<u64, Rejection> {
+        self.check_limits(number, item, grab)?;
+        let promotion = &self.promotions[number as usize];
+        let remaining = promotion.counters.remaining;
+        if remaining < u64::from(item.quantity) {
+            return reject(Code::SoldOut { remaining }, Some(&item.promotion_id));
+        }
+        Ok(promotion.terms.payment_timeout_ms)
+    }
+
+    /// Whether there is room for one more order.
+    pub(crate) fn has_room(&self) -> bool {
+        self.orders.len() < ORDERS_MAX && self.texts.has_room()
+    }
+
+    /// Refuses where there is none.
+    pub(crate) fn check_room(&self) -> Result<(), Rejection> {
+        if self.has_room() {
+            Ok(())
+        } else {
+            reject(Code::ShardFull, None)
+        }
+    }
+
+    /// The promotion exists, is open, is sold on this channel and has attempts left.
+    pub(crate) fn check_open(
+        &self,
+        item: &Item,
+        grab: &Grab,
+        moment: &DecisionContext,
+    ) -> Result<u32, Rejection> {
+        let number = self.known_promotion(&item.promotion_id)?;
+        let promotion = &self.promotions[number as usize];
+        if let Some(code) = closed_to(promotion, grab.channel, moment.now) {
+            return reject(code, Some(&item.promotion_id));
+        }
+        let attempts = self.attempts_of(number);
+        let used_up = attempts.used_up(&promotion.terms, grab.within.attempts, moment);
+        if let Some(retry_after_ms) = used_up {
+            return reject(
+                Code::RateLimited { retry_after_ms },
+                Some(&item.promotion_id),
+            );
+        }
+        Ok(number)
+    }
+
+    /// Whether the whole order that the part at `slot` speaks for came of the same grab: same pin,
+    /// same items, in whatever sequence. A phone that is tried again may have another address, and
+    /// its owner another device.
+    pub(crate) fn is_same_grab(&self, slot: u32, grab: &Grab) -> bool {
+        let is_same = |pin: &[u8], items: &Items| {
+            pin == grab.pin.as_bytes()
+                && items.len() == grab.items.len()
+                && items.iter().all(|item| grab.items.contains(item))
+        };
+        if let Some(granted) = self.as_granted.get(&slot) {
+            return is_same(granted.pin.as_bytes(), &items_of(&granted.items));
+        }
+        let pin = self.orders.get(slot).line.pin;
+        is_same(self.pins.key(&self.texts, pin), &self.whole_order(slot))
+    }
+
+    /// Limits per order, per pin and per ip, in this order.
+    fn check_limits(&self, number: u32, item: &Item, grab: &Grab) -> Result<(), Rejection> {
+        let limits = &self.promotions[number as usize].terms.limits;
+        let is_over =
+            |limit: u32, used: u32| u64::from(used) + u64::from(item.quantity) > u64::from(limit);
+        if limits.per_order.is_some_and(|limit| is_over(limit, 0)) {
+            return reject(Code::OrderLimit, Some(&item.promotion_id));
+        }
+        self.check_pin(number, item, &grab.pin, grab.within.per_pin)?;
+        if let Some(limit) = lower_of(limits.per_ip, grab.within.per_ip)
+            && is_over(limit, self.units_from(number, grab.ip))
+        {
+            let entries = self.entries_from(number, grab.ip);
+            return Err(Rejection {
+                basis: self.holders(number, entries, Of::Ip),
+                ..Rejection::new(Code::IpLimit, Some(item.promotion_id.clone()))
+            });
+        }
+        Ok(())
+    }
+
+    /// The account may have the units of an item, too, also as far as
+    /// its caller allows, and pays for what it takes.
+    pub(crate) fn check_pin(
+        &self,
+        number: u32,
+        item: &Item,
+        pin: &Pin,
+        callers: Option<u32>,
+    ) -> Result<(), Rejection> {
+        let limits = &self.promotions[number as usize].terms.limits;
+        let per_pin = lower_of(limits.per_pin, callers);
+        if per_pin.is_none() && limits.unpaid_per_pin.is_none() {
+            return Ok(());
+        }
+        let entry = self
+            .pins
+            .entry(&self.hasher, &self.texts, number, pin.as_bytes());
+        let (units, unpaid) = self.pins.used(entry);
+        let units = u64::from(units) + u64::from(item.quantity);
+        if per_pin.is_some_and(|limit| units > u64::from(limit)) {
+            return Err(Rejection {
+                basis: self.holders(number, entry, Of::Pin),
+                ..Rejection::new(Code::PinLimit, Some(item.promotion_id.clone()))
+            });
+        }
+        if limits.unpaid_per_pin.is_some_and(|limit| unpaid >= limit) {
+            return reject(Code::UnpaidLimit, Some(&item.promotion_id));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn known_promotion(&self, promotion_id: &PromotionId) -> Result<u32, Rejection> {
+        match self.promotion_number(promotion_id) {
+            Some(number) => Ok(number),
+            None => reject(Code::PromotionNotFound, Some(promotion_id)),
+        }
+    }
+
+    pub(crate) fn order_answer(&self, slot: u32) -> Answer {
+        Answer::Order(Box::new(self.order_at(slot)))
+    }
+
+    /// What the grab that was granted and applied last is answered: the same as
+    /// [`Shard::granted_answer`] says of its order.
+    fn just_granted(&self, granted: &record::Granted) -> Granted {
+        let granted_item = |item: &Item| {
+            let number = self.promotion_number(&item.promotion_id);
+            let number = number.expect("it was granted just now");
+            let remaining = self.promotion_at(number).counters.remaining;
+            let item = GrantedItem {
+                promotion_id: item.promotion_id.clone(),
+                quantity: item.quantity,
+                remaining: u64::from(stored_remaining(remaining)),
+            };
+            (item, self.prices.get(self.prices.now(number)))
+        };
+        let (items, prices) = if let [one] = granted.items.as_slice() {
+            let (item, price) = granted_item(one);
+            let prices = price.map_or_else(Prices::new, |_| Prices::from_buf([price]));
+            (GrantedItems::from_buf([item]), prices)
+        } else {
+            let (items, prices): (_, Prices) = granted.items.iter().map(granted_item).unzip();
+            (items, prices::listed(prices.into_iter()))
+        };
+        Granted {
+            order_id: granted.order_id.clone(),
+            replayed: false,
+            pay_by: granted.at.plus_ms(u64::from(granted.pay_within_ms)),
+            items,
+            prices,
+        }
+    }
+
+    /// What a grab is answered: at home the whole order, as it was granted. Its prices are with its
+    /// parts, on all shards.
+    pub(crate) fn granted_answer(&self, slot: u32, replayed: bool) -> Answer {
+        let granted = self.as_granted.get(&slot);
+        Answer::Granted(Granted {
+            order_id: self.order_id_at(slot),
+            replayed,
+            pay_by: self.orders.get(slot).pay_by(),
+            items: granted.map_or_else(|| self.whole_items(slot), |granted| granted.items.clone()),
+            prices: Prices::new(),
+        })
+    }
+
+    /// The items of the whole order that the part at `slot` speaks for, with what remained.
+    pub(crate) fn whole_items(&self, slot: u32) -> GrantedItems {
+        match self.cart(slot).map(|cart| &cart.role) {
+            Some(CartRole::Home { items, .. }) => items.clone(),
+            _ => self.lines(slot).map(|line| self.item_of(line)).collect(),
+        }
+    }
+
+    fn answer_about(
+        &self,
+        promotion_id: &PromotionId,
+        created: bool,
+        moment: &DecisionContext,
+    ) -> Answer {
+        self.promotion_number(promotion_id)
+            .map_or(Answer::Done, |number| {
+                self.promotion_answer(number, created, moment)
+            })
+    }
+
+    pub(crate) fn promotion_answer(
+        &self,
+        number: u32,
+        created: bool,
+        moment: &DecisionContext,
+    ) -> Answer {
+        Answer::Promotion {
+            view: Box::new(self.view_at(number, moment)),
+            created,
+        }
+    }
+
+    pub(crate) fn promotion_at(&self, number: u32) -> &Promotion {
+        &self.promotions[number as usize]
+    }
+
+    /// The items of an order on this shard.
+    pub(crate) fn lines_of(&self, slot: u32) -> Items {
+        let item = |line: Line| Item {
+            promotion_id: self.promotions[line.promotion as usize].id.clone(),
+            quantity: line.quantity,
+        };
+        self.lines(slot).map(item).collect()
+    }
+
+    /// The items of the whole order that the part at `slot` speaks for.
+    pub(crate) fn whole_order(&self, slot: u32) -> Items {
+        match self.cart(slot).map(|cart| &cart.role) {
+            Some(CartRole::Home { items, .. }) => items_of(items),
+            _ => self.lines_of(slot),
+        }
+    }
+}
+
+/// Granted items without what remained.
+fn items_of(granted: &GrantedItems) -> Items {
+    let item = |item: &GrantedItem| Item {
+        promotion_id: item.promotion_id.clone(),
+        quantity: item.quantity,
+    };
+    granted.iter().map(item).collect()
+}

@@ -1,0 +1,168 @@
+//! Decides how an order is closed: it is paid, cancelled, or not paid in time.
+//!
+//! Invariant: all parts of an order are closed in one log entry.
+
+use smallvec::smallvec;
+
+use super::checks::reject;
+use super::parts::Part;
+use super::shard_set::{AllShards, Records, Together};
+use crate::command::{Code, Rejection};
+use crate::ids::{OrderId, Place, PromotionId, UnixMs};
+use crate::order::{Item, Items, OrderState, ReturnReason};
+use crate::record::{Record, ReturnedFrom};
+use crate::shard::{DecisionContext, Shard};
+
+/// What becomes of an order that was granted, and thereby of all its parts.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Outcome {
+    Confirmed,
+    Returned(ReturnReason),
+}
+
+impl Shard {
+    /// The record by which an order's part at `slot` comes to what becomes of the order, if it has
+    /// not yet.
+    pub(crate) fn follow(&self, slot: u32, outcome: Outcome, at: UnixMs) -> Option<Record> {
+        let state = self.orders.get(slot).state();
+        match outcome {
+            Outcome::Confirmed if state.closed_at().is_some() => None,
+            Outcome::Confirmed => Some(Record::Confirmed {
+                order_id: self.order_id_at(slot),
+                lines: self.lines_of(slot),
+                from: state,
+                at,
+            }),
+            Outcome::Returned(reason) => {
+                let from = match state {
+                    OrderState::Tentative => ReturnedFrom::Tentative,
+                    OrderState::Held => ReturnedFrom::Held,
+                    OrderState::Confirmed { at } => ReturnedFrom::Confirmed { at },
+                    OrderState::Returned { .. } => return None,
+                };
+                let (order_id, lines) = (self.order_id_at(slot), self.lines_of(slot));
+                Some(Record::Returned {
+                    order_id,
+                    lines,
+                    reason,
+                    from,
+                    at,
+                })
+            }
+        }
+    }
+}
+
+impl AllShards<'_> {
+    /// What ends the order of a part whose deadline has passed: the first part found due ends all.
+    /// Where home is further already, as a recovery by force may leave it, the part follows.
+    pub fn end_due(self, place: Place, slot: u32, now: UnixMs) -> Records {
+        let part = Part { place, slot };
+        let home = self.home_of(part).unwrap_or(part);
+        let shard = self.shard(home.place);
+        let expired = Outcome::Returned(ReturnReason::Expired);
+        match shard.orders.get(home.slot).state() {
+            OrderState::Confirmed { .. } => self.follow(&[part], Outcome::Confirmed, now),
+            OrderState::Returned { .. } => self.follow(&[part], expired, now),
+            OrderState::Held | OrderState::Tentative => {
+                self.follow(&self.parts_of(home), expired, now)
+            }
+        }
+    }
+
+    pub(crate) fn decide_confirm(
+        self,
+        order_id: &OrderId,
+        lead: Option<&PromotionId>,
+        moment: &DecisionContext,
+    ) -> Result<Together, Rejection> {
+        let part = self.find(order_id, lead)?;
+        match self.shard(part.place).orders.get(part.slot).state() {
+            OrderState::Confirmed { .. } => Ok(self.answer(part)),
+            OrderState::Returned { .. } => reject(Code::OrderReturned, None),
+            OrderState::Held | OrderState::Tentative => {
+                let parts = self.parts_of(part);
+                let confirmed = self.follow(&parts, Outcome::Confirmed, moment.now);
+                Ok(Together::Records(confirmed))
+            }
+        }
+    }
+
+    pub(crate) fn decide_cancel(
+        self,
+        part: Part,
+        reason: ReturnReason,
+        refund: bool,
+        promotion_ids: &[PromotionId],
+        moment: &DecisionContext,
+    ) -> Result<Together, Rejection> {
+        let shard = self.shard(part.place);
+        let order = shard.orders.get(part.slot);
+        // Whoever names a part of it keeps the rest, and a cancel gives all of it back.
+        let is_named =
+            |item: &Item| item.quantity == 0 || promotion_ids.contains(&item.promotion_id);
+        if !order.tombstone()
+            && !promotion_ids.is_empty()
+            && !shard.whole_order(part.slot).iter().all(is_named)
+        {
+            return Err(self.mismatch(part));
+        }
+        match order.state() {
+            OrderState::Confirmed { .. } if !refund => reject(Code::OrderConfirmed, None),
+            OrderState::Returned { .. } => Ok(self.answer(part)),
+            _ => {
+                let returned = Outcome::Returned(reason);
+                let records = self.follow(&self.parts_of(part), returned, moment.now);
+                Ok(Together::Records(records))
+            }
+        }
+    }
+
+    /// Cancels an order that has not come yet, if its promotions are named: it never grabs.
+    pub(crate) fn decide_cancel_in_advance(
+        self,
+        order_id: &OrderId,
+        reason: ReturnReason,
+        promotion_ids: &[PromotionId],
+        moment: &DecisionContext,
+    ) -> Result<Together, Rejection> {
+        let Some(first) = promotion_ids.first() else {
+            return reject(Code::OrderNotFound, None);
+        };
+        // An id is one order: it is not cancelled for other promotions than it has.
+        if let Some(part) = self.orders(order_id).next() {
+            return Err(self.mismatch(part));
+        }
+        for id in promotion_ids {
+            self.shard(self.place_of(id)).known_promotion(id)?;
+        }
+        let place = self.place_of(first);
+        self.shard(place).check_room()?;
+        let nothing = Item {
+            promotion_id: first.clone(),
+            quantity: 0,
+        };
+        let record = Record::Returned {
+            order_id: order_id.clone(),
+            lines: Items::from_iter([nothing]),
+            reason,
+            from: ReturnedFrom::Unknown {
+                promotion_id: first.clone(),
+            },
+            at: moment.now,
+        };
+        Ok(Together::Records(smallvec![(place, record)]))
+    }
+
+    /// The records that bring these parts, home's first, to what became of their order.
+    pub(crate) fn follow(self, parts: &[Part], outcome: Outcome, now: UnixMs) -> Records {
+        let home = parts[0];
+        let record = |part: &Part| {
+            let record = self.shard(part.place).follow(part.slot, outcome, now)?;
+            Some((part.place, record))
+        };
+        let mut records: Records = parts.iter().filter_map(record).collect();
+        records.extend(self.note_told(home, outcome, now));
+        records
+    }
+}

@@ -1,0 +1,12 @@
+//! The business rules. They read the shards and return records or a rejection. They never change a
+//! shard. Start at [`shard_set::AllShards::decide`].
+
+pub(super) mod change_order;
+pub(super) mod checks;
+pub(super) mod close_order;
+pub(super) mod expiry;
+pub(super) mod grab;
+pub(super) mod parts;
+pub(super) mod promotions;
+pub(super) mod retention;
+pub(super) mod shard_set;

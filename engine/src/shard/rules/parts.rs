@@ -1,0 +1,124 @@
+//! Finds an order by its id, and the parts that it has on other shards.
+//!
+//! Invariant: a part is never taken for one of another order with the same id.
+
+use smallvec::{SmallVec, smallvec};
+
+use super::checks::reject;
+use super::shard_set::AllShards;
+use crate::command::{Code, Rejection};
+use crate::ids::{OrderId, Place, PromotionId, TryId};
+use crate::order::{CartPart, CartRole};
+use crate::shard::Shard;
+
+/// What one shard has of an order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Part {
+    pub(crate) place: Place,
+    pub(crate) slot: u32,
+}
+
+/// The parts of one order; most have one.
+type Parts = SmallVec<[Part; 1]>;
+
+impl Shard {
+    /// The slot of an order, if it belongs to this try.
+    fn slot_of_try(&self, order_id: &OrderId, try_id: TryId) -> Option<u32> {
+        let slot = self.order_slot(order_id);
+        slot.filter(|slot| self.cart(*slot).is_some_and(|cart| cart.try_id == try_id))
+    }
+}
+
+impl AllShards<'_> {
+    /// The order of an id: the one that has the promotion `lead`, or, where none is named, the only
+    /// one.
+    pub(crate) fn find(
+        self,
+        order_id: &OrderId,
+        lead: Option<&PromotionId>,
+    ) -> Result<Part, Rejection> {
+        if let Some(lead) = lead {
+            let found = self.find_with(order_id, lead);
+            return found.map_or_else(|| reject(Code::OrderNotFound, None), Ok);
+        }
+        let mut found: Option<Part> = None;
+        for part in self.orders(order_id) {
+            // A cancel that came first gives way to the order itself.
+            match found {
+                Some(known) if !self.is_tombstone(known) && !self.is_tombstone(part) => {
+                    return reject(Code::AmbiguousOrder, None);
+                }
+                Some(_) if self.is_tombstone(part) => {}
+                _ => found = Some(part),
+            }
+        }
+        match found {
+            Some(part) => Ok(part),
+            None => reject(Code::OrderNotFound, None),
+        }
+    }
+
+    /// The order of an id that has this promotion, or the cancel that came before any: it holds for
+    /// the id whatever was wanted. Somebody else's order is never taken for it.
+    fn find_with(self, order_id: &OrderId, lead: &PromotionId) -> Option<Part> {
+        let place = self.place_of(lead);
+        let slot = self.shard(place).order_slot(order_id);
+        let part = slot.map(|slot| Part { place, slot });
+        let order = part.map(|part| self.home_of(part).unwrap_or(part));
+        let has_it = |order: &Part| {
+            let items = self.shard(order.place).whole_order(order.slot);
+            items.iter().any(|item| item.promotion_id == *lead)
+        };
+        let cancelled = || self.orders(order_id).find(|part| self.is_tombstone(*part));
+        order.filter(has_it).or_else(cancelled)
+    }
+
+    fn is_tombstone(self, part: Part) -> bool {
+        self.shard(part.place).orders.get(part.slot).tombstone()
+    }
+
+    /// The orders of an id, each by the part that speaks for it.
+    pub(crate) fn orders(self, order_id: &OrderId) -> impl Iterator<Item = Part> {
+        let is_known = self.shard(Place(0)).may_have_met(order_id);
+        let part = move |place: Place| {
+            let slot = self.shard(place).order_slot(order_id)?;
+            Some(Part { place, slot })
+        };
+        let places = self.places().take(if is_known { usize::MAX } else { 0 });
+        let parts = places.filter_map(part);
+        parts.filter(move |part| self.home_of(*part).is_none())
+    }
+
+    /// The home of a guest's part, if it is there.
+    pub(crate) fn home_of(self, part: Part) -> Option<Part> {
+        let shard = self.shard(part.place);
+        let CartPart { try_id, role, .. } = shard.cart(part.slot)?;
+        let CartRole::Guest { home } = role else {
+            return None;
+        };
+        let place = self.place_of(home);
+        let order_id = shard.order_id_at(part.slot);
+        let slot = self.shard(place).slot_of_try(&order_id, *try_id)?;
+        Some(Part { place, slot })
+    }
+
+    /// All parts of the order that this one speaks for, this one first.
+    pub(crate) fn parts_of(self, home: Part) -> Parts {
+        let mut parts: Parts = smallvec![home];
+        let shard = self.shard(home.place);
+        let Some(CartPart { try_id, role, .. }) = shard.cart(home.slot) else {
+            return parts;
+        };
+        if let CartRole::Home { items, .. } = role {
+            let order_id = shard.order_id_at(home.slot);
+            for place in items.iter().map(|item| self.place_of(&item.promotion_id)) {
+                if parts.iter().all(|part| part.place != place)
+                    && let Some(slot) = self.shard(place).slot_of_try(&order_id, *try_id)
+                {
+                    parts.push(Part { place, slot });
+                }
+            }
+        }
+        parts
+    }
+}

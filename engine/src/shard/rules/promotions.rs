@@ -1,0 +1,301 @@
+//! Decisions about promotions: their creation, changes and life.
+
+use std::sync::Arc;
+
+use super::checks::{Decision, reject};
+use crate::command::{Answer, Code, PromotionChange, Rejection};
+use crate::ids::{PromotionId, UnixMs};
+use crate::limits::{HOLDERS_MAX, HOLDERS_SCAN_BITE, IPS_RECOUNTED_MAX, QUANTITY_MAX};
+use crate::order::OrderState;
+use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
+use crate::record::{PromotionChanged, Record};
+use crate::shard::state::orders::Line;
+use crate::shard::state::promotions::Stage;
+use crate::shard::{DecisionContext, Shard};
+
+impl Shard {
+    pub(crate) fn decide_create(
+        &self,
+        promotion_id: &PromotionId,
+        quantity: u64,
+        terms: &Terms,
+        moment: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        let Some(number) = self.promotion_number(promotion_id) else {
+            let terms = Arc::new(terms.clone());
+            let promotion = Promotion {
+                id: promotion_id.clone(),
+                terms: terms.clone(),
+                created_terms: terms,
+                counters: Counters::offered(quantity),
+                stopped: false,
+                closed: None,
+                version: 1,
+                created_at: moment.now,
+            };
+            return Ok(Decision::Record(Record::PromotionCreated {
+                promotion: Box::new(promotion),
+            }));
+        };
+        let known = self.promotion_at(number);
+        if matches!(known.closed, Some((CloseReason::Deleted, _))) {
+            return reject(Code::Deleted, Some(promotion_id));
+        }
+        if !known.was_created_with(quantity, terms) {
+            return reject(Code::PromotionExists, Some(promotion_id));
+        }
+        Ok(Decision::Answer(
+            self.promotion_answer(number, false, moment),
+        ))
+    }
+
+    pub(crate) fn decide_change(
+        &self,
+        promotion_id: &PromotionId,
+        change: &PromotionChange,
+        moment: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        let number = self.known_promotion(promotion_id)?;
+        let promotion = self.promotion_at(number);
+        let terms = changed_terms(&promotion.terms, change);
+        check_change(promotion, change, &terms, moment.now)
+            .or_else(|code| reject(code, Some(promotion_id)))?;
+        if let (Some(start), Some(end)) = (terms.starts_at, terms.ends_at)
+            && end <= start
+        {
+            return reject(Code::EndBeforeStart, Some(promotion_id));
+        }
+        let add = change.add_quantity.unwrap_or(0);
+        let counters = &promotion.counters;
+        if counters.remaining.checked_add_signed(add).is_none() {
+            return reject(
+                Code::InsufficientRemaining {
+                    remaining: counters.remaining,
+                },
+                Some(promotion_id),
+            );
+        }
+        let offered = i128::from(counters.original) + i128::from(counters.added) + i128::from(add);
+        if offered > i128::from(QUANTITY_MAX) {
+            return reject(Code::QuantityTooLarge, Some(promotion_id));
+        }
+        let same_terms = terms == *promotion.terms;
+        if same_terms && add == 0 && promotion.closed.is_none() {
+            return Ok(Decision::Answer(
+                self.promotion_answer(number, false, moment),
+            ));
+        }
+        let prefix = terms.limits.ipv6_prefix;
+        let counts_anew = prefix != promotion.terms.limits.ipv6_prefix
+            && prefix.is_some()
+            && self.promotions.has_orders(number);
+        if counts_anew && self.ips.len() > IPS_RECOUNTED_MAX {
+            return reject(Code::AlreadyStarted, Some(promotion_id));
+        }
+        // Readers of flows know by its terms that one which had ended goes on.
+        let shows_terms = !same_terms || promotion.closed.is_some();
+        let changed = Box::new(PromotionChanged {
+            promotion_id: promotion_id.clone(),
+            terms_before: shows_terms.then(|| promotion.terms.clone()),
+            terms_after: shows_terms.then(|| Arc::new(terms)),
+            add_quantity: add,
+            stopped_before: promotion.stopped,
+            stopped_after: promotion.stopped,
+            at: moment.now,
+        });
+        Ok(Decision::Record(match promotion.closed {
+            None => Record::PromotionChanged(changed),
+            Some((_, ended_at)) => Record::PromotionReopened { changed, ended_at },
+        }))
+    }
+
+    pub(crate) fn decide_stop(
+        &self,
+        promotion_id: &PromotionId,
+        stopped: bool,
+        moment: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        let number = self.open_promotion(promotion_id, moment)?;
+        let promotion = self.promotion_at(number);
+        if promotion.stopped == stopped {
+            return Ok(Decision::Answer(
+                self.promotion_answer(number, false, moment),
+            ));
+        }
+        Ok(Decision::Record(Record::PromotionChanged(Box::new(
+            PromotionChanged {
+                promotion_id: promotion_id.clone(),
+                terms_before: None,
+                terms_after: None,
+                add_quantity: 0,
+                stopped_before: promotion.stopped,
+                stopped_after: stopped,
+                at: moment.now,
+            },
+        ))))
+    }
+
+    /// The record by which a promotion offers so many units more, or fewer if it is negative.
+    pub(crate) fn quantity_changed(
+        &self,
+        promotion_id: &PromotionId,
+        units: i64,
+        at: UnixMs,
+    ) -> Record {
+        let stopped = self
+            .promotion(promotion_id)
+            .is_some_and(|promotion| promotion.stopped);
+        Record::PromotionChanged(Box::new(PromotionChanged {
+            promotion_id: promotion_id.clone(),
+            terms_before: None,
+            terms_after: None,
+            add_quantity: units,
+            stopped_before: stopped,
+            stopped_after: stopped,
+            at,
+        }))
+    }
+
+    /// Closes a promotion, unless it was closed so before; a deleted one stays deleted.
+    pub(crate) fn decide_close(
+        &self,
+        promotion_id: &PromotionId,
+        reason: CloseReason,
+        moment: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        let number = self.known_promotion(promotion_id)?;
+        let before = self.promotion_at(number).closed;
+        if before.is_some_and(|(before, _)| before == reason || before == CloseReason::Deleted) {
+            return Ok(Decision::Answer(
+                self.promotion_answer(number, false, moment),
+            ));
+        }
+        let promotion_id = promotion_id.clone();
+        Ok(Decision::Record(Record::PromotionClosed {
+            promotion_id,
+            reason,
+            before,
+            at: moment.now,
+        }))
+    }
+
+    pub(crate) fn list_promotions(
+        &self,
+        state: Option<PromotionState>,
+        after: Option<&PromotionId>,
+        limit: usize,
+        moment: &DecisionContext,
+    ) -> Answer {
+        let in_state = |number: &u32| {
+            state.is_none_or(|state| self.promotion_at(*number).state(moment.now) == state)
+        };
+        let first_of = |stage: &Stage| {
+            let numbers = self.promotions.after(*stage, after);
+            numbers.filter(in_state).take(limit)
+        };
+        let mut numbers: Vec<u32> = Stage::of_state(state).iter().flat_map(first_of).collect();
+        numbers.sort_by_key(|number| &self.promotion_at(*number).id);
+        let first = numbers.into_iter().take(limit);
+        Answer::Promotions(first.map(|number| self.view_at(number, moment)).collect())
+    }
+
+    /// Orders that have units of a promotion, from a slot on, as many as one look should find.
+    pub(crate) fn find_holders(&self, number: u32, paid: bool, from: u32) -> Answer {
+        let mut order_ids = Vec::new();
+        // If it goes on again, who has bought since then keeps it.
+        if self.promotion_at(number).closed.is_none() {
+            let next = None;
+            return Answer::Holders { order_ids, next };
+        }
+        let end = self.orders.end();
+        let mut slot = from;
+        while slot < end && slot - from < HOLDERS_SCAN_BITE && order_ids.len() < HOLDERS_MAX {
+            let order = self.orders.get(slot);
+            let holds = order.taken()
+                && match order.state() {
+                    OrderState::Confirmed { .. } => paid,
+                    state => state.live(),
+                };
+            let has_it = |line: Line| line.promotion == number && line.quantity > 0;
+            if holds && self.lines(slot).any(has_it) {
+                order_ids.push(self.order_id_at(slot));
+            }
+            slot += 1;
+        }
+        Answer::Holders {
+            order_ids,
+            next: (slot < end).then_some(slot),
+        }
+    }
+
+    /// The number of a promotion that can still be changed.
+    fn open_promotion(
+        &self,
+        promotion_id: &PromotionId,
+        moment: &DecisionContext,
+    ) -> Result<u32, Rejection> {
+        let number = self.known_promotion(promotion_id)?;
+        match self.promotion_at(number).state(moment.now) {
+            PromotionState::Ended => reject(Code::Ended, Some(promotion_id)),
+            PromotionState::Deleted => reject(Code::Deleted, Some(promotion_id)),
+            _ => Ok(number),
+        }
+    }
+}
+
+/// Whether a promotion may be changed so now, to these terms: one that has ended only if it goes on
+/// thereby.
+fn check_change(
+    promotion: &Promotion,
+    change: &PromotionChange,
+    terms: &Terms,
+    now: UnixMs,
+) -> Result<(), Code> {
+    let version = promotion.version;
+    let state = promotion.state(now);
+    let goes_on = change.ends_at.is_some() && terms.ends_at.is_none_or(|end| now < end);
+    let has_started = promotion.terms.starts_at.is_none_or(|start| start <= now);
+    if state == PromotionState::Deleted {
+        Err(Code::Deleted)
+    } else if change
+        .expected_version
+        .is_some_and(|expected| expected != version)
+    {
+        Err(Code::VersionConflict { version })
+    } else if state == PromotionState::Ended && !goes_on {
+        Err(Code::Ended)
+    } else if has_started && terms.starts_at != promotion.terms.starts_at {
+        Err(Code::AlreadyStarted)
+    } else {
+        Ok(())
+    }
+}
+
+fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {
+    let mut terms = terms.clone();
+    if let Some(starts_at) = change.starts_at {
+        terms.starts_at = starts_at;
+    }
+    if let Some(title) = &change.title {
+        terms.title.clone_from(title);
+    }
+    if let Some(ends_at) = change.ends_at {
+        terms.ends_at = ends_at;
+    }
+    if let Some(limits) = change.limits {
+        terms.limits = limits;
+    }
+    if let Some(rate) = change.rate {
+        terms.rate = rate;
+    }
+    if let Some(payment_timeout_ms) = change.payment_timeout_ms {
+        terms.payment_timeout_ms = payment_timeout_ms;
+    }
+    if let Some(channels) = change.channels {
+        terms.channels = channels;
+    }
+    if let Some(price) = &change.price {
+        terms.price.clone_from(price);
+    }
+    terms
+}

@@ -1,0 +1,15 @@
+//! The tables that hold a shard's orders, promotions and usage in memory.
+
+pub(super) mod attempts;
+pub(super) mod chunk;
+pub(super) mod holders;
+pub(super) mod index;
+pub(super) mod known_keys;
+pub(super) mod networks;
+pub(super) mod orders;
+pub(super) mod prefetch;
+pub(super) mod prices;
+pub(super) mod promotions;
+pub(super) mod slab;
+pub(super) mod texts;
+pub(super) mod usage;

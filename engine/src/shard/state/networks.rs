@@ -1,0 +1,123 @@
+//! Units by network, where a promotion counts the IPv6 addresses of one household as one.
+//!
+//! Invariant: of a promotion whose limits say so, and of no other, a network has the units that its
+//! addresses have together in live orders.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv6Addr};
+
+use super::orders::Line;
+use crate::promotion::Limits;
+use crate::shard::{Shard, ip_bytes, ip_of};
+
+/// The addresses of a network that have units of a promotion.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Network {
+    /// What they have together.
+    units: u32,
+    /// Their entries among the ips.
+    ips: BTreeSet<u32>,
+}
+
+impl Limits {
+    /// The network that counts as one with this address, if more than the address does.
+    pub(crate) fn network_of(&self, ip: IpAddr) -> Option<Ipv6Addr> {
+        let (IpAddr::V6(ip), Some(prefix)) = (ip, self.ipv6_prefix) else {
+            return None;
+        };
+        let mask = u128::MAX.checked_shl(128 - u32::from(prefix));
+        let is_shorter = prefix < 128;
+        is_shorter.then(|| Ipv6Addr::from_bits(ip.to_bits() & mask.unwrap_or(0)))
+    }
+}
+
+impl Shard {
+    /// Counts units of a line for its pin and its ip, or no longer.
+    pub(crate) fn count_units(&mut self, line: Line, units: u32, add: bool) {
+        if add {
+            self.pins.add(line.pin, units);
+            self.ips.add(line.ip, units);
+        } else {
+            self.pins.subtract(line.pin, units);
+            self.ips.subtract(line.ip, units);
+        }
+        let limits = &self.promotions[line.promotion as usize].terms.limits;
+        if limits.ipv6_prefix.is_some() && units > 0 {
+            let ip = ip_of(self.ips.key(&self.texts, line.ip));
+            if let Some(network) = limits.network_of(ip) {
+                self.count_in_network((line.promotion, network), line.ip, units, add);
+            }
+        }
+    }
+
+    /// Counts units of the ip that has this entry for its network, or no longer.
+    fn count_in_network(&mut self, of: (u32, Ipv6Addr), ip: u32, units: u32, add: bool) {
+        let network = self.networks.entry(of).or_default();
+        if add {
+            network.units += units;
+            network.ips.insert(ip);
+            self.meet_network(of.1);
+            return;
+        }
+        network.units -= units;
+        if self.ips.used(Some(ip)).0 == 0 {
+            network.ips.remove(&ip);
+        }
+        if network.units == 0 {
+            self.networks.remove(&of);
+        }
+    }
+
+    /// Units in live orders of a promotion from an ip, and from those that count as one with it.
+    pub(crate) fn units_from(&self, promotion: u32, ip: IpAddr) -> u32 {
+        match self.network_from(promotion, ip) {
+            Some(network) => {
+                let network = self.networks.get(&(promotion, network));
+                network.map_or(0, |network| network.units)
+            }
+            None => self.ips.used(self.ip_entry(promotion, ip)).0,
+        }
+    }
+
+    /// The entries of an ip, and of those that count as one with it.
+    pub(crate) fn entries_from(&self, promotion: u32, ip: IpAddr) -> impl Iterator<Item = u32> {
+        let network = self.network_from(promotion, ip);
+        let alone = match network {
+            Some(_) => None,
+            None => self.ip_entry(promotion, ip),
+        };
+        let together = network.and_then(|network| self.networks.get(&(promotion, network)));
+        let together = together.into_iter().flat_map(|network| &network.ips);
+        together.copied().chain(alone)
+    }
+
+    /// The network of an ip, if more than the ip counts as one with it.
+    pub(crate) fn network_from(&self, promotion: u32, ip: IpAddr) -> Option<Ipv6Addr> {
+        let limits = &self.promotions[promotion as usize].terms.limits;
+        limits.network_of(ip)
+    }
+
+    fn ip_entry(&self, promotion: u32, ip: IpAddr) -> Option<u32> {
+        let (bytes, length) = ip_bytes(ip);
+        let bytes = &bytes[..length];
+        self.ips.entry(&self.hasher, &self.texts, promotion, bytes)
+    }
+
+    /// Counts the networks of a promotion anew, whose limits say another prefix than before. It
+    /// looks at every address of the shard, which operators may ask for now and then.
+    pub(crate) fn recount_networks(&mut self, promotion: u32) {
+        self.networks.retain(|(of, _), _| *of != promotion);
+        let limits = self.promotions[promotion as usize].terms.limits;
+        if limits.ipv6_prefix.is_none() || !self.promotions.has_orders(promotion) {
+            return;
+        }
+        let of_promotion = self.ips.iter(&self.texts);
+        let of_promotion = of_promotion.filter(|(_, of, _, _)| *of == promotion);
+        let counted: Vec<_> = of_promotion
+            .filter_map(|(entry, _, ip, units)| Some((limits.network_of(ip_of(ip))?, entry, units)))
+            .collect();
+        for (network, entry, units) in counted {
+            self.count_in_network((promotion, network), entry, units, true);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Slots addressed by 32-bit numbers, in chunks that never move: growing copies nothing, so no
+//! request waits for a large table to be copied.
+
+use super::chunk::Chunk;
+
+/// Slots of one chunk.
+const CHUNK_SLOTS: usize = 1024;
+
+/// A slab of `T`. A freed slot is handed out again.
+#[derive(Debug, Clone)]
+pub(crate) struct Slab<T> {
+    chunks: Vec<Chunk<T>>,
+    /// What a free slot holds.
+    nothing: T,
+    used: u32,
+    free: Vec<u32>,
+}
+
+impl<T: Copy + Default> Slab<T> {
+    /// An empty slab.
+    pub(crate) fn new() -> Self {
+        Slab {
+            chunks: Vec::new(),
+            nothing: T::default(),
+            used: 0,
+            free: Vec::new(),
+        }
+    }
+
+    /// The slot that the next value is put into.
+    pub(crate) fn next_slot(&self) -> u32 {
+        self.free.last().copied().unwrap_or(self.used)
+    }
+
+    /// Puts `value` into a free slot and returns its number.
+    pub(crate) fn insert(&mut self, value: T) -> u32 {
+        let slot = if let Some(slot) = self.free.pop() {
+            slot
+        } else {
+            if self.used as usize == self.chunks.len() * CHUNK_SLOTS {
+                self.chunks.push(Chunk::default());
+            }
+            self.used += 1;
+            self.used - 1
+        };
+        self.chunks[slot as usize / CHUNK_SLOTS].take_place(CHUNK_SLOTS);
+        *self.get_mut(slot) = value;
+        slot
+    }
+
+    /// Frees a slot; its content becomes the default.
+    pub(crate) fn remove(&mut self, slot: u32) -> T {
+        let value = std::mem::take(self.get_mut(slot));
+        self.chunks[slot as usize / CHUNK_SLOTS].free_place();
+        self.free.push(slot);
+        value
+    }
+
+    /// The content of a slot.
+    pub(crate) fn get(&self, slot: u32) -> &T {
+        let slot = slot as usize;
+        let items = &self.chunks[slot / CHUNK_SLOTS].items;
+        items.get(slot % CHUNK_SLOTS).unwrap_or(&self.nothing)
+    }
+
+    /// The content of a slot that is taken, to change.
+    pub(crate) fn get_mut(&mut self, slot: u32) -> &mut T {
+        let slot = slot as usize;
+        &mut self.chunks[slot / CHUNK_SLOTS].items[slot % CHUNK_SLOTS]
+    }
+
+    /// One past the highest slot ever handed out.
+    pub(crate) fn end(&self) -> u32 {
+        self.used
+    }
+
+    /// How many slots are taken.
+    pub(crate) fn len(&self) -> usize {
+        self.used as usize - self.free.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chunk_goes_back_with_its_last_slot_and_comes_again() {
+        let mut slab = Slab::new();
+        let slots: Vec<u32> = (0..3 * CHUNK_SLOTS).map(|_| slab.insert(7_u8)).collect();
+        for slot in &slots[1..] {
+            slab.remove(*slot);
+        }
+        let lengths: Vec<usize> = slab.chunks.iter().map(|chunk| chunk.items.len()).collect();
+        assert_eq!(lengths, [CHUNK_SLOTS, 0, 0]);
+        assert_eq!((slab.get(0), slab.get(slab.end() - 1)), (&7, &0));
+        let (next, again) = (slab.next_slot(), slab.insert(8));
+        assert_eq!(next, again);
+        assert_eq!((again, slab.get(again)), (slab.end() - 1, &8));
+    }
+}

@@ -1,0 +1,222 @@
+//! Short byte strings packed by length, addressed by 32 bits: an id of 16 bytes costs 16 bytes.
+
+use super::chunk::Chunk;
+
+/// Widths of most classes are multiples of this, so at most three bytes of a text are padding.
+const STEP: usize = 4;
+
+/// Classes of texts of up to 4, 8, … 60 bytes.
+const SHORT_CLASSES: usize = 15;
+
+/// Longest texts of the classes after those. There are few such ids, so these classes are wider
+/// apart, and each text lies behind its length.
+const LONG_TEXTS: [usize; 4] = [64, 80, 104, 128];
+
+/// Texts of one chunk.
+const CHUNK_TEXTS: usize = 1024;
+
+/// Texts that one record adds at most: an order id, and a pin and an ip for every item.
+const RECORD_TEXTS_MAX: usize = 1 + 2 * crate::limits::ITEMS_MAX;
+
+const _: () = assert!(RECORD_TEXTS_MAX < CHUNK_TEXTS);
+
+/// Bits of an address that number a text within its class.
+const INDEX_BITS: u32 = 26;
+
+const _: () = assert!(LONG_TEXTS[LONG_TEXTS.len() - 1] >= crate::limits::ID_BYTES_MAX);
+const _: () = assert!(crate::limits::ID_BYTES_MAX <= u8::MAX as usize);
+const _: () = assert!(crate::limits::ORDERS_MAX <= 1 << INDEX_BITS);
+
+/// Address of a text: its class (4 bits), its padding (2 bits) and its number in the class. After
+/// the short classes it is 15, and the two bits say which of the long ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Text(u32);
+
+#[derive(Debug, Clone)]
+struct Class {
+    chunks: Vec<Chunk<u8>>,
+    used: u32,
+    free: Vec<u32>,
+}
+
+/// The texts of one shard.
+#[derive(Debug, Clone)]
+pub(crate) struct Texts {
+    classes: Vec<Class>,
+    /// Texts of one class at most.
+    class_texts_max: usize,
+    /// Whether any class has begun its last chunk.
+    crowded: bool,
+}
+
+impl Text {
+    fn class(self) -> usize {
+        let class = (self.0 >> 28) as usize;
+        if class < SHORT_CLASSES {
+            class
+        } else {
+            class + self.padding()
+        }
+    }
+
+    fn padding(self) -> usize {
+        (self.0 >> INDEX_BITS & 3) as usize
+    }
+
+    fn index(self) -> usize {
+        (self.0 & ((1 << INDEX_BITS) - 1)) as usize
+    }
+}
+
+/// The class of texts of so many bytes.
+fn class_of(bytes: usize) -> usize {
+    if bytes <= SHORT_CLASSES * STEP {
+        return bytes.div_ceil(STEP) - 1;
+    }
+    let long = LONG_TEXTS.iter().position(|longest| bytes <= *longest);
+    SHORT_CLASSES + long.expect("ids were checked when they were made")
+}
+
+/// Bytes that a text of a class takes.
+fn width_of(class: usize) -> usize {
+    match class.checked_sub(SHORT_CLASSES) {
+        None => (class + 1) * STEP,
+        Some(long) => 1 + LONG_TEXTS[long],
+    }
+}
+
+impl Texts {
+    pub(crate) fn new() -> Self {
+        Self::of_size(1 << INDEX_BITS)
+    }
+
+    fn of_size(class_texts_max: usize) -> Self {
+        let class = Class {
+            chunks: Vec::new(),
+            used: 0,
+            free: Vec::new(),
+        };
+        Texts {
+            classes: vec![class; SHORT_CLASSES + LONG_TEXTS.len()],
+            class_texts_max,
+            crowded: false,
+        }
+    }
+
+    /// Whether the texts of one more record fit, whatever their lengths. Order ids, pins and ips of
+    /// one length share a class, so it may be full while the shard still has room for orders.
+    pub(crate) fn has_room(&self) -> bool {
+        let room = |class: &Class| {
+            self.class_texts_max - class.used as usize + class.free.len() >= RECORD_TEXTS_MAX
+        };
+        !self.crowded || self.classes.iter().all(room)
+    }
+
+    /// Keeps `bytes`, as many as an id has.
+    pub(crate) fn insert(&mut self, bytes: &[u8]) -> Text {
+        assert!(!bytes.is_empty(), "ids were checked when they were made");
+        let number = class_of(bytes.len());
+        let width = width_of(number);
+        let class = &mut self.classes[number];
+        let index = class.free.pop().unwrap_or_else(|| {
+            if class.used as usize == class.chunks.len() * CHUNK_TEXTS {
+                class.chunks.push(Chunk::default());
+                self.crowded |= class.chunks.len() * CHUNK_TEXTS >= self.class_texts_max;
+            }
+            assert!(
+                (class.used as usize) < self.class_texts_max,
+                "records that do not fit are refused"
+            );
+            class.used += 1;
+            class.used - 1
+        });
+        let at = index as usize;
+        let mut offset = at % CHUNK_TEXTS * width;
+        let chunk = &mut class.chunks[at / CHUNK_TEXTS];
+        chunk.take_place(CHUNK_TEXTS * width);
+        let chunk = &mut chunk.items;
+        let (class, padding) = match number.checked_sub(SHORT_CLASSES) {
+            None => (number, width - bytes.len()),
+            Some(long) => {
+                chunk[offset] = u8::try_from(bytes.len()).expect("an id is short");
+                offset += 1;
+                (SHORT_CLASSES, long)
+            }
+        };
+        chunk[offset..offset + bytes.len()].copy_from_slice(bytes);
+        let class = u32::try_from(class).expect("16 classes");
+        let padding = u32::try_from(padding).expect("less than a step");
+        Text(class << 28 | padding << INDEX_BITS | index)
+    }
+
+    /// How many texts are kept.
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
+        let kept = |class: &Class| class.used as usize - class.free.len();
+        self.classes.iter().map(kept).sum()
+    }
+
+    /// The bytes at `text`.
+    pub(crate) fn get(&self, text: Text) -> &[u8] {
+        let class = text.class();
+        let width = width_of(class);
+        let offset = text.index() % CHUNK_TEXTS * width;
+        let chunk = &self.classes[class].chunks[text.index() / CHUNK_TEXTS];
+        let place = &chunk.items[offset..][..width];
+        if class < SHORT_CLASSES {
+            &place[..width - text.padding()]
+        } else {
+            &place[1..=usize::from(place[0])]
+        }
+    }
+
+    /// Frees the place of `text`.
+    pub(crate) fn remove(&mut self, text: Text) {
+        let index = u32::try_from(text.index()).expect("an index has 26 bits");
+        let class = &mut self.classes[text.class()];
+        class.chunks[text.index() / CHUNK_TEXTS].free_place();
+        class.free.push(index);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn texts_of_every_length_are_kept_as_they_were() {
+        let mut texts = Texts::new();
+        let all = [b'x'; crate::limits::ID_BYTES_MAX];
+        let lengths = || (1..=all.len()).chain((1..=all.len()).rev());
+        let kept: Vec<Text> = lengths()
+            .map(|length| texts.insert(&all[..length]))
+            .collect();
+        for (length, text) in lengths().zip(&kept) {
+            assert_eq!(texts.get(*text), &all[..length]);
+        }
+        for text in kept {
+            texts.remove(text);
+        }
+        assert_eq!(texts.len(), 0);
+        let mut chunks = texts.classes.iter().flat_map(|class| &class.chunks);
+        assert!(chunks.all(|chunk| chunk.items.is_empty()));
+    }
+
+    #[test]
+    fn a_full_class_is_noticed_while_a_record_still_fits() {
+        let mut texts = Texts::of_size(2 * CHUNK_TEXTS);
+        let mut kept = Vec::new();
+        while texts.has_room() {
+            kept.push(texts.insert(b"a-pin-of-14-by"));
+        }
+        assert_eq!(kept.len(), 2 * CHUNK_TEXTS - RECORD_TEXTS_MAX + 1);
+        for _ in 1..RECORD_TEXTS_MAX {
+            kept.push(texts.insert(b"order-000000014"));
+        }
+        assert!(!texts.has_room());
+        assert_eq!(texts.get(kept[0]), b"a-pin-of-14-by");
+        kept.drain(..RECORD_TEXTS_MAX)
+            .for_each(|text| texts.remove(text));
+        assert!(texts.has_room());
+    }
+}

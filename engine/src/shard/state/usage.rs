@@ -1,0 +1,192 @@
+//! How many units a pin or an ip has in live orders of each promotion, and how many orders a pin
+//! has let run out.
+//!
+//! Invariant: `units` of an entry equals the sum over live orders of that promotion and key, and
+//! `unpaid` the number of those that were not paid in time and are not forgotten; the entry lives
+//! as long as any order, live or not, refers to it, because orders keep their pin and ip here.
+
+use std::hash::{BuildHasher, Hasher};
+
+use foldhash::SharedSeed;
+use foldhash::quality::SeedableRandomState;
+
+use super::index::{Index, PARTS, Search, Vacancy};
+use super::orders::NONE;
+use super::slab::Slab;
+use super::texts::{Text, Texts};
+
+/// Hashes keys that strangers choose, with a seed they do not know.
+#[derive(Debug, Clone)]
+pub(crate) struct KeyHasher(SeedableRandomState);
+
+impl KeyHasher {
+    pub(crate) fn new(seed: u64) -> Self {
+        KeyHasher(SeedableRandomState::with_seed(
+            seed,
+            SharedSeed::global_fixed(),
+        ))
+    }
+
+    /// The hash of a key.
+    pub(crate) fn hash(&self, bytes: &[u8]) -> u64 {
+        let mut hasher = self.0.build_hasher();
+        hasher.write(bytes);
+        hasher.finish()
+    }
+
+    /// The hash of a key within a promotion.
+    fn hash_in(&self, promotion: u32, bytes: &[u8]) -> u64 {
+        let mut hasher = self.0.build_hasher();
+        hasher.write_u32(promotion);
+        hasher.write(bytes);
+        hasher.finish()
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Usage {
+    key: Text,
+    promotion: u32,
+    units: u32,
+    orders: u32,
+    unpaid: u32,
+    /// The slot of the latest of these orders: see `holders`.
+    latest: u32,
+}
+
+/// The usage of all pins, or of all ips, of a shard.
+#[derive(Debug, Clone)]
+pub(crate) struct Usages {
+    slots: Slab<Usage>,
+    index: Index,
+}
+
+impl Usages {
+    pub(crate) fn new() -> Self {
+        Usages {
+            slots: Slab::new(),
+            index: Index::new(PARTS),
+        }
+    }
+
+    fn find(&self, texts: &Texts, hash: u64, promotion: u32, key: &[u8]) -> Result<u32, Vacancy> {
+        self.index.find_or_vacancy(hash, |slot| {
+            let usage = self.slots.get(slot);
+            usage.promotion == promotion && texts.get(usage.key) == key
+        })
+    }
+
+    /// The entry of `key` in a promotion, if any order refers to it.
+    pub(crate) fn entry(
+        &self,
+        hasher: &KeyHasher,
+        texts: &Texts,
+        promotion: u32,
+        key: &[u8],
+    ) -> Option<u32> {
+        let hash = hasher.hash_in(promotion, key);
+        self.find(texts, hash, promotion, key).ok()
+    }
+
+    /// Units in live orders of an entry, and its orders that were not paid in time.
+    pub(crate) fn used(&self, entry: Option<u32>) -> (u32, u32) {
+        entry.map_or((0, 0), |slot| {
+            let usage = self.slots.get(slot);
+            (usage.units, usage.unpaid)
+        })
+    }
+
+    /// The latest order of an entry.
+    pub(crate) fn latest(&self, slot: u32) -> u32 {
+        self.slots.get(slot).latest
+    }
+
+    /// Another order is the latest of an entry; returns the one before.
+    pub(crate) fn set_latest(&mut self, slot: u32, order: u32) -> u32 {
+        std::mem::replace(&mut self.slots.get_mut(slot).latest, order)
+    }
+
+    /// A search for `key`: see [`Index::search`].
+    pub(crate) fn search(&self, hasher: &KeyHasher, promotion: u32, key: &[u8]) -> Search<'_> {
+        self.index.search(hasher.hash_in(promotion, key))
+    }
+
+    /// One more order refers to `key`; returns the entry's slot.
+    pub(crate) fn refer(
+        &mut self,
+        hasher: &KeyHasher,
+        texts: &mut Texts,
+        promotion: u32,
+        key: &[u8],
+    ) -> u32 {
+        let hash = hasher.hash_in(promotion, key);
+        let vacancy = match self.find(texts, hash, promotion, key) {
+            Ok(slot) => {
+                self.slots.get_mut(slot).orders += 1;
+                return slot;
+            }
+            Err(vacancy) => vacancy,
+        };
+        let key = texts.insert(key);
+        let slot = self.slots.insert(Usage {
+            key,
+            promotion,
+            units: 0,
+            orders: 1,
+            unpaid: 0,
+            latest: NONE,
+        });
+        self.index.fill(vacancy, slot);
+        slot
+    }
+
+    /// One order fewer refers to the entry; the last one takes it along.
+    pub(crate) fn release(&mut self, hasher: &KeyHasher, texts: &mut Texts, slot: u32) {
+        let usage = self.slots.get_mut(slot);
+        usage.orders -= 1;
+        if usage.orders == 0 {
+            assert!(usage.units == 0, "no order, no units");
+            let usage = self.slots.remove(slot);
+            let hash = hasher.hash_in(usage.promotion, texts.get(usage.key));
+            self.index.remove(hash, slot);
+            texts.remove(usage.key);
+        }
+    }
+
+    /// How many entries there are.
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// Adds units to an entry.
+    pub(crate) fn add(&mut self, slot: u32, units: u32) {
+        self.slots.get_mut(slot).units += units;
+    }
+
+    /// Takes units from an entry.
+    pub(crate) fn subtract(&mut self, slot: u32, units: u32) {
+        self.slots.get_mut(slot).units -= units;
+    }
+
+    /// One more order of the entry was not paid in time, or one fewer.
+    pub(crate) fn count_unpaid(&mut self, slot: u32, add: bool) {
+        let unpaid = &mut self.slots.get_mut(slot).unpaid;
+        *unpaid = if add { *unpaid + 1 } else { *unpaid - 1 };
+    }
+
+    /// The key of an entry.
+    pub(crate) fn key<'t>(&self, texts: &'t Texts, slot: u32) -> &'t [u8] {
+        texts.get(self.slots.get(slot).key)
+    }
+
+    /// Slot, promotion, key and units of every entry with units.
+    pub(crate) fn iter<'a>(
+        &'a self,
+        texts: &'a Texts,
+    ) -> impl Iterator<Item = (u32, u32, &'a [u8], u32)> {
+        (0..self.slots.end())
+            .map(|slot| (slot, self.slots.get(slot)))
+            .filter(|(_, usage)| usage.units > 0)
+            .map(|(slot, usage)| (slot, usage.promotion, texts.get(usage.key), usage.units))
+    }
+}
