@@ -10,16 +10,16 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::process::Command as Process;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use foldhash::fast::FixedState;
-use qiang_engine::actor::{Actor, Effect};
 use qiang_engine::batch::{Batch, Part, Tag};
 use qiang_engine::command::{CallerLimits, Grab};
-use qiang_engine::key_filter::Met;
 use qiang_engine::order::Item;
 use qiang_engine::promotion::{Channel, Limits, Terms};
-use qiang_engine::routing::shard_of;
-use qiang_engine::shard::{AllShards, DecisionContext, PREFETCH_MAX, Together};
-use qiang_engine::{Command, OrderId, Pin, Place, PromotionId, Record, Replica, Shard, UnixMs};
+use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
+use qiang_engine::{
+    Command, OrderId, Pin, PromotionId, Record, Replica, Shard, ShardIndex, UnixMs,
+};
 
 /// The allocator of the released binary.
 #[global_allocator]
@@ -83,18 +83,11 @@ fn main() {
     row("apply alone", "", &|| full.apply_alone());
     row("revert", "", &|| full.revert());
     row("encode, batches of 1,000", "", &|| full.encode());
-    row("decode and fold, batches of 1,000", "2", &|| full.fold());
+    row("decode and apply, batches of 1,000", "2", &|| full.fold());
     row("confirm, in random order", "", &|| full.confirm());
     row("expiry of 1,000,000 orders due at once", "", &|| {
         full.expire()
     });
-    row("an actor, 1,000 promotions on 16 shards", "", &|| {
-        actor_turns(1)
-    });
-    for items in [2, 8, 16] {
-        let name = format!("  the same, carts of {items}");
-        row(&name, "", &|| actor_turns(items));
-    }
     drop(full);
     println!(
         "\n{:<44} {:>9}  target",
@@ -151,7 +144,7 @@ struct Full {
     shard: Shard,
     grabs: Vec<Command>,
     /// Encoded batches that lead to `shard`.
-    batches: Vec<Vec<u8>>,
+    batches: Vec<Bytes>,
 }
 
 fn promotion_id(name: &str) -> PromotionId {
@@ -210,19 +203,19 @@ fn limits() -> Limits {
 }
 
 /// Decides a command as the actor does, without applying it.
-fn decide(shard: &Shard, command: &Command, moment: &DecisionContext) -> Result<Together, ()> {
-    let all = AllShards::new(std::slice::from_ref(shard));
-    let decided = all.decide(Place(0), command, moment);
+fn decide(shard: &Shard, command: &Command, context: &DecisionContext) -> Result<Decision, ()> {
+    let all = ShardSet::new(std::slice::from_ref(shard));
+    let decided = all.decide(ShardIndex(0), command, context);
     if let Command::Grab(grab) = command {
-        all.count_attempts(Place(0), grab, &decided, moment);
+        all.count_attempts(ShardIndex(0), grab, &decided, context);
     }
     decided.map_err(|_| ())
 }
 
 /// Decides and applies a command that is accepted.
-fn accept(shard: &mut Shard, command: &Command, moment: &DecisionContext) -> Record {
-    match decide(shard, command, moment) {
-        Ok(Together::Records(mut records)) => {
+fn accept(shard: &mut Shard, command: &Command, context: &DecisionContext) -> Record {
+    match decide(shard, command, context) {
+        Ok(Decision::Records(mut records)) => {
             let (_, record) = records.pop().expect("one shard");
             shard.apply(&record).expect("it was decided here");
             record
@@ -231,73 +224,9 @@ fn accept(shard: &mut Shard, command: &Command, moment: &DecisionContext) -> Rec
     }
 }
 
-/// What the owner of sixteen shards does for batches of 1,000 items, each of another promotion and
-/// so many to a grab: looks ahead, decides, encodes, and answers once the batch is committed.
-fn actor_turns(items: usize) -> (usize, Duration) {
-    const SHARDS: u8 = 16;
-    const PROMOTIONS: usize = 1_000;
-    const APPLIED: u64 = 1;
-    let name = |number: usize| format!("P-{:05}", number % PROMOTIONS);
-    let place = |number: usize| Place(shard_of(&promotion_id(&name(number))).0 as u8);
-    let replica = Replica::new(SHARDS.into(), 1);
-    let mut actor: Actor<()> = Actor::new(replica, 0, Met::new(SHARDS.into(), 1));
-    actor
-        .handle_blank(APPLIED, Some(1))
-        .expect("nothing is pending");
-    let sales = (0..PROMOTIONS).map(|number| {
-        let sale = create(&name(number), 1 << 30, limits());
-        (place(number), sale)
-    });
-    run_turn(&mut actor, APPLIED + 1, &sales.collect::<Vec<_>>());
-    let mut took = Duration::ZERO;
-    for turn in 0..ROUND / BATCH {
-        let numbers = (turn * BATCH..).step_by(items).take(BATCH / items);
-        let grabs = numbers.map(|number| {
-            let mut grab = grab(number, &promotion_id(&name(number)), 8);
-            grab.items.extend((1..items).map(|further| Item {
-                promotion_id: promotion_id(&name(number + further)),
-                quantity: 1,
-            }));
-            (place(number), Command::Grab(grab))
-        });
-        let mut grabs: Vec<(Place, Command)> = grabs.collect();
-        // As a batch comes to them.
-        grabs.sort_by_key(|(place, _)| *place);
-        let index = APPLIED + 2 + turn as u64;
-        took += clock(|| run_turn(&mut actor, index, &grabs));
-    }
-    (ROUND / BATCH * (BATCH / items), took)
-}
-
-/// One turn, which accepts everything, and its commit at this index.
-fn run_turn(actor: &mut Actor<()>, index: u64, commands: &[(Place, Command)]) {
-    actor.begin_turn(DecisionContext::at(NOW));
-    for together in commands.chunks(PREFETCH_MAX) {
-        actor.prefetch(together.iter().map(|(place, command)| (*place, command)));
-        for (place, command) in together {
-            let handled = actor.handle_command(*place, command, ());
-            handled.expect("the state is sound");
-        }
-    }
-    actor.end_turn(true);
-    let mut effects = Vec::new();
-    actor.take_effects(&mut effects);
-    let proposed = effects.drain(..).find_map(|effect| match effect {
-        Effect::Propose { bytes, .. } => Some(bytes),
-        _ => None,
-    });
-    let bytes = proposed.expect("something was accepted");
-    let committed = actor.handle_batch(index, &bytes);
-    committed.expect("it is its own");
-    actor.take_effects(&mut effects);
-    let is_accepted = |effect: &&Effect<()>| matches!(effect, Effect::Reply { result: Ok(_), .. });
-    let accepted = effects.iter().filter(is_accepted).count();
-    assert_eq!(accepted, commands.len(), "all are accepted");
-}
-
 impl Full {
     fn new() -> Self {
-        let moment = DecisionContext::at(NOW);
+        let context = DecisionContext::at(NOW);
         let mut shard = Shard::new(1);
         let sales = [
             create("A", 1 << 30, limits()),
@@ -309,24 +238,24 @@ impl Full {
         records.extend(
             sales
                 .iter()
-                .map(|command| accept(&mut shard, command, &moment)),
+                .map(|command| accept(&mut shard, command, &context)),
         );
         records.extend(
             grabs
                 .iter()
-                .map(|command| accept(&mut shard, command, &moment)),
+                .map(|command| accept(&mut shard, command, &context)),
         );
         let mut tail = Tag::default();
         let batches = records.chunks(BATCH).map(|records| {
             let me = Tag {
-                stint: 1,
+                period: 1,
                 seq: tail.seq + 1,
             };
             let batch = Batch {
                 me,
                 prev: std::mem::replace(&mut tail, me),
                 parts: vec![Part {
-                    place: Place(0),
+                    place: ShardIndex(0),
                     records: records.to_vec(),
                 }],
             };
@@ -342,14 +271,14 @@ impl Full {
     /// Decides and applies these commands on `shard`, the records in
     /// batches as an actor keeps them.
     fn clock_accepted(shard: &mut Shard, commands: &[Command]) -> (usize, Duration) {
-        let moment = DecisionContext::at(NOW);
+        let context = DecisionContext::at(NOW);
         let mut records = Vec::with_capacity(BATCH);
         let took = clock(|| {
             for commands in commands.chunks(BATCH) {
                 records.extend(
                     commands
                         .iter()
-                        .map(|command| accept(shard, command, &moment)),
+                        .map(|command| accept(shard, command, &context)),
                 );
                 black_box(&records);
                 records.clear();
@@ -367,11 +296,11 @@ impl Full {
 
     /// The full shard after another round of grabs, and their records.
     fn fuller(&self) -> (Shard, Vec<Record>) {
-        let (mut shard, moment) = (self.shard.clone(), DecisionContext::at(NOW));
+        let (mut shard, context) = (self.shard.clone(), DecisionContext::at(NOW));
         let commands = grabs(ORDERS, ROUND, &promotion_id("A"));
         let records = commands
             .iter()
-            .map(|command| accept(&mut shard, command, &moment));
+            .map(|command| accept(&mut shard, command, &context));
         let records = records.collect();
         (shard, records)
     }
@@ -387,10 +316,10 @@ impl Full {
     }
 
     fn refused(&self, commands: &[Command]) -> (usize, Duration) {
-        let (shard, moment) = (self.shard.clone(), DecisionContext::at(NOW));
+        let (shard, context) = (self.shard.clone(), DecisionContext::at(NOW));
         let took = clock(|| {
             for command in commands {
-                assert!(black_box(decide(&shard, command, &moment)).is_err());
+                assert!(black_box(decide(&shard, command, &context)).is_err());
             }
         });
         (commands.len(), took)
@@ -413,12 +342,12 @@ impl Full {
     }
 
     fn replayed(&self) -> (usize, Duration) {
-        let (shard, moment) = (self.shard.clone(), DecisionContext::at(NOW));
+        let (shard, context) = (self.shard.clone(), DecisionContext::at(NOW));
         let commands: Vec<&Command> = scattered().map(|number| &self.grabs[number]).collect();
         let took = clock(|| {
             for command in &commands {
-                let answer = black_box(decide(&shard, command, &moment));
-                assert!(matches!(answer, Ok(Together::Answer(_))));
+                let answer = black_box(decide(&shard, command, &context));
+                assert!(matches!(answer, Ok(Decision::Answer(_))));
             }
         });
         (ROUND, took)
@@ -465,10 +394,12 @@ impl Full {
         let took = clock(|| {
             for (index, bytes) in (1..).zip(&self.batches) {
                 let batch = Batch::decode(bytes).expect("a batch");
-                replica.fold(index, &batch).expect("it was applied before");
+                replica
+                    .apply_batch(index, &batch)
+                    .expect("it was applied before");
             }
         });
-        assert_eq!(replica.shards[0].digest(), self.shard.digest());
+        assert_eq!(replica.shard(ShardIndex(0)).digest(), self.shard.digest());
         (ORDERS, took)
     }
 
@@ -490,8 +421,8 @@ impl Full {
         let mut expired = 0;
         let took = clock(|| {
             while let Some(slot) = shard.first_due(later) {
-                let all = AllShards::new(std::slice::from_ref(&shard));
-                for (_, record) in all.end_due(Place(0), slot, later) {
+                let all = ShardSet::new(std::slice::from_ref(&shard));
+                for (_, record) in all.end_due(ShardIndex(0), slot, later) {
                     shard.apply(&record).expect("it was decided here");
                 }
                 expired += 1;
@@ -550,9 +481,9 @@ fn memory(orders_per_ip: &str, huge_pages: &str) -> String {
 }
 
 fn report_memory(orders_per_ip: usize) {
-    let (mut shard, moment) = (Shard::new(1), DecisionContext::at(NOW));
+    let (mut shard, context) = (Shard::new(1), DecisionContext::at(NOW));
     let open = promotion_id("A");
-    accept(&mut shard, &create("A", 1 << 30, limits()), &moment);
+    accept(&mut shard, &create("A", 1 << 30, limits()), &context);
     let Some(before) = resident_bytes() else {
         println!("unknown");
         return;
@@ -561,7 +492,7 @@ fn report_memory(orders_per_ip: usize) {
         accept(
             &mut shard,
             &Command::Grab(grab(number, &open, orders_per_ip)),
-            &moment,
+            &context,
         );
     }
     let after = resident_bytes().expect("it was known before");

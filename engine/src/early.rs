@@ -1,12 +1,12 @@
 //! Refusals that need no actor: what a grab of a promotion without stock, or one that is not on
 //! sale, comes to, from the promotion as it is committed.
 //!
-//! Invariant: where this refuses, [`AllShards::decide`](crate::shard::AllShards::decide) over the
+//! Invariant: where this refuses, [`ShardSet::decide`](crate::shard::ShardSet::decide) over the
 //! same state refuses with the same code. Whatever it cannot tell it leaves to the shard.
 
 use crate::command::{Code, Grab, Rejection, lower_of};
-use crate::ids::Place;
-use crate::key_filter::Met;
+use crate::ids::ShardIndex;
+use crate::key_filter::KnownKeys;
 use crate::shard::{DecisionContext, PublishedPromotion, ip_bytes};
 
 /// A grab that was refused early.
@@ -19,19 +19,23 @@ pub struct Refused {
 }
 
 /// Refuses a grab for its first item, the promotion `shown`, in the order of
-/// [`AllShards::decide`](crate::shard::AllShards::decide)'s checks; `None` if that is to decide, as
-/// always while anything is on its way that a refusal may rest on. `met` has the order ids and
+/// [`ShardSet::decide`](crate::shard::ShardSet::decide)'s checks; `None` if that is to decide, as
+/// always while anything is on its way that a refusal may rest on. `known_keys` has the order ids and
 /// buyers that shards may have met, and `place` is that of the promotion's shard. Attempts are not
 /// counted here.
 pub fn refuse(
     shown: &PublishedPromotion,
     grab: &Grab,
-    (met, place): (&Met, Place),
-    moment: &DecisionContext,
+    (known_keys, place): (&KnownKeys, ShardIndex),
+    context: &DecisionContext,
 ) -> Option<Refused> {
-    let met = met.filters();
+    let known_keys = known_keys.filters();
     // The shard knows better: it may be a repeated grab, which is answered as before.
-    if shown.is_unsettled() || met.orders().may_have(met.orders().order(&grab.order_id)) {
+    if shown.is_unsettled()
+        || known_keys
+            .orders()
+            .may_have(known_keys.orders().order(&grab.order_id))
+    {
         return None;
     }
     let (terms, attempts) = (shown.terms(), shown.attempts());
@@ -41,18 +45,18 @@ pub fn refuse(
         let rejection = Rejection::new(code, promotion_id);
         Some(Refused { rejection, counts })
     };
-    if let Some(code) = shown.closed_to(grab.channel, moment.now) {
+    if let Some(code) = shown.closed_to(grab.channel, context.now) {
         return refused(code, false);
     }
-    if let Some(retry_after_ms) = attempts.used_up(terms, grab.within.attempts, moment) {
+    if let Some(retry_after_ms) = attempts.used_up(terms, grab.within.attempts, context) {
         return refused(Code::RateLimited { retry_after_ms }, false);
     }
     let remaining = shown.counters().remaining;
     // Only the shard's owner begins a window of attempts.
-    if remaining >= u64::from(item.quantity) || attempts.has_passed(terms, moment) {
+    if remaining >= u64::from(item.quantity) || attempts.has_passed(terms, context) {
         return None;
     }
-    let buyers = met.buyers(place);
+    let buyers = known_keys.buyers(place);
     let limits = &terms.limits;
     let over = |limit: Option<u32>| limit.is_some_and(|limit| item.quantity > limit);
     if over(limits.per_order) {

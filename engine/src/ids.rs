@@ -203,8 +203,8 @@ pub struct ShardId(pub u16);
 
 impl ShardId {
     /// Its place in the log that all shards share.
-    pub fn place(self) -> Place {
-        Place(u8::try_from(self.0).expect("there are few shards"))
+    pub fn place(self) -> ShardIndex {
+        ShardIndex(u8::try_from(self.0).expect("there are few shards"))
     }
 }
 
@@ -219,9 +219,17 @@ impl fmt::Display for ShardId {
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
-pub struct Place(pub u8);
+pub struct ShardIndex(pub u8);
 
-impl Place {
+impl ShardIndex {
+    /// The shard at a position in a list of all shards.
+    ///
+    /// # Panics
+    /// If the position is above 255.
+    pub fn from_index(index: usize) -> Self {
+        ShardIndex(u8::try_from(index).expect("there are few shards"))
+    }
+
     /// As an index.
     pub fn index(self) -> usize {
         usize::from(self.0)

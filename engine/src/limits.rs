@@ -94,9 +94,32 @@ pub const CHECKPOINT_RECORDS: u64 = 10_000;
 /// the mailbox gathers, so batches grow with load by themselves.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
-/// Records on their way beside which a further entry is begun for whatever waits. Beside
-/// more it waits until it would hold half as many.
-pub const RECORDS_ON_THEIR_WAY_FEW: usize = 8;
+/// While no more changes than this are uncommitted, any queued command starts a new log entry.
+/// Above it, the sequencer waits until the new entry would hold half as many.
+pub const UNCOMMITTED_CHANGES_FEW: usize = 8;
+
+/// Commands that pay for waking one more thread, not counting those of the busiest shard. Below
+/// this, waking the thread and moving shards between caches costs more than it saves.
+pub const COMMANDS_PER_THREAD_MIN: usize = 96;
+
+/// The same threshold for applying log entries or loading a snapshot, in encoded bytes.
+pub const ENTRY_BYTES_PER_THREAD_MIN: usize = 64 * COMMANDS_PER_THREAD_MIN;
+
+/// The same threshold for noting changed promotions, which is less work than deciding.
+pub const PROMOTIONS_PER_THREAD_MIN: usize = 256;
+
+/// The same threshold for scanning orders, to save them or to add them to the Bloom filters.
+pub const ORDERS_PER_THREAD_MIN: usize = 1_024;
+
+/// Commands in one slice. A slice is never divided between log entries.
+pub const SLICE_COMMANDS_MAX: usize = 16;
+
+/// Records that one command adds at most. A change of an order may empty it and return it on every
+/// shard, note that for the former two-phase commit, and withdraw each item's units from sale.
+pub const COMMAND_RECORDS_MAX: usize = 2 * SHARDS as usize + 1 + ITEMS_MAX;
+
+/// Items in those records at most.
+pub const COMMAND_ITEMS_MAX: usize = 4 * ITEMS_MAX + 1;
 
 /// Records that commands may add to one entry: a bound on the time one turn takes.
 pub const BATCH_RECORDS_MAX: usize = 8_192;
@@ -129,22 +152,21 @@ const RECORD_BYTES_MAX: usize = 3 * ID_BYTES_MAX + 128;
 /// whole order, and those that it was granted with. The last order may have a part on every shard.
 const FORGOTTEN_ITEMS_MAX: usize = 3 * (FORGET_BITE + SHARDS as usize) * ITEMS_MAX;
 
-/// Bytes of one entry at most: it must fit a message between nodes. At home an order's items stand
-/// twice in a record.
+/// The largest log entry in bytes. It must fit into one message between nodes. The record on an
+/// order's primary shard lists the order's items twice.
 pub const ENTRY_BYTES_MAX: usize = BATCH_TERMS_BYTES
     + TERMS_BYTES_MAX
     + 2 * (BATCH_ITEMS_MAX + EXPIRE_BITE_IDLE + 2 * SHARDS as usize * ITEMS_MAX) * ITEM_BYTES_MAX
+    + 2 * SLICE_COMMANDS_MAX * COMMAND_ITEMS_MAX * ITEM_BYTES_MAX
     + FORGOTTEN_ITEMS_MAX * ITEM_BYTES_MAX
     + (ENTRY_RECORDS_MAX + FORGET_BITE) * RECORD_BYTES_MAX;
 
-/// Records in one entry at most: of commands, of deadlines, and of each shard ends of promotions,
-/// what it and others forget, the last command's and the last deadline's, and a checkpoint. The
-/// last command may also empty its order before it gives that back, and take units of each of its
-/// items out of sale.
+/// The most records in one log entry. They come from a full turn, the slice that overfilled it,
+/// and expiry. Each shard adds ended promotions, purges, the last expired order and a checkpoint.
 pub const ENTRY_RECORDS_MAX: usize = BATCH_RECORDS_MAX
+    + SLICE_COMMANDS_MAX * COMMAND_RECORDS_MAX
     + EXPIRE_BITE_IDLE
-    + SHARDS as usize * (END_BITE + SHARDS as usize + 5)
-    + ITEMS_MAX;
+    + SHARDS as usize * (END_BITE + SHARDS as usize + 5);
 
 /// How far a leader's clock may be set back for its time to stand still until the clock is there
 /// again, in milliseconds. Further back it was ahead before, and time goes on from where it is.

@@ -2,7 +2,7 @@
 //! uses, modulo the number of shards. And which shards shared a log. Both are part of
 //! the stored data and never change.
 
-use crate::ids::{Place, PromotionId, ShardId};
+use crate::ids::{PromotionId, ShardId, ShardIndex};
 pub use crate::limits::SHARDS;
 
 /// The seed of Jedis' `MurmurHash`.
@@ -47,12 +47,12 @@ impl Sharing {
     }
 
     /// A shard's place in its log.
-    pub fn place_of(self, shard: ShardId) -> Place {
-        Place(u8::try_from(shard.0 / self.logs).expect("there are few shards"))
+    pub fn place_of(self, shard: ShardId) -> ShardIndex {
+        ShardIndex(u8::try_from(shard.0 / self.logs).expect("there are few shards"))
     }
 
     /// The shard at a place of a log.
-    pub fn shard_at(self, log: u16, place: Place) -> ShardId {
+    pub fn shard_at(self, log: u16, place: ShardIndex) -> ShardId {
         ShardId(log + self.logs * u16::from(place.0))
     }
 

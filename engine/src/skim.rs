@@ -85,12 +85,12 @@ mod tests {
 
     use super::*;
     use crate::batch::Tag;
-    use crate::ids::{Place, TryId};
+    use crate::ids::{ShardIndex, TryId};
     use crate::order::{CartPart, CartRole};
     use crate::promotion::Channel;
     use crate::record::Granted;
 
-    fn grants() -> impl Strategy<Value = (Place, Record)> {
+    fn grants() -> impl Strategy<Value = (ShardIndex, Record)> {
         let id = "[a-z抢]{1,40}";
         let item = (id, 0..32_u32).prop_map(|(id, bits)| Item {
             promotion_id: id.parse().unwrap(),
@@ -119,14 +119,14 @@ mod tests {
                     pay_within_ms,
                     cart: is_cart.then_some(cart),
                 };
-                (Place((at % 3) as u8), Record::Granted(granted))
+                (ShardIndex((at % 3) as u8), Record::Granted(granted))
             })
     }
 
     proptest! {
         #[test]
         fn skimming_finds_what_decoding_finds(decided in vec(grants(), 0..8)) {
-            let bytes = Batch::encode_decided(Tag::default(), Tag::default(), &decided);
+            let bytes = Batch::of(Tag::default(), Tag::default(), &decided).encode();
             let batch = Batch::decode(&bytes).unwrap();
             let mut expected = batch.records().map(|(_, record)| match record {
                 Record::Granted(one) if one.items.len() == 1 && one.cart.is_none() => {

@@ -27,6 +27,7 @@ mod options;
 pub mod peer;
 mod peer_handler;
 pub mod runtime;
+mod shard_threads;
 mod snapshot;
 mod start;
 #[cfg(test)]
@@ -43,6 +44,7 @@ pub use control::admin::StaleRead;
 pub use control::recover::{RecoverError, Recovered};
 pub use flows::compactor::LOG_RESERVE_BYTES;
 pub use flows::reader::{Flow, FlowError, FlowQuery};
+pub use group::shard_group::ShardLoad;
 pub use group::status::GroupStatus;
 pub use mailbox::command_batch::{
     CommandBatch, CommandResult, PerCommand, only_result, shard_of_grab,

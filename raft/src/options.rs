@@ -30,6 +30,8 @@ pub struct NodeOptions {
     pub snapshot_entries: u64,
     /// Entries that Raft keeps behind a snapshot, for followers that are a little behind.
     pub entries_kept: u64,
+    /// How many threads may run the shard actors, from 1 to 16.
+    pub shard_threads: usize,
     /// How long nodes wait for each other.
     pub timing: Timing,
     /// The version of the binary, for others to know.

@@ -15,6 +15,7 @@ use crate::log::types::LogId;
 use crate::mailbox::Mailbox;
 use crate::options::Timing;
 use crate::peer::{Credentials, Peers, Tcp};
+use crate::shard_threads::ShardThreads;
 
 /// An empty store in a directory of its own.
 pub fn empty_store() -> (TempDir, Store) {
@@ -37,10 +38,16 @@ pub fn log_id(index: u64) -> LogId {
     LogId::new(leader_id, index)
 }
 
+/// The shards' group of a node that has started nothing yet.
+pub fn shard_group() -> ShardGroup {
+    let threads = ShardThreads::start(1).expect("one thread needs no worker");
+    ShardGroup::new(Mailbox::new(), threads)
+}
+
 /// The groups of a node with an empty store, and the store's directory.
 pub fn groups() -> (TempDir, Arc<Groups>) {
     let (dir, store) = empty_store();
-    let shards = Arc::new(ShardGroup::new(Mailbox::new()));
+    let shards = Arc::new(shard_group());
     let identity = store.identity();
     let credentials = Credentials::new(&identity.cluster_id, identity.incarnation, 1);
     let peers = Peers::new(credentials, Arc::new(Tcp));

@@ -134,6 +134,7 @@ impl Cluster {
             start_mode,
             snapshot_entries: 1_000,
             entries_kept: 100,
+            shard_threads: 2,
             timing: Timing {
                 election_ms_min: self.election_ms_min,
             },

@@ -262,6 +262,7 @@ fn node_options(config: &NodeConfig, start_mode: StartMode) -> NodeOptions {
         start_mode,
         snapshot_entries: config.storage.snapshot_entries,
         entries_kept: ENTRIES_KEPT,
+        shard_threads: config.shard_threads(),
         timing: Timing {
             election_ms_min: config.peer.election_timeout_ms,
         },

@@ -3,6 +3,7 @@
 
 mod answer;
 mod search;
+mod slice;
 
 use std::net::IpAddr;
 
@@ -14,6 +15,7 @@ use crate::promotion::{Channel, Channels, Limits, Price, PromotionState, Rate, T
 
 pub use answer::{Answer, Basis, Code, Granted, Refusal, Rejection};
 pub use search::{OrderFilter, OrderSearch, OrderStage, Position};
+pub use slice::{CommandResult, CommandResults, CommandSlice, SharedCommands};
 
 /// One grab: all items or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -216,6 +218,29 @@ pub enum Command {
 }
 
 impl Command {
+    /// The order that the command is about, if any.
+    pub(crate) fn order_id(&self) -> Option<&OrderId> {
+        match self {
+            Command::Grab(grab) => Some(&grab.order_id),
+            Command::Confirm { order_id, .. }
+            | Command::Cancel { order_id, .. }
+            | Command::GetOrder { order_id, .. } => Some(order_id),
+            Command::ChangeOrder(change) => Some(&change.order_id),
+            _ => None,
+        }
+    }
+
+    /// The promotion by which the command identifies its order, if it names one.
+    pub(crate) fn lead(&self) -> Option<&PromotionId> {
+        match self {
+            Command::Confirm { lead, .. }
+            | Command::Cancel { lead, .. }
+            | Command::GetOrder { lead, .. } => lead.as_ref(),
+            Command::ChangeOrder(change) => change.lead.as_ref(),
+            _ => None,
+        }
+    }
+
     /// Whether it changes nothing.
     pub fn is_read(&self) -> bool {
         matches!(

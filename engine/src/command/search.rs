@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{OrderId, Pin, Place, PromotionId, UnixMs};
+use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
 use crate::limits::DEADLINE_BUCKET_MS_LOG2;
 
 /// What becomes of an order, as callers name it.
@@ -62,14 +62,14 @@ pub enum Position {
         /// Numbers grow with the time.
         bucket: u64,
         /// The shard.
-        place: Place,
+        place: ShardIndex,
         /// The order; absent at the beginning of a shard's.
         slot: Option<u32>,
     },
     /// Among all orders.
     Slot {
         /// The shard.
-        place: Place,
+        place: ShardIndex,
         /// The order.
         slot: u32,
     },

@@ -1,25 +1,25 @@
 //! What only the shard itself can see: that nothing stays in memory of orders that are gone.
 
 use super::rules::checks::attempts_of;
-use super::{AllShards, DecisionContext, Retention, Shard, Together};
+use super::{Decision, DecisionContext, Retention, Shard, ShardSet};
 use crate::command::{CallerLimits, Code, Command, Grab, Rejection, sum_items};
-use crate::ids::{OrderId, Pin, Place, PromotionId, UnixMs};
+use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
 use crate::order::ReturnReason;
 use crate::promotion::Channel;
 use crate::record::Record;
 
 fn accept(shard: &mut Shard, command: &Command) -> Record {
-    let all = AllShards::new(std::slice::from_ref(shard));
+    let all = ShardSet::new(std::slice::from_ref(shard));
     match all
-        .decide(Place(0), command, &DecisionContext::at(UnixMs(1_000)))
+        .decide(ShardIndex(0), command, &DecisionContext::at(UnixMs(1_000)))
         .unwrap()
     {
-        Together::Records(mut records) => {
+        Decision::Records(mut records) => {
             let (_, record) = records.pop().expect("one shard");
             shard.apply(&record).unwrap();
             record
         }
-        Together::Answer(answer) => panic!("nothing changed: {answer:?}"),
+        Decision::Answer(answer) => panic!("nothing changed: {answer:?}"),
     }
 }
 
@@ -124,8 +124,9 @@ fn nothing_is_kept_of_orders_that_were_forgotten() {
             },
         );
     }
-    let all = AllShards::new(std::slice::from_ref(&shard));
-    let (forgotten, _) = all.forgettable(Place(0), 0, UnixMs(2_000), Retention::of(1_000), 1_000);
+    let all = ShardSet::new(std::slice::from_ref(&shard));
+    let (forgotten, _) =
+        all.forgettable(ShardIndex(0), 0, UnixMs(2_000), Retention::of(1_000), 1_000);
     shard.apply(&forgotten[0].1).unwrap();
     assert_nothing_is_kept(&shard);
 }

@@ -1,27 +1,32 @@
-//! Plays transcripts of one actor. The script is the log: it says which of the actor's proposals
+//! Plays transcripts of one sequencer. The script is the log: it says which of the actor's proposals
 //! are committed, refused or of unknown outcome, and which entries of other nodes come between.
 //!
 //! Beside the actor a follower folds the same log. Whenever nothing is pending the actor's state
 //! must be the follower's, to the last order.
 
+use std::sync::Arc;
+
 use std::collections::BTreeMap;
 
-use qiang_engine::actor::{Actor, Effect};
+use bytes::Bytes;
 use qiang_engine::batch::{Batch, Part, Tag};
-use qiang_engine::key_filter::Met;
-use qiang_engine::replica::Folded;
-use qiang_engine::shard::{AllShards, DecisionContext, Retention, Showing, Together};
-use qiang_engine::{Place, Record, Replica};
+use qiang_engine::executor::SingleThread;
+use qiang_engine::key_filter::KnownKeys;
+use qiang_engine::replica::Applied;
+use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::shard::{Decision, DecisionContext, Retention, ShardSet, Visibility};
+use qiang_engine::{Record, Replica, ShardIndex};
 
 use crate::script::{self, BEGINNING, Words};
+use crate::support::OneByOne;
 use crate::transcripts::Script;
 
 pub struct ActorScript {
-    actor: Actor<String>,
-    moment: DecisionContext,
+    sequencer: Sequencer<String>,
+    context: DecisionContext,
     lease: bool,
     /// What the actor proposed and the script has not yet done anything about.
-    proposed: BTreeMap<(u64, u64), Vec<u8>>,
+    proposed: BTreeMap<(u64, u64), Bytes>,
     follower: Replica,
     index: u64,
 }
@@ -29,8 +34,13 @@ pub struct ActorScript {
 impl ActorScript {
     pub fn new() -> Self {
         ActorScript {
-            actor: Actor::new(Replica::new(1, 1), 0, Met::new(1, 1)),
-            moment: DecisionContext::at(BEGINNING),
+            sequencer: Sequencer::new(
+                Replica::new(1, 1),
+                0,
+                KnownKeys::new(1, 1),
+                Arc::new(SingleThread),
+            ),
+            context: DecisionContext::at(BEGINNING),
             lease: true,
             proposed: BTreeMap::new(),
             follower: Replica::new(1, 2),
@@ -45,78 +55,78 @@ impl ActorScript {
 
     /// `turn a: grab …; b: order …` is one turn with the commands of callers a and b.
     fn turn(&mut self, commands: &str) {
-        self.actor.begin_turn(self.moment);
+        self.sequencer.begin_turn(self.context);
         for command in commands
             .split(';')
             .filter(|command| !command.trim().is_empty())
         {
             let (caller, command) = command.split_once(':').expect("caller: command");
             let command = Words::of(command.trim()).command();
-            self.actor
-                .handle_command(Place(0), &command, caller.trim().to_owned())
+            self.sequencer
+                .handle_command(ShardIndex(0), &command, caller.trim().to_owned())
                 .unwrap();
         }
-        self.actor.end_turn(self.lease);
+        self.sequencer.end_turn(self.lease);
     }
 
-    /// An entry of the log reaches the follower and the actor.
+    /// An entry of the log reaches the follower and the sequencer.
     fn append(&mut self, bytes: &[u8]) -> String {
         let index = self.next_index();
         let folded = self
             .follower
-            .fold(index, &Batch::decode(bytes).unwrap())
+            .apply_batch(index, &Batch::decode(bytes).unwrap())
             .unwrap();
-        self.actor.handle_batch(index, bytes).unwrap();
+        self.sequencer.handle_batch(index, bytes).unwrap();
         match folded {
-            Folded::Effective => format!("entry {index} is effective"),
-            Folded::Void => format!("entry {index} is void"),
+            Applied::Effective => format!("entry {index} is effective"),
+            Applied::Void => format!("entry {index} is void"),
         }
     }
 
     /// Another node decides a command on what is committed.
-    fn foreign(&self, me: Tag, command: &str) -> Vec<u8> {
+    fn foreign(&self, me: Tag, command: &str) -> Bytes {
         let command = Words::of(command).command();
-        let all = AllShards::new(&self.follower.shards);
-        let records = match all.decide(Place(0), &command, &self.moment) {
-            Ok(Together::Records(records)) => records,
+        let all = ShardSet::new(self.follower.shards());
+        let records = match all.decide(ShardIndex(0), &command, &self.context) {
+            Ok(Decision::Records(records)) => records,
             other => panic!("the other node accepts only: {other:?}"),
         };
         Batch {
             me,
             prev: self.follower.tail,
             parts: vec![Part {
-                place: Place(0),
+                place: ShardIndex(0),
                 records: records.into_iter().map(|(_, record)| record).collect(),
             }],
         }
         .encode()
     }
 
-    fn take_proposal(&mut self, name: &str) -> Vec<u8> {
+    fn take_proposal(&mut self, name: &str) -> Bytes {
         let tag = tag(name);
         self.proposed
-            .remove(&(tag.stint, tag.seq))
+            .remove(&(tag.period, tag.seq))
             .unwrap_or_else(|| panic!("{name} was not proposed"))
     }
 
     fn effects(&mut self) -> Vec<String> {
         let mut effects = Vec::new();
-        self.actor.take_effects(&mut effects);
+        self.sequencer.take_effects(&mut effects);
         effects.into_iter().map(|effect| self.say(effect)).collect()
     }
 
     fn say(&mut self, effect: Effect<String>) -> String {
         match effect {
-            Effect::Reply { to, result } => {
-                let said = match result {
-                    Ok(answer) => script::answer(&answer, self.moment.now),
+            Effect::Reply { to, mut outcomes } => {
+                let said = match outcomes.remove(0) {
+                    Ok(answer) => script::answer(&answer, self.context.now),
                     Err(refusal) => script::refusal(&refusal),
                 };
                 format!("reply to {to}: {said}")
             }
             Effect::Propose { tag, bytes } => {
                 let batch = Batch::decode(&bytes).unwrap();
-                self.proposed.insert((tag.stint, tag.seq), bytes);
+                self.proposed.insert((tag.period, tag.seq), bytes);
                 let records = batch.parts.iter().flat_map(|part| &part.records);
                 let records: Vec<_> = records.map(Record::type_name).collect();
                 format!(
@@ -128,10 +138,10 @@ impl ActorScript {
             }
             Effect::Publish(changes) => {
                 let changes = changes.into_iter().map(|change| {
-                    let (shown, counters) = change.shown();
+                    let (shown, counters) = change.promotion();
                     let mut said = format!("{} {} remaining", shown.id(), counters.remaining);
                     change.publish(|shown, showing| {
-                        if showing == Showing::Ends {
+                        if showing == Visibility::Ends {
                             said = format!("{} gone", shown.id());
                         }
                     });
@@ -143,12 +153,12 @@ impl ActorScript {
     }
 
     fn check(&self) {
-        assert_eq!(self.actor.applied_index(), self.index);
-        if self.actor.pending() == 0 {
-            let replica = self.actor.replica();
+        assert_eq!(self.sequencer.applied_index(), self.index);
+        if self.sequencer.pending() == 0 {
+            let replica = self.sequencer.replica();
             assert_eq!(replica.tail, self.follower.tail);
             assert!(
-                replica.shards == self.follower.shards,
+                replica.shards().eq(self.follower.shards()),
                 "nothing pending, yet the states differ"
             );
         }
@@ -161,38 +171,40 @@ impl Script for ActorScript {
         let mut said = Vec::new();
         match words.verb {
             "turn" => self.turn(line["turn".len()..].trim()),
-            "wait" => self.moment.now = self.moment.now.plus_ms(words.word(0).parse().unwrap()),
-            "set-back" => self.moment.now.0 -= words.word(0).parse::<u64>().unwrap(),
+            "wait" => self.context.now = self.context.now.plus_ms(words.word(0).parse().unwrap()),
+            "set-back" => self.context.now.0 -= words.word(0).parse::<u64>().unwrap(),
             "deadlines" => {
-                self.actor.begin_turn(self.moment);
-                self.actor.run_deadlines(0).unwrap();
-                self.actor.end_turn(self.lease);
+                self.sequencer.begin_turn(self.context);
+                self.sequencer.expire_orders(0).unwrap();
+                self.sequencer.end_turn(self.lease);
             }
             "chores" => {
-                self.actor.begin_turn(self.moment);
+                self.sequencer.begin_turn(self.context);
                 let passed_ms = words.number("known-to-have-passed").unwrap_or(0);
-                let latest = self.moment.now.plus_ms(passed_ms);
-                self.actor.undo_early_ends(latest).unwrap();
-                self.actor.run_chores(Retention::of(10_000)).unwrap();
-                self.actor.end_turn(self.lease);
+                let latest = self.context.now.plus_ms(passed_ms);
+                self.sequencer.undo_early_ends(latest).unwrap();
+                self.sequencer
+                    .run_maintenance(Retention::of(10_000))
+                    .unwrap();
+                self.sequencer.end_turn(self.lease);
             }
             "lease" => self.lease = words.word(0) == "held",
             "blank" => {
                 let index = self.next_index();
-                self.actor
+                self.sequencer
                     .handle_blank(index, words.number("mine"))
                     .unwrap();
             }
             "other" => {
                 let index = self.next_index();
-                self.actor.handle_other(index);
+                self.sequencer.handle_other(index);
             }
             "commit" => {
                 let bytes = self.take_proposal(words.word(0));
                 said.push(self.append(&bytes));
             }
-            "refused" => self.actor.handle_refused(tag(words.word(0))).unwrap(),
-            "unknown" => self.actor.handle_unknown(tag(words.word(0))),
+            "refused" => self.sequencer.handle_refused(tag(words.word(0))).unwrap(),
+            "unknown" => self.sequencer.handle_unknown(tag(words.word(0))),
             "foreign" => {
                 let (name, command) = line["foreign".len()..]
                     .split_once(':')
@@ -203,33 +215,35 @@ impl Script for ActorScript {
             "snapshot" => {
                 // Another node's state after one more entry that this one never saw.
                 let command = line["snapshot".len()..].trim();
-                let bytes = self.foreign(Tag { stint: 99, seq: 1 }, command);
+                let bytes = self.foreign(Tag { period: 99, seq: 1 }, command);
                 let index = self.next_index();
                 self.follower
-                    .fold(index, &Batch::decode(&bytes).unwrap())
+                    .apply_batch(index, &Batch::decode(&bytes).unwrap())
                     .unwrap();
-                self.actor
+                self.sequencer
                     .handle_snapshot(index, self.follower.clone())
                     .unwrap();
             }
             "pays" => {
-                let pays = self.actor.pays(words.word(0).parse().unwrap());
-                said.push(if pays { "yes" } else { "no" }.to_owned());
+                let should_propose = self
+                    .sequencer
+                    .should_propose(words.word(0).parse().unwrap());
+                said.push(if should_propose { "yes" } else { "no" }.to_owned());
             }
             "state" => said.push(format!(
                 "{}, {}, {} pending, {} entries void",
-                if self.actor.deciding() {
+                if self.sequencer.deciding() {
                     "deciding"
                 } else {
                     "following"
                 },
-                if self.actor.ready() {
+                if self.sequencer.ready() {
                     "ready"
                 } else {
                     "not ready"
                 },
-                self.actor.pending(),
-                self.actor.replica().voids.len(),
+                self.sequencer.pending(),
+                self.sequencer.replica().voids.len(),
             )),
             verb => panic!("no such verb: {verb}"),
         }
@@ -241,13 +255,13 @@ impl Script for ActorScript {
 
 /// `7.2` is the second batch of stint 7.
 fn tag(name: &str) -> Tag {
-    let (stint, seq) = name.split_once('.').expect("stint.seq");
+    let (period, seq) = name.split_once('.').expect("stint.seq");
     Tag {
-        stint: stint.parse().unwrap(),
+        period: period.parse().unwrap(),
         seq: seq.parse().unwrap(),
     }
 }
 
 fn say_tag(tag: Tag) -> String {
-    format!("{}.{}", tag.stint, tag.seq)
+    format!("{}.{}", tag.period, tag.seq)
 }

@@ -26,7 +26,7 @@ impl Listener for Checked {
     fn on_command(
         &mut self,
         command: &Command,
-        moment: &DecisionContext,
+        context: &DecisionContext,
         answer: &Result<Answer, Rejection>,
     ) {
         let mut answer = answer.clone();
@@ -49,8 +49,8 @@ impl Listener for Checked {
         }
         assert_eq!(
             answer,
-            self.0.execute(command, moment),
-            "{command:?} at {moment:?}"
+            self.0.execute(command, context),
+            "{command:?} at {context:?}"
         );
     }
 
@@ -78,18 +78,18 @@ impl Listener for Checked {
         assert_eq!(ids, self.0.forget_promotions(now, RETENTION_MS));
     }
 
-    fn on_step(&mut self, shard: &Shard, moment: &DecisionContext) {
-        same_promotions(shard, &self.0, moment);
+    fn on_step(&mut self, shard: &Shard, context: &DecisionContext) {
+        same_promotions(shard, &self.0, context);
         same_orders(shard, &self.0);
         same_usage(shard, &self.0);
     }
 }
 
-fn same_promotions(shard: &Shard, model: &Model, moment: &DecisionContext) {
+fn same_promotions(shard: &Shard, model: &Model, context: &DecisionContext) {
     assert_eq!(shard.promotion_count(), model.promotion_ids().count());
     for promotion_id in model.promotion_ids() {
-        let view = shard.view(promotion_id, moment).unwrap();
-        assert_eq!(view, model.view(promotion_id, moment));
+        let view = shard.view(promotion_id, context).unwrap();
+        assert_eq!(view, model.view(promotion_id, context));
         let counters = view.promotion.counters;
         assert!(counters.balanced(), "{counters:?}");
         let offered = counters

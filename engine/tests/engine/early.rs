@@ -7,9 +7,9 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
 use qiang_engine::early::{self, Refused};
-use qiang_engine::key_filter::Met;
+use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::shard::DecisionContext;
-use qiang_engine::{Answer, Command, Place, PromotionId, Rejection, Shard};
+use qiang_engine::{Answer, Command, PromotionId, Rejection, Shard, ShardIndex};
 
 use crate::story::{self, Listener};
 
@@ -24,7 +24,7 @@ struct Early {
 }
 
 impl Listener for Early {
-    fn before_command(&mut self, command: &Command, moment: &DecisionContext, shard: &Shard) {
+    fn before_command(&mut self, command: &Command, context: &DecisionContext, shard: &Shard) {
         self.refused = None;
         let Command::Grab(grab) = command else { return };
         let Some(item) = grab.items.first() else {
@@ -32,16 +32,16 @@ impl Listener for Early {
         };
         let mut shard_shown = shard.clone();
         let mut shown = shard_shown
-            .show_all()
+            .publish_all()
             .into_iter()
-            .map(|change| change.shown().0.clone());
+            .map(|change| change.promotion().0.clone());
         let Some(shown) = shown.find(|shown| *shown.id() == item.promotion_id) else {
             return;
         };
-        let met = Met::new(1, 1);
-        shard_shown.show_orders(&met, Place(0));
-        self.refused = early::refuse(&shown, grab, (&met, Place(0)), moment);
-        let attempts = shard.view(&item.promotion_id, moment).unwrap().attempts;
+        let known_keys = KnownKeys::new(1, 1);
+        shard_shown.register_keys(&known_keys, ShardIndex(0));
+        self.refused = early::refuse(&shown, grab, (&known_keys, ShardIndex(0)), context);
+        let attempts = shard.view(&item.promotion_id, context).unwrap().attempts;
         self.attempts = Some((item.promotion_id.clone(), attempts));
     }
 
@@ -53,11 +53,11 @@ impl Listener for Early {
         *self.reached.entry(name).or_default() += 1;
     }
 
-    fn on_step(&mut self, shard: &Shard, moment: &DecisionContext) {
+    fn on_step(&mut self, shard: &Shard, context: &DecisionContext) {
         if let (Some(refused), Some((promotion_id, before))) =
             (self.refused.take(), self.attempts.take())
         {
-            let after = shard.view(&promotion_id, moment).unwrap().attempts;
+            let after = shard.view(&promotion_id, context).unwrap().attempts;
             assert_eq!(after, before + u64::from(refused.counts), "{refused:?}");
         }
     }

@@ -6,36 +6,44 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use qiang_engine::actor::{Actor, Effect};
+use bytes::Bytes;
 use qiang_engine::batch::Batch;
 use qiang_engine::command::Code;
-use qiang_engine::key_filter::Met;
+use qiang_engine::executor::SingleThread;
+use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::limits::FORGET_BITE;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Limits, Terms};
-use qiang_engine::shard::{DecisionContext, PublishedPromotion, Retention, Showing};
-use qiang_engine::{Command, Place, PromotionId, Replica, Shard, UnixMs};
+use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::shard::{DecisionContext, PublishedPromotion, Retention, Visibility};
+use qiang_engine::{Command, PromotionId, Replica, Shard, ShardIndex, UnixMs};
 
+use crate::support::OneByOne;
 use crate::support::{Driven, create, grab, order_id, pin, promotion_id};
 
 /// An actor of one shard, with what it shows and what it has proposed.
 struct Host {
-    actor: Actor<()>,
-    met: Met,
+    sequencer: Sequencer<()>,
+    known_keys: KnownKeys,
     shown: BTreeMap<PromotionId, Arc<PublishedPromotion>>,
-    proposed: VecDeque<Vec<u8>>,
-    moment: DecisionContext,
+    proposed: VecDeque<Bytes>,
+    context: DecisionContext,
 }
 
 impl Host {
     fn follower() -> Self {
-        let met = Met::new(1, 1);
+        let known_keys = KnownKeys::new(1, 1);
         Host {
-            actor: Actor::new(Replica::new(1, 1), 0, met.clone()),
-            met,
+            sequencer: Sequencer::new(
+                Replica::new(1, 1),
+                0,
+                known_keys.clone(),
+                Arc::new(SingleThread),
+            ),
+            known_keys,
             shown: BTreeMap::new(),
             proposed: VecDeque::new(),
-            moment: DecisionContext::at(UnixMs(1_000)),
+            context: DecisionContext::at(UnixMs(1_000)),
         }
     }
 
@@ -47,34 +55,37 @@ impl Host {
 
     /// All that is pending is taken back.
     fn begin_stint(&mut self) {
-        let index = self.actor.applied_index() + 1;
-        self.actor.handle_blank(index, Some(index)).unwrap();
+        let index = self.sequencer.applied_index() + 1;
+        self.sequencer.handle_blank(index, Some(index)).unwrap();
         self.proposed.clear();
     }
 
     fn shard(&self) -> &Shard {
-        &self.actor.replica().shards[0]
+        self.sequencer.replica().shard(ShardIndex(0))
     }
 
     /// A turn of commands, and for each `None` of chores that keep nothing; whether these have more
     /// to forget.
     fn turn(&mut self, steps: impl IntoIterator<Item = Option<Command>>) -> bool {
         let mut has_more = false;
-        self.actor.begin_turn(self.moment);
+        self.sequencer.begin_turn(self.context);
         for step in steps {
             match step {
-                Some(command) => self.actor.handle_command(Place(0), &command, ()).unwrap(),
-                None => has_more = self.actor.run_chores(Retention::of(0)).unwrap(),
+                Some(command) => self
+                    .sequencer
+                    .handle_command(ShardIndex(0), &command, ())
+                    .unwrap(),
+                None => has_more = self.sequencer.run_maintenance(Retention::of(0)).unwrap(),
             }
         }
-        self.actor.end_turn(true);
+        self.sequencer.end_turn(true);
         self.act();
         has_more
     }
 
     fn hear(&mut self, bytes: &[u8]) {
-        let index = self.actor.applied_index() + 1;
-        self.actor.handle_batch(index, bytes).unwrap();
+        let index = self.sequencer.applied_index() + 1;
+        self.sequencer.handle_batch(index, bytes).unwrap();
         self.act();
     }
 
@@ -86,7 +97,7 @@ impl Host {
 
     fn act(&mut self) {
         let mut effects = Vec::new();
-        self.actor.take_effects(&mut effects);
+        self.sequencer.take_effects(&mut effects);
         for effect in effects {
             match effect {
                 Effect::Propose { bytes, .. } => self.proposed.push_back(bytes),
@@ -100,10 +111,10 @@ impl Host {
         }
     }
 
-    fn show(&mut self, shown: &Arc<PublishedPromotion>, showing: Showing) {
+    fn show(&mut self, shown: &Arc<PublishedPromotion>, showing: Visibility) {
         match showing {
-            Showing::Begins => drop(self.shown.insert(shown.id().clone(), shown.clone())),
-            Showing::Ends => self.shown.retain(|_, there| !Arc::ptr_eq(there, shown)),
+            Visibility::Begins => drop(self.shown.insert(shown.id().clone(), shown.clone())),
+            Visibility::Ends => self.shown.retain(|_, there| !Arc::ptr_eq(there, shown)),
         }
     }
 
@@ -114,7 +125,10 @@ impl Host {
             if self.shard().promotion(id).is_none() {
                 assert!(shown.is_unsettled(), "{id} is about to go");
             }
-            assert!(self.actor.pending() > 0 || !shown.is_unsettled(), "{id}");
+            assert!(
+                self.sequencer.pending() > 0 || !shown.is_unsettled(),
+                "{id}"
+            );
         }
     }
 
@@ -130,9 +144,9 @@ impl Host {
         self.commit_all();
     }
 
-    fn may_have_met(&self, order: &str) -> bool {
-        let filters = self.met.filters();
-        let (orders, buyers) = (filters.orders(), filters.buyers(Place(0)));
+    fn may_know_order(&self, order: &str) -> bool {
+        let filters = self.known_keys.filters();
+        let (orders, buyers) = (filters.orders(), filters.buyers(ShardIndex(0)));
         orders.may_have(orders.order(&order_id(order))) && buyers.may_have(buyers.pin(&pin(order)))
     }
 }
@@ -204,16 +218,16 @@ proptest! {
                 Event::TakeBack => leader.begin_stint(),
                 Event::Snapshot => {
                     let mut saved = Vec::new();
-                    follower.actor.replica().save(&mut saved).unwrap();
-                    let loaded = Replica::load(&mut saved.as_slice(), 2).unwrap();
-                    late.actor.handle_snapshot(1, loaded).unwrap();
+                    follower.sequencer.replica().clone().save(&mut saved, &SingleThread).unwrap();
+                    let loaded = Replica::load(&mut saved.as_slice(), 2, &SingleThread).unwrap();
+                    late.sequencer.handle_snapshot(1, loaded).unwrap();
                     late.act();
                     late.shows(follower.shard());
                 }
             }
             leader.shows(follower.shard());
             follower.shows(follower.shard());
-            prop_assert!(leader.actor.pending() > 0 || leader.shard() == follower.shard());
+            prop_assert!(leader.sequencer.pending() > 0 || leader.shard() == follower.shard());
         }
     }
 }
@@ -221,10 +235,10 @@ proptest! {
 #[test]
 fn no_promotion_is_forgotten_before_every_node_can_read_that() {
     let mut host = Host::leader();
-    host.moment.protocol = 12;
+    host.context.protocol = 12;
     host.turn([Some(create("A", 1)), Some(delete("A")), None]);
     assert_eq!(host.shard().promotion_count(), 1);
-    host.moment.protocol = 13;
+    host.context.protocol = 13;
     host.turn([None]);
     assert_eq!(host.shard().promotion_count(), 0);
 }
@@ -256,7 +270,7 @@ fn a_cancelled_order_is_forgotten_amid_the_sale_and_counters_and_its_buyers_limi
     }
 
     let (all, kept) = (driven.alone(), Retention::of(10_000));
-    let (records, _) = all.forgettable(Place(0), 0, UnixMs(11_000), kept, FORGET_BITE);
+    let (records, _) = all.forgettable(ShardIndex(0), 0, UnixMs(11_000), kept, FORGET_BITE);
     driven.apply_all(records);
     assert!(driven.shard.order(&order_id("cancelled")).is_none());
     assert!(driven.shard.order(&order_id("paid")).is_some());
@@ -295,14 +309,14 @@ fn filters_lose_forgotten_orders_once_that_is_committed_and_no_others() {
     host.turn([Some(buy("held-0", "A"))]);
     while host.turn([None]) {}
     for number in 1..100 {
-        host.actor.renew_filters();
+        host.sequencer.rebuild_filters();
         host.turn([Some(buy(&format!("held-{number}"), "A"))]);
     }
-    assert!(host.may_have_met("o-7"), "it may be taken back");
+    assert!(host.may_know_order("o-7"), "it may be taken back");
     host.commit_all();
-    host.actor.renew_filters();
-    assert!(!host.may_have_met("o-7"));
+    host.sequencer.rebuild_filters();
+    assert!(!host.may_know_order("o-7"));
     host.turn([Some(buy("held-100", "A"))]);
-    assert!((0..=100).all(|number| host.may_have_met(&format!("held-{number}"))));
-    assert_eq!(host.met.filters().keys(), 2 * 101 + 1);
+    assert!((0..=100).all(|number| host.may_know_order(&format!("held-{number}"))));
+    assert_eq!(host.known_keys.filters().keys(), 2 * 101 + 1);
 }

@@ -3,7 +3,7 @@
 
 use qiang_engine::command::{OrderFilter, OrderSearch, Position};
 use qiang_engine::limits::ORDERS_LOOKED_AT;
-use qiang_engine::{Answer, Command, Place, UnixMs};
+use qiang_engine::{Answer, Command, ShardIndex, UnixMs};
 
 use crate::support::{Driven, create, grab};
 
@@ -38,7 +38,7 @@ fn a_search_from_where_nothing_is_finds_nothing_and_ends() {
     driven.at(1_000, &create("A", 10)).unwrap();
     let held = Command::Grab(grab("held", "alice", "1.2.3.4", &[("A", 1)]));
     driven.at(1_000, &held).unwrap();
-    for place in [0, 1, 16, 255].map(Place) {
+    for place in [0, 1, 16, 255].map(ShardIndex) {
         for (bucket, slot) in [(u64::MAX, None), (u64::MAX, Some(u32::MAX))] {
             let due = Position::Due {
                 bucket,

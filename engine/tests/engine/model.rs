@@ -86,10 +86,10 @@ fn wanted<'a>(items: impl Iterator<Item = (&'a PromotionId, u32)>) -> Vec<(&'a P
 }
 
 impl Model {
-    pub fn execute(&mut self, command: &Command, moment: &DecisionContext) -> Outcome {
-        let now = moment.now;
+    pub fn execute(&mut self, command: &Command, context: &DecisionContext) -> Outcome {
+        let now = context.now;
         match command {
-            Command::Grab(grab) => self.grab(grab, moment),
+            Command::Grab(grab) => self.grab(grab, context),
             Command::Confirm { order_id, .. } => {
                 let order = self.known(order_id)?;
                 match order.state {
@@ -118,11 +118,11 @@ impl Model {
                 promotion_id,
                 quantity,
                 terms,
-            } => self.create(promotion_id, *quantity, terms, moment),
+            } => self.create(promotion_id, *quantity, terms, context),
             Command::ChangePromotion {
                 promotion_id,
                 change,
-            } => self.change(promotion_id, change, moment),
+            } => self.change(promotion_id, change, context),
             Command::StopPromotion {
                 promotion_id,
                 stopped,
@@ -132,7 +132,7 @@ impl Model {
                     sale.stopped = *stopped;
                     sale.version += 1;
                 }
-                Ok(self.view_answer(promotion_id, false, moment))
+                Ok(self.view_answer(promotion_id, false, context))
             }
             Command::DeletePromotion { promotion_id } => {
                 let sale = self.sale(promotion_id)?;
@@ -140,7 +140,7 @@ impl Model {
                     sale.closed = Some((CloseReason::Deleted, now));
                     sale.version += 1;
                 }
-                Ok(self.view_answer(promotion_id, false, moment))
+                Ok(self.view_answer(promotion_id, false, context))
             }
             Command::EndPromotion { promotion_id } => {
                 let sale = self.sale(promotion_id)?;
@@ -148,7 +148,7 @@ impl Model {
                     sale.closed = Some((CloseReason::Ended, now));
                     sale.version += 1;
                 }
-                Ok(self.view_answer(promotion_id, false, moment))
+                Ok(self.view_answer(promotion_id, false, context))
             }
             Command::FindHolders {
                 promotion_id, paid, ..
@@ -167,7 +167,7 @@ impl Model {
             }
             Command::GetPromotion { promotion_id } => {
                 self.sale(promotion_id)?;
-                Ok(self.view_answer(promotion_id, false, moment))
+                Ok(self.view_answer(promotion_id, false, context))
             }
             Command::ListPromotions {
                 state,
@@ -179,7 +179,7 @@ impl Model {
                     let wanted = state.is_none_or(|state| state == self.state(promotion_id, now));
                     let behind = after.as_ref().is_none_or(|after| promotion_id > after);
                     if wanted && behind && views.len() < *limit {
-                        views.push(self.view(promotion_id, moment));
+                        views.push(self.view(promotion_id, context));
                     }
                 }
                 Ok(Answer::Promotions(views))
@@ -214,7 +214,7 @@ impl Model {
         promotion_id: &PromotionId,
         quantity: u64,
         terms: &Terms,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Outcome {
         if let Some(sale) = self.sales.get(promotion_id) {
             if matches!(sale.closed, Some((CloseReason::Deleted, _))) {
@@ -223,7 +223,7 @@ impl Model {
             if sale.original != quantity || sale.created != *terms {
                 return refuse(Code::PromotionExists, Some(promotion_id));
             }
-            return Ok(self.view_answer(promotion_id, false, moment));
+            return Ok(self.view_answer(promotion_id, false, context));
         }
         let sale = Sale {
             terms: terms.clone(),
@@ -233,24 +233,24 @@ impl Model {
             stopped: false,
             closed: None,
             version: 1,
-            created_at: moment.now,
+            created_at: context.now,
             granted: 0,
             returned: 0,
             forgotten: 0,
             window: None,
         };
         self.sales.insert(promotion_id.clone(), sale);
-        Ok(self.view_answer(promotion_id, true, moment))
+        Ok(self.view_answer(promotion_id, true, context))
     }
 
     fn change(
         &mut self,
         promotion_id: &PromotionId,
         change: &PromotionChange,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Outcome {
         let state = match self.sale(promotion_id) {
-            Ok(_) => self.state(promotion_id, moment.now),
+            Ok(_) => self.state(promotion_id, context.now),
             Err(refused) => return Err(refused),
         };
         if state == PromotionState::Deleted {
@@ -276,14 +276,14 @@ impl Model {
             return refuse(Code::VersionConflict { version }, Some(promotion_id));
         }
         let goes_on = match ends_at {
-            Some(end) => end.is_none_or(|end| end > moment.now),
+            Some(end) => end.is_none_or(|end| end > context.now),
             None => false,
         };
         if state == PromotionState::Ended && !goes_on {
             return refuse(Code::Ended, Some(promotion_id));
         }
         if let Some(starts_at) = starts_at {
-            let is_to_come = terms.starts_at.is_some_and(|start| start > moment.now);
+            let is_to_come = terms.starts_at.is_some_and(|start| start > context.now);
             if !is_to_come && starts_at != terms.starts_at {
                 return refuse(Code::AlreadyStarted, Some(promotion_id));
             }
@@ -317,7 +317,7 @@ impl Model {
             sale.terms = terms;
             sale.version += 1;
         }
-        Ok(self.view_answer(promotion_id, false, moment))
+        Ok(self.view_answer(promotion_id, false, context))
     }
 
     /// The promotion's end came and was recorded.
@@ -366,7 +366,7 @@ impl Model {
         }
     }
 
-    pub fn view(&self, promotion_id: &PromotionId, moment: &DecisionContext) -> PromotionView {
+    pub fn view(&self, promotion_id: &PromotionId, context: &DecisionContext) -> PromotionView {
         let sale = &self.sales[promotion_id];
         let paid = |order: &Order| matches!(order.state, OrderState::Confirmed { .. });
         PromotionView {
@@ -388,7 +388,7 @@ impl Model {
                 version: sale.version,
                 created_at: sale.created_at,
             },
-            attempts: self.attempts(promotion_id, moment),
+            attempts: self.attempts(promotion_id, context),
         }
     }
 
@@ -396,9 +396,9 @@ impl Model {
         &self,
         promotion_id: &PromotionId,
         created: bool,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Answer {
-        let view = Box::new(self.view(promotion_id, moment));
+        let view = Box::new(self.view(promotion_id, context));
         Answer::Promotion { view, created }
     }
 
@@ -411,20 +411,20 @@ impl Model {
     fn window(
         &self,
         promotion_id: &PromotionId,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Option<(UnixMs, u64)> {
         let sale = &self.sales[promotion_id];
         let length = sale
             .terms
             .rate
-            .or(moment.default_rate)
+            .or(context.default_rate)
             .map_or(60_000, |rate| rate.window_ms);
         sale.window
-            .filter(|(start, _)| *start <= moment.now && moment.now.0 < start.0 + length)
+            .filter(|(start, _)| *start <= context.now && context.now.0 < start.0 + length)
     }
 
-    fn attempts(&self, promotion_id: &PromotionId, moment: &DecisionContext) -> u64 {
-        self.window(promotion_id, moment)
+    fn attempts(&self, promotion_id: &PromotionId, context: &DecisionContext) -> u64 {
+        self.window(promotion_id, context)
             .map_or(0, |(_, attempts)| attempts)
     }
 
@@ -433,18 +433,18 @@ impl Model {
         &mut self,
         promotion_id: &PromotionId,
         callers: Option<u32>,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Result<(), Rejection> {
-        let window = self.window(promotion_id, moment);
-        let (start, attempts) = window.unwrap_or((moment.now, 0));
+        let window = self.window(promotion_id, context);
+        let (start, attempts) = window.unwrap_or((context.now, 0));
         let sale = self.sales.get_mut(promotion_id).unwrap();
-        let rate = sale.terms.rate.or(moment.default_rate);
+        let rate = sale.terms.rate.or(context.default_rate);
         let is_used_up = rate.is_some_and(|rate| {
-            attempts >= (rate.attempts * u64::from(moment.rate_percent)).div_ceil(100)
+            attempts >= (rate.attempts * u64::from(context.rate_percent)).div_ceil(100)
         });
         if is_used_up || callers.is_some_and(|callers| attempts >= u64::from(callers)) {
             let window_ms = rate.map_or(60_000, |rate| rate.window_ms);
-            let retry_after_ms = start.0 + window_ms - moment.now.0;
+            let retry_after_ms = start.0 + window_ms - context.now.0;
             return refuse(Code::RateLimited { retry_after_ms }, Some(promotion_id));
         }
         sale.window = Some((start, attempts + 1));
@@ -453,14 +453,14 @@ impl Model {
 
     // Grabs.
 
-    fn grab(&mut self, grab: &Grab, moment: &DecisionContext) -> Outcome {
+    fn grab(&mut self, grab: &Grab, context: &DecisionContext) -> Outcome {
         if let Some(order) = self.orders.get(&grab.order_id) {
             return known(order, grab);
         }
         for item in &grab.items {
             let promotion_id = &item.promotion_id;
             self.sale(promotion_id)?;
-            let closed = match self.state(promotion_id, moment.now) {
+            let closed = match self.state(promotion_id, context.now) {
                 PromotionState::Scheduled => Some(Code::NotStarted),
                 PromotionState::Ended => Some(Code::Ended),
                 PromotionState::Stopped => Some(Code::Stopped),
@@ -478,7 +478,7 @@ impl Model {
             {
                 return refuse(Code::ChannelClosed, Some(promotion_id));
             }
-            self.attempt(promotion_id, grab.within.attempts, moment)?;
+            self.attempt(promotion_id, grab.within.attempts, context)?;
             let limits = self.sales[promotion_id].terms.limits;
             let quantity = u64::from(item.quantity);
             let over = |limit: Option<u32>, used: u64| {
@@ -509,7 +509,7 @@ impl Model {
                 return refuse(Code::SoldOut { remaining }, Some(promotion_id));
             }
         }
-        Ok(self.grant(grab, moment.now))
+        Ok(self.grant(grab, context.now))
     }
 
     fn grant(&mut self, grab: &Grab, now: UnixMs) -> Answer {

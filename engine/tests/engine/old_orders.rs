@@ -2,23 +2,28 @@
 //! between them could leave: the first leader of one log settles them before it decides anything
 //! else.
 
+use std::sync::Arc;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use qiang_engine::actor::{Actor, Effect};
+use bytes::Bytes;
 use qiang_engine::batch::Batch;
 use qiang_engine::command::OrderChange;
-use qiang_engine::key_filter::Met;
+use qiang_engine::executor::SingleThread;
+use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::order::{
     CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, OrderState, ReturnReason, Told,
 };
 use qiang_engine::promotion::Channel;
 use qiang_engine::record::{Granted, ReturnedFrom};
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::shard::{AllShards, DecisionContext, Together};
-use qiang_engine::{Command, OrderId, Place, Record, Replica, Shard, Tag, TryId, UnixMs};
+use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
+use qiang_engine::{Command, OrderId, Record, Replica, Shard, ShardIndex, Tag, TryId, UnixMs};
 
+use crate::support::OneByOne;
 use crate::support::{create, ip, order_id, pin, promotion_id};
 
 /// Each on a shard of its own.
@@ -77,9 +82,9 @@ impl Left {
     }
 }
 
-fn place_of(promotion: usize) -> Place {
+fn place_of(promotion: usize) -> ShardIndex {
     let shard = shard_of(&promotion_id(PROMOTIONS[promotion]));
-    Place(u8::try_from(shard.0).unwrap())
+    ShardIndex(u8::try_from(shard.0).unwrap())
 }
 
 fn id(order: usize) -> OrderId {
@@ -161,12 +166,12 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<Record> {
 
 /// All shards with what was left behind.
 fn shards(left: &[Left]) -> Vec<Shard> {
-    let mut shards = Replica::new(usize::from(SHARDS), 1).shards;
+    let mut shards = vec![Shard::new(1); usize::from(SHARDS)];
     for (number, name) in PROMOTIONS.iter().enumerate() {
         let created = create(name, OFFERED);
-        let all = AllShards::new(&shards);
+        let all = ShardSet::new(&shards);
         let decided = all.decide(place_of(number), &created, &DecisionContext::at(AT));
-        let Ok(Together::Records(records)) = decided else {
+        let Ok(Decision::Records(records)) = decided else {
             panic!("it is new: {decided:?}")
         };
         for (place, record) in records {
@@ -187,10 +192,10 @@ fn shards(left: &[Left]) -> Vec<Shard> {
 }
 
 /// Ends a turn, and returns the batch that it proposes, if anything was decided.
-fn end_turn(actor: &mut Actor<()>) -> Option<(Tag, Vec<u8>)> {
-    actor.end_turn(true);
+fn end_turn(sequencer: &mut Sequencer<()>) -> Option<(Tag, Bytes)> {
+    sequencer.end_turn(true);
     let mut effects = Vec::new();
-    actor.take_effects(&mut effects);
+    sequencer.take_effects(&mut effects);
     effects.into_iter().find_map(|effect| match effect {
         Effect::Propose { tag, bytes } => Some((tag, bytes)),
         _ => None,
@@ -203,28 +208,30 @@ fn what_was_settled_or_decided_since_no_later_leader_looks_at_again() {
         home: Stage::Held as usize,
         guests: [Stage::Tentative as usize; 2],
     };
-    let mut before = Replica::new(usize::from(SHARDS), 1);
     let left: Vec<Left> = std::iter::repeat_n(held, CARTS.len()).collect();
-    before.shards = shards(&left);
-    let met = Met::new(usize::from(SHARDS), 1);
-    let mut actor: Actor<()> = Actor::new(before, 0, met);
+    let before = Replica::from_shards(shards(&left));
+    let known_keys = KnownKeys::new(usize::from(SHARDS), 1);
+    let mut sequencer: Sequencer<()> =
+        Sequencer::new(before, 0, known_keys, Arc::new(SingleThread));
     let mut index = 0;
     // The first leader settles them, the second has them paid, and the third finds nothing to do.
-    for (pays, decides) in [(false, true), (true, true), (false, false)] {
+    for (confirms, decides) in [(false, true), (true, true), (false, false)] {
         index += 1;
-        actor.handle_blank(index, Some(index)).unwrap();
-        actor.begin_turn(DecisionContext::at(AT.plus_ms(index)));
-        assert!(actor.settle().unwrap());
-        for order in (0..CARTS.len()).filter(|_| pays) {
+        sequencer.handle_blank(index, Some(index)).unwrap();
+        sequencer.begin_turn(DecisionContext::at(AT.plus_ms(index)));
+        assert!(sequencer.settle().unwrap());
+        for order in (0..CARTS.len()).filter(|_| confirms) {
             let (order_id, lead) = (id(order), None);
             let confirm = Command::Confirm { order_id, lead };
-            actor.handle_command(Place(0), &confirm, ()).unwrap();
+            sequencer
+                .handle_command(ShardIndex(0), &confirm, ())
+                .unwrap();
         }
-        let proposed = end_turn(&mut actor);
+        let proposed = end_turn(&mut sequencer);
         assert_eq!(proposed.is_some(), decides);
         if let Some((_, bytes)) = proposed {
             index += 1;
-            actor.handle_batch(index, &bytes).unwrap();
+            sequencer.handle_batch(index, &bytes).unwrap();
         }
     }
 }
@@ -235,16 +242,16 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
         home: Stage::Confirmed as usize,
         guests: [Stage::Confirmed as usize; 2],
     };
-    let mut before = Replica::new(usize::from(SHARDS), 1);
     let left: Vec<Left> = std::iter::repeat_n(paid, CARTS.len()).collect();
-    before.shards = shards(&left);
+    let before = Replica::from_shards(shards(&left));
     let mut follower = before.clone();
-    let met = Met::new(usize::from(SHARDS), 1);
-    let mut actor: Actor<()> = Actor::new(before.clone(), 0, met);
-    for stint in 1..=2 {
-        actor.handle_blank(stint, Some(stint)).unwrap();
-        actor.begin_turn(DecisionContext::at(AT.plus_ms(10)));
-        assert!(actor.settle().unwrap());
+    let known_keys = KnownKeys::new(usize::from(SHARDS), 1);
+    let mut sequencer: Sequencer<()> =
+        Sequencer::new(before.clone(), 0, known_keys, Arc::new(SingleThread));
+    for period in 1..=2 {
+        sequencer.handle_blank(period, Some(period)).unwrap();
+        sequencer.begin_turn(DecisionContext::at(AT.plus_ms(10)));
+        assert!(sequencer.settle().unwrap());
         for (order, promotions) in CARTS.iter().enumerate() {
             let nothing = |promotion: &usize| Item {
                 promotion_id: promotion_id(PROMOTIONS[*promotion]),
@@ -262,20 +269,22 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
                     pay_by: None,
                     pin: to.map(pin),
                 }));
-                actor.handle_command(Place(0), &change, ()).unwrap();
+                sequencer
+                    .handle_command(ShardIndex(0), &change, ())
+                    .unwrap();
             }
         }
-        let (tag, bytes) = end_turn(&mut actor).unwrap();
-        if stint == 1 {
-            actor.handle_refused(tag).unwrap();
-            assert!(actor.replica().shards == before.shards);
+        let (tag, bytes) = end_turn(&mut sequencer).unwrap();
+        if period == 1 {
+            sequencer.handle_refused(tag).unwrap();
+            assert!(sequencer.replica().shards().eq(before.shards()));
         } else {
             let batch = Batch::decode(&bytes).unwrap();
-            follower.fold(stint, &batch).unwrap();
+            follower.apply_batch(period, &batch).unwrap();
         }
     }
-    assert!(actor.replica().shards == follower.shards);
-    for order in follower.shards.iter().flat_map(Shard::orders) {
+    assert!(sequencer.replica().shards().eq(follower.shards()));
+    for order in follower.shards().flat_map(Shard::orders) {
         assert!(!order.state.live());
         assert_eq!(order.buyer.unwrap().pin, pin("bob"));
     }
@@ -286,28 +295,27 @@ proptest! {
 
     #[test]
     fn whatever_was_left_undecided_is_settled_before_anything_else(left in left()) {
-        let mut before = Replica::new(usize::from(SHARDS), 1);
-        before.shards = shards(&left);
+        let before = Replica::from_shards(shards(&left));
         // As a start finds it.
         let mut saved = Vec::new();
-        before.save(&mut saved).unwrap();
-        let mut follower = Replica::load(&mut saved.as_slice(), 2).unwrap();
-        let met = Met::new(usize::from(SHARDS), 1);
-        let mut actor: Actor<()> = Actor::new(before.clone(), 0, met);
-        for stint in 1..=2 {
-            actor.handle_blank(stint, Some(stint)).unwrap();
-            actor.begin_turn(DecisionContext::at(AT.plus_ms(10)));
-            prop_assert!(actor.settle().unwrap());
-            let Some((tag, bytes)) = end_turn(&mut actor) else { continue };
-            if stint == 1 {
+        before.clone().save(&mut saved, &SingleThread).unwrap();
+        let mut follower = Replica::load(&mut saved.as_slice(), 2, &SingleThread).unwrap();
+        let known_keys = KnownKeys::new(usize::from(SHARDS), 1);
+        let mut sequencer: Sequencer<()> = Sequencer::new(before.clone(), 0, known_keys, Arc::new(SingleThread));
+        for period in 1..=2 {
+            sequencer.handle_blank(period, Some(period)).unwrap();
+            sequencer.begin_turn(DecisionContext::at(AT.plus_ms(10)));
+            prop_assert!(sequencer.settle().unwrap());
+            let Some((tag, bytes)) = end_turn(&mut sequencer) else { continue };
+            if period == 1 {
                 // Refused, it is taken back exactly, and done again.
-                actor.handle_refused(tag).unwrap();
-                prop_assert!(actor.replica().shards == before.shards);
+                sequencer.handle_refused(tag).unwrap();
+                prop_assert!(sequencer.replica().shards().eq(before.shards()));
             } else {
-                follower.fold(stint, &Batch::decode(&bytes).unwrap()).unwrap();
+                follower.apply_batch(period, &Batch::decode(&bytes).unwrap()).unwrap();
             }
         }
-        prop_assert!(actor.replica().shards == follower.shards);
+        prop_assert!(sequencer.replica().shards().eq(follower.shards()));
         let mut live = BTreeMap::new();
         for (order, left) in left.iter().enumerate() {
             let expected = match left.home() {
@@ -317,7 +325,7 @@ proptest! {
                 Stage::Refunded => Some("returned"),
             };
             for promotion in CARTS[order] {
-                let shard = &follower.shards[place_of(*promotion).index()];
+                let shard = follower.shard(place_of(*promotion));
                 let found = shard.order(&id(order));
                 prop_assert_eq!(found.as_ref().map(|order| order.state.as_str()), expected);
                 let is_live = found.is_some_and(|order| order.state.live());
@@ -325,7 +333,7 @@ proptest! {
             }
         }
         for (promotion, live) in live {
-            let shard = &follower.shards[place_of(promotion).index()];
+            let shard = follower.shard(place_of(promotion));
             let counters = shard.promotions().next().unwrap().counters;
             prop_assert!(counters.balanced());
             prop_assert_eq!(counters.remaining, OFFERED - live);

@@ -19,7 +19,7 @@ use qiang_engine::promotion::{
     Channel, Channels, CloseReason, Counters, Limits, Price, Promotion, Rate, Terms,
 };
 use qiang_engine::record::{Granted, OrderChanged, PromotionChanged, ReturnedFrom};
-use qiang_engine::{Place, Record, TryId, UnixMs};
+use qiang_engine::{Record, ShardIndex, TryId, UnixMs};
 
 use crate::support::{ip, order_id, pin, promotion_id};
 
@@ -449,32 +449,32 @@ fn a_batch_of_version_1_decodes_as_the_only_shards() {
     assert_eq!(bytes[0], 1);
     let records = examples().into_iter().map(|(_, record)| record);
     let parts = vec![Part {
-        place: Place(0),
+        place: ShardIndex(0),
         records: records.take(6).collect(),
     }];
     let decoded = Batch::decode(&bytes).unwrap();
     assert_eq!(decoded.parts, parts);
     let peeked = Batch::peek(&bytes).unwrap();
     assert_eq!(peeked, (decoded.me, decoded.prev));
-    let records = Batch::records_of(Place(0), &bytes).unwrap();
+    let records = Batch::records_of(ShardIndex(0), &bytes).unwrap();
     assert_eq!(records, parts[0].records);
-    assert_eq!(Batch::records_of(Place(1), &bytes).unwrap(), []);
+    assert_eq!(Batch::records_of(ShardIndex(1), &bytes).unwrap(), []);
 }
 
 #[test]
 fn a_batch_of_version_2_decodes_and_encodes_as_it_was_written() {
     let records: Vec<Record> = examples().into_iter().map(|(_, record)| record).collect();
     let part = |place, records: &[Record]| Part {
-        place: Place(place),
+        place: ShardIndex(place),
         records: records.to_vec(),
     };
     let batch = Batch {
         me: Tag {
-            stint: 0x0102_0304_0506_0708,
+            period: 0x0102_0304_0506_0708,
             seq: 2,
         },
         prev: Tag {
-            stint: 9,
+            period: 9,
             seq: u64::MAX,
         },
         parts: vec![
@@ -491,13 +491,13 @@ fn a_batch_of_version_2_decodes_and_encodes_as_it_was_written() {
         let records = Batch::records_of(part.place, &bytes).unwrap();
         assert_eq!(records, part.records);
     }
-    assert_eq!(Batch::records_of(Place(2), &bytes).unwrap(), []);
+    assert_eq!(Batch::records_of(ShardIndex(2), &bytes).unwrap(), []);
     let decided = batch.parts.iter().flat_map(|part| {
         let records = part.records.iter();
         records.map(|record| (part.place, record.clone()))
     });
     let decided: Vec<_> = decided.collect();
-    let encoded = Batch::encode_decided(batch.me, batch.prev, &decided);
+    let encoded = Batch::of(batch.me, batch.prev, &decided).encode();
     assert_eq!(hex(&encoded), hex(&bytes), "as an actor encodes it");
 }
 
@@ -555,7 +555,7 @@ fn what_is_not_a_batch_is_named() {
         me: Tag::default(),
         prev: Tag::default(),
         parts: vec![Part {
-            place: Place(0),
+            place: ShardIndex(0),
             records: vec![examples().remove(4).1],
         }],
     };

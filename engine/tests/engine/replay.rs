@@ -4,9 +4,10 @@
 use proptest::prelude::*;
 
 use qiang_engine::batch::{Batch, Part, Tag};
-use qiang_engine::replica::Folded;
+use qiang_engine::executor::SingleThread;
+use qiang_engine::replica::Applied;
 use qiang_engine::shard::ApplyError;
-use qiang_engine::{Place, Record, Replica, Shard, UnixMs};
+use qiang_engine::{Record, Replica, Shard, ShardIndex, UnixMs};
 
 use crate::story::{self, Listener};
 use crate::support::{Driven, create, grab};
@@ -45,7 +46,7 @@ struct Following {
 
 /// The part of a batch of the only shard.
 fn of_one(records: Vec<Record>) -> Part {
-    let place = Place(0);
+    let place = ShardIndex(0);
     Part { place, records }
 }
 
@@ -63,7 +64,7 @@ impl Following {
     fn fold(&mut self) {
         self.seq += 1;
         let me = Tag {
-            stint: 5,
+            period: 5,
             seq: self.seq,
         };
         let batch = Batch {
@@ -76,18 +77,18 @@ impl Following {
         let decoded = Batch::decode(&bytes).unwrap();
         assert_eq!(decoded, batch);
         assert_eq!(
-            self.replica.fold(self.seq, &decoded).unwrap(),
-            Folded::Effective
+            self.replica.apply_batch(self.seq, &decoded).unwrap(),
+            Applied::Effective
         );
     }
 
     fn restart(&mut self) {
         let mut saved = Vec::new();
-        self.replica.save(&mut saved).unwrap();
+        self.replica.save(&mut saved, &SingleThread).unwrap();
         self.restarts += 1;
-        let loaded = Replica::load(&mut saved.as_slice(), self.restarts).unwrap();
+        let loaded = Replica::load(&mut saved.as_slice(), self.restarts, &SingleThread).unwrap();
         assert!(
-            loaded.shards == self.replica.shards,
+            loaded.shards().eq(self.replica.shards()),
             "a saved state is loaded as it was"
         );
         assert_eq!(
@@ -105,11 +106,14 @@ impl Listener for Following {
         if self.waiting.len() as u64 > after.digest() % 3 {
             self.fold();
             assert_eq!(
-                self.replica.shards[0].digest(),
+                self.replica.shard(ShardIndex(0)).digest(),
                 after.digest(),
                 "digest after {record:?}"
             );
-            assert!(self.replica.shards[0] == *after, "state after {record:?}");
+            assert!(
+                self.replica.shard(ShardIndex(0)) == after,
+                "state after {record:?}"
+            );
         }
         if after.digest().is_multiple_of(7) {
             self.restart();
@@ -201,21 +205,21 @@ fn a_checkpoint_of_another_state_stops_the_replica() {
 #[test]
 fn a_batch_that_does_not_follow_the_tail_is_void() {
     let records = two_grabs(0).records;
-    let batch = |stint, seq, prev, record: &Record| Batch {
-        me: Tag { stint, seq },
+    let batch = |period, seq, prev, record: &Record| Batch {
+        me: Tag { period, seq },
         prev,
         parts: vec![of_one(vec![record.clone()])],
     };
     let mut replica = Replica::new(1, 0);
     let first = batch(4, 1, Tag::default(), &records[0]);
-    assert_eq!(replica.fold(1, &first).unwrap(), Folded::Effective);
+    assert_eq!(replica.apply_batch(1, &first).unwrap(), Applied::Effective);
     // Its predecessor (4, 2) was refused and never came into the log.
-    let orphan = batch(4, 3, Tag { stint: 4, seq: 2 }, &records[1]);
-    let before = replica.shards.clone();
-    assert_eq!(replica.fold(2, &orphan).unwrap(), Folded::Void);
-    assert!(replica.shards == before);
+    let orphan = batch(4, 3, Tag { period: 4, seq: 2 }, &records[1]);
+    let before = replica.clone();
+    assert_eq!(replica.apply_batch(2, &orphan).unwrap(), Applied::Void);
+    assert!(replica.shards().eq(before.shards()));
     let next = batch(9, 1, first.me, &records[1]);
-    assert_eq!(replica.fold(3, &next).unwrap(), Folded::Effective);
+    assert_eq!(replica.apply_batch(3, &next).unwrap(), Applied::Effective);
     assert_eq!((replica.tail, replica.voids), (next.me, vec![2]));
 }
 
@@ -247,20 +251,19 @@ fn a_saved_state_that_was_cut_or_changed_does_not_load() {
             },
         )
         .unwrap();
-    let mut replica = Replica::new(1, 0);
-    replica.shards = vec![driven.shard];
+    let mut replica = Replica::from_shards([driven.shard]);
     let mut saved = Vec::new();
-    replica.save(&mut saved).unwrap();
+    replica.save(&mut saved, &SingleThread).unwrap();
     for length in 0..saved.len() {
         assert!(
-            Replica::load(&mut &saved[..length], 0).is_err(),
+            Replica::load(&mut &saved[..length], 0, &SingleThread).is_err(),
             "cut to {length} bytes"
         );
     }
     // The file's own checksum is storage's matter; what loads here must at least be consistent.
     let at = saved.windows(3).position(|bytes| bytes == b"o-2").unwrap();
     saved[at + 2] = b'9';
-    assert!(Replica::load(&mut saved.as_slice(), 0).is_err());
+    assert!(Replica::load(&mut saved.as_slice(), 0, &SingleThread).is_err());
 }
 
 #[test]
@@ -280,7 +283,8 @@ fn many_promotions_with_all_their_skus_are_saved_and_loaded() {
         driven.at(1_000, &command).unwrap();
     }
     let mut saved = Vec::new();
-    driven.shard.save(&mut saved).unwrap();
-    let loaded = Shard::load(&mut saved.as_slice(), 0).unwrap();
-    assert!(loaded == driven.shard);
+    let mut replica = Replica::from_shards([driven.shard]);
+    replica.save(&mut saved, &SingleThread).unwrap();
+    let loaded = Replica::load(&mut saved.as_slice(), 0, &SingleThread).unwrap();
+    assert!(loaded.shards().eq(replica.shards()));
 }

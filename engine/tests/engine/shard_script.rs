@@ -1,6 +1,6 @@
 //! Plays transcripts of one shard. Behind `|` stands the flow that was written, if one was.
 
-use qiang_engine::Place;
+use qiang_engine::ShardIndex;
 use qiang_engine::limits::FORGET_BITE;
 use qiang_engine::record::{Record, ReturnedFrom};
 use qiang_engine::shard::{DecisionContext, Retention};
@@ -11,7 +11,7 @@ use crate::transcripts::Script;
 
 pub struct ShardScript {
     driven: Driven,
-    moment: DecisionContext,
+    context: DecisionContext,
     /// How long closed orders of closed promotions are kept, in milliseconds.
     retention_ms: u64,
 }
@@ -20,17 +20,17 @@ impl ShardScript {
     pub fn new() -> Self {
         ShardScript {
             driven: Driven::new(1),
-            moment: DecisionContext::at(BEGINNING),
+            context: DecisionContext::at(BEGINNING),
             retention_ms: 10_000,
         }
     }
 
     /// Everything that is due by now, done.
     fn pass_time(&mut self) -> Vec<String> {
-        let now = self.moment.now;
+        let now = self.context.now;
         let mut said = Vec::new();
         while let Some(slot) = self.driven.shard.first_due(now) {
-            let records = self.driven.alone().end_due(Place(0), slot, now);
+            let records = self.driven.alone().end_due(ShardIndex(0), slot, now);
             said.extend(records.iter().map(|(_, record)| say_record(record)));
             self.driven.apply_all(records);
         }
@@ -40,7 +40,7 @@ impl ShardScript {
         }
         let all = self.driven.alone();
         let retention = Retention::of(self.retention_ms);
-        let (records, _) = all.forgettable(Place(0), 0, now, retention, FORGET_BITE);
+        let (records, _) = all.forgettable(ShardIndex(0), 0, now, retention, FORGET_BITE);
         said.extend(records.iter().map(|(_, record)| say_record(record)));
         self.driven.apply_all(records);
         said.sort();
@@ -54,17 +54,17 @@ impl Script for ShardScript {
         match words.verb {
             "wait" => {
                 let ms: u64 = words.word(0).parse().unwrap();
-                self.moment.now = self.moment.now.plus_ms(ms);
+                self.context.now = self.context.now.plus_ms(ms);
                 self.pass_time()
             }
             "degraded" => {
-                self.moment.rate_percent = words.word(0).parse().unwrap();
+                self.context.rate_percent = words.word(0).parse().unwrap();
                 Vec::new()
             }
             _ => {
                 let records = self.driven.records.len();
-                let said = match self.driven.execute(&words.command(), &self.moment) {
-                    Ok(answer) => script::answer(&answer, self.moment.now),
+                let said = match self.driven.execute(&words.command(), &self.context) {
+                    Ok(answer) => script::answer(&answer, self.context.now),
                     Err(rejection) => script::rejection(&rejection),
                 };
                 let flow = self

@@ -6,17 +6,20 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use qiang_engine::actor::{Actor, Effect};
+use bytes::Bytes;
 use qiang_engine::batch::Batch;
 use qiang_engine::command::Code;
-use qiang_engine::key_filter::Met;
+use qiang_engine::executor::SingleThread;
+use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::limits::BATCH_TERMS_BYTES;
 use qiang_engine::promotion::{Promotion, Terms};
 use qiang_engine::replica::Head;
 use qiang_engine::routing::{SHARDS, Sharing};
-use qiang_engine::shard::{ApplyError, Change, DecisionContext, PublishedPromotion, Retention};
-use qiang_engine::{Command, Place, PromotionId, Record, Replica, ShardId, UnixMs, early};
+use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::shard::{ApplyError, DecisionContext, PublishedPromotion, Retention, ViewUpdate};
+use qiang_engine::{Command, PromotionId, Record, Replica, ShardId, ShardIndex, UnixMs, early};
 
+use crate::support::OneByOne;
 use crate::support::{Driven, create, grab, promotion_id};
 
 const SHARED_BY: usize = 4;
@@ -50,15 +53,15 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     proptest::collection::vec(event, 1..40)
 }
 
-/// The actor, its log, and each of its shards once more by itself, fed with what was committed.
+/// The sequencer, its log, and each of its shards once more by itself, fed with what was committed.
 struct Shared {
-    actor: Actor<()>,
+    sequencer: Sequencer<()>,
     now: u64,
     index: u64,
-    stint: u64,
+    period: u64,
     orders: u64,
-    proposed: Vec<Vec<u8>>,
-    committed: Vec<(u64, Vec<u8>)>,
+    proposed: Vec<Bytes>,
+    committed: Vec<(u64, Bytes)>,
     follower: Replica,
     apart: Vec<Driven>,
     /// What readers see.
@@ -70,12 +73,17 @@ struct Shared {
 
 impl Shared {
     fn new() -> Self {
-        let actor = Actor::new(Replica::new(SHARED_BY, 1), 0, Met::new(SHARED_BY, 1));
+        let sequencer = Sequencer::new(
+            Replica::new(SHARED_BY, 1),
+            0,
+            KnownKeys::new(SHARED_BY, 1),
+            Arc::new(SingleThread),
+        );
         let mut shared = Shared {
-            actor,
+            sequencer,
             now: 1_000,
             index: 0,
-            stint: 0,
+            period: 0,
             orders: 0,
             proposed: Vec::new(),
             committed: Vec::new(),
@@ -93,23 +101,26 @@ impl Shared {
 
     fn begin_stint(&mut self) {
         self.index += 1;
-        self.stint += 1;
-        let stint = Some(self.stint);
-        self.actor.handle_blank(self.index, stint).unwrap();
+        self.period += 1;
+        let period = Some(self.period);
+        self.sequencer.handle_blank(self.index, period).unwrap();
     }
 
     fn turn(&mut self, commands: Vec<(usize, Command)>) {
-        self.actor.begin_turn(DecisionContext::at(UnixMs(self.now)));
+        self.sequencer
+            .begin_turn(DecisionContext::at(UnixMs(self.now)));
         for (place, command) in commands {
-            let place = Place(u8::try_from(place).unwrap());
-            self.actor.handle_command(place, &command, ()).unwrap();
+            let place = ShardIndex(u8::try_from(place).unwrap());
+            self.sequencer.handle_command(place, &command, ()).unwrap();
         }
-        self.actor.run_deadlines(0).unwrap();
-        self.actor.run_chores(Retention::of(1_000)).unwrap();
-        self.actor.end_turn(true);
+        self.sequencer.expire_orders(0).unwrap();
+        self.sequencer
+            .run_maintenance(Retention::of(1_000))
+            .unwrap();
+        self.sequencer.end_turn(true);
         self.take_effects();
         if self.grounds.len() < self.proposed.len() {
-            let shards = self.actor.replica().shards.iter();
+            let shards = self.sequencer.replica().shards();
             let promotions = shards.flat_map(qiang_engine::Shard::promotions);
             let grounds = promotions.map(|promotion| (promotion.id.clone(), ground(promotion)));
             self.grounds.push(grounds.collect());
@@ -118,7 +129,7 @@ impl Shared {
 
     fn take_effects(&mut self) {
         let mut effects = Vec::new();
-        self.actor.take_effects(&mut effects);
+        self.sequencer.take_effects(&mut effects);
         for effect in effects {
             match effect {
                 Effect::Propose { bytes, .. } => self.proposed.push(bytes),
@@ -132,7 +143,7 @@ impl Shared {
         }
     }
 
-    fn show(&mut self, change: Change) {
+    fn show(&mut self, change: ViewUpdate) {
         change.publish(|shown, _| {
             self.shown.insert(shown.id().clone(), shown.clone());
         });
@@ -159,11 +170,11 @@ impl Shared {
         let bytes = self.proposed.remove(0);
         self.grounds.remove(0);
         self.index += 1;
-        self.actor.handle_batch(self.index, &bytes).unwrap();
+        self.sequencer.handle_batch(self.index, &bytes).unwrap();
         let batch = Batch::decode(&bytes).unwrap();
-        self.follower.fold(self.index, &batch).unwrap();
+        self.follower.apply_batch(self.index, &batch).unwrap();
         for (place, apart) in self.apart.iter_mut().enumerate() {
-            let place = Place(u8::try_from(place).unwrap());
+            let place = ShardIndex(u8::try_from(place).unwrap());
             for record in Batch::records_of(place, &bytes).unwrap() {
                 apart.apply(record);
             }
@@ -178,7 +189,7 @@ impl Shared {
         };
         let (me, _) = Batch::peek(&bytes).unwrap();
         self.grounds.pop();
-        self.actor.handle_refused(me).unwrap();
+        self.sequencer.handle_refused(me).unwrap();
         self.check_settled();
         while !self.proposed.is_empty() {
             self.commit();
@@ -188,7 +199,7 @@ impl Shared {
 
     fn happen(&mut self, event: Event) {
         match event {
-            Event::Turn(grabs) if self.actor.ready() => {
+            Event::Turn(grabs) if self.sequencer.ready() => {
                 let commands = grabs.into_iter().map(|(place, buyer, units)| {
                     self.orders += 1;
                     let (order, buyer) = (format!("o-{}", self.orders), format!("b-{buyer}"));
@@ -199,7 +210,7 @@ impl Shared {
                 let commands = commands.collect();
                 self.turn(commands);
             }
-            Event::Stop(place, stopped) if self.actor.ready() => {
+            Event::Stop(place, stopped) if self.sequencer.ready() => {
                 let place = usize::from(place);
                 let promotion_id = promotion_id(&name(place));
                 let command = Command::StopPromotion {
@@ -212,13 +223,13 @@ impl Shared {
             Event::Refuse => self.refuse(),
             Event::Wait(ms) => {
                 self.now += ms;
-                if self.actor.ready() {
+                if self.sequencer.ready() {
                     self.turn(Vec::new());
                 }
             }
         }
-        if self.actor.pending() == 0 {
-            assert!(self.actor.replica().shards == self.follower.shards);
+        if self.sequencer.pending() == 0 {
+            assert!(self.sequencer.replica().shards().eq(self.follower.shards()));
         }
         let committed = self.apart.iter().flat_map(|apart| apart.shard.promotions());
         for promotion in committed {
@@ -248,15 +259,15 @@ proptest! {
         while !shared.proposed.is_empty() {
             shared.commit();
         }
-        let live = &shared.actor.replica().shards;
-        prop_assert!(live == &shared.follower.shards);
-        for (live, apart) in live.iter().zip(&shared.apart) {
+        let live = shared.sequencer.replica();
+        prop_assert!(live.shards().eq(shared.follower.shards()));
+        for (live, apart) in live.shards().zip(&shared.apart) {
             prop_assert!(*live == apart.shard);
         }
         let mut saved = Vec::new();
-        shared.follower.save(&mut saved).unwrap();
-        let loaded = Replica::load(&mut saved.as_slice(), 9).unwrap();
-        prop_assert!(loaded.shards == shared.follower.shards);
+        shared.follower.save(&mut saved, &SingleThread).unwrap();
+        let loaded = Replica::load(&mut saved.as_slice(), 9, &SingleThread).unwrap();
+        prop_assert!(loaded.shards().eq(shared.follower.shards()));
         prop_assert_eq!(loaded.tail, shared.follower.tail);
     }
 }
@@ -280,29 +291,29 @@ proptest! {
         let mut last = Replica::new(SHARED_BY, 4);
         for (index, bytes) in before {
             let batch = last.decode(bytes).unwrap();
-            last.fold(*index, &batch).unwrap();
+            last.apply_batch(*index, &batch).unwrap();
         }
         let mut saved = Vec::new();
-        last.save(&mut saved).unwrap();
+        last.save(&mut saved, &SingleThread).unwrap();
 
         let mut input = saved.as_slice();
         let head = Head::read(&mut input).unwrap();
         let mut next = Vec::new();
         for first in (0..SHARED_BY).step_by(at_once) {
             let places = first..SHARED_BY.min(first + at_once);
-            let mut part = Replica::load_part(&head, places, &mut input, 5).unwrap();
+            let mut part = Replica::load_part(&head, places, &mut input, 5, &SingleThread).unwrap();
             for (index, bytes) in since {
                 let batch = part.decode(bytes).unwrap();
-                part.fold(*index, &batch).unwrap();
+                part.apply_batch(*index, &batch).unwrap();
             }
             if first == 0 {
                 part.head(SHARED_BY).write(&mut next).unwrap();
             }
-            part.save_shards(&mut next).unwrap();
+            part.save_shards(&mut next, &SingleThread).unwrap();
         }
         prop_assert!(input.is_empty());
-        let next = Replica::load(&mut next.as_slice(), 6).unwrap();
-        prop_assert!(next.shards == shared.follower.shards);
+        let next = Replica::load(&mut next.as_slice(), 6, &SingleThread).unwrap();
+        prop_assert!(next.shards().eq(shared.follower.shards()));
         prop_assert_eq!(next.tail, shared.follower.tail);
         prop_assert_eq!(next.voids, shared.follower.voids);
     }
@@ -312,7 +323,7 @@ proptest! {
 fn every_shard_gets_a_checkpoint_of_its_own() {
     let mut shared = Shared::new();
     let checkpoints = |bytes: &[u8], place| {
-        let records = Batch::records_of(Place(place), bytes).unwrap();
+        let records = Batch::records_of(ShardIndex(place), bytes).unwrap();
         let is_checkpoint = |record: &&Record| matches!(record, Record::Checkpoint { .. });
         records.iter().filter(is_checkpoint).count()
     };
@@ -348,7 +359,7 @@ fn nobody_is_refused_early_for_what_may_have_changed() {
         let refused = early::refuse(
             shown,
             &grab,
-            (&Met::new(1, 1), Place(0)),
+            (&KnownKeys::new(1, 1), ShardIndex(0)),
             &DecisionContext::at(UnixMs(shared.now)),
         );
         refused.map(|refused| refused.rejection.code)
@@ -371,15 +382,16 @@ fn nobody_is_refused_early_for_what_may_have_changed() {
 #[test]
 fn a_part_of_a_shard_that_is_not_there_stops_the_replica() {
     let mut replica = Replica::new(1, 0);
-    let decided = [(Place(1), crate::records::examples().remove(0).1)];
-    let bytes = Batch::encode_decided(
-        qiang_engine::Tag { stint: 1, seq: 1 },
+    let decided = [(ShardIndex(1), crate::records::examples().remove(0).1)];
+    let bytes = Batch::of(
+        qiang_engine::Tag { period: 1, seq: 1 },
         replica.tail,
         &decided,
-    );
+    )
+    .encode();
     let batch = Batch::decode(&bytes).unwrap();
-    let error = replica.fold(1, &batch).unwrap_err();
-    assert_eq!(error, ApplyError::NoShard(Place(1)));
+    let error = replica.apply_batch(1, &batch).unwrap_err();
+    assert_eq!(error, ApplyError::NoShard(ShardIndex(1)));
 }
 
 #[test]
@@ -393,7 +405,7 @@ fn every_shard_has_one_place_in_one_log() {
             let shards: Vec<ShardId> = sharing.shards_of(log).collect();
             assert_eq!(shards.len(), sharing.shards_per_log());
             for (place, shard) in shards.iter().enumerate() {
-                let place = Place(u8::try_from(place).unwrap());
+                let place = ShardIndex(u8::try_from(place).unwrap());
                 assert_eq!(
                     (sharing.log_of(*shard), sharing.place_of(*shard)),
                     (log, place)
@@ -410,27 +422,34 @@ fn every_shard_has_one_place_in_one_log() {
 
 #[test]
 fn a_turn_is_full_early_where_its_records_hold_terms() {
-    let mut actor = Actor::new(Replica::new(1, 1), 0, Met::new(1, 1));
-    actor.handle_blank(1, Some(1)).unwrap();
-    actor.begin_turn(DecisionContext::at(UnixMs(1_000)));
+    let mut sequencer = Sequencer::new(
+        Replica::new(1, 1),
+        0,
+        KnownKeys::new(1, 1),
+        Arc::new(SingleThread),
+    );
+    sequencer.handle_blank(1, Some(1)).unwrap();
+    sequencer.begin_turn(DecisionContext::at(UnixMs(1_000)));
     let sku_ids: Vec<String> = (0..1_000).map(|sku| format!("{sku:060}")).collect();
     let terms = Terms {
         sku_ids,
         ..Terms::default()
     };
     let mut created = 0;
-    while !actor.turn_full() {
+    while !sequencer.turn_full() {
         created += 1;
         let create = Command::CreatePromotion {
             promotion_id: promotion_id(&format!("P-{created}")),
             quantity: 1,
             terms: Box::new(terms.clone()),
         };
-        actor.handle_command(Place(0), &create, ()).unwrap();
+        sequencer
+            .handle_command(ShardIndex(0), &create, ())
+            .unwrap();
     }
     // Their terms are in a record twice.
     assert_eq!(created, BATCH_TERMS_BYTES.div_ceil(2 * terms.bytes()));
-    actor.end_turn(true);
-    actor.begin_turn(DecisionContext::at(UnixMs(1_001)));
-    assert!(!actor.turn_full(), "the next one begins from nothing");
+    sequencer.end_turn(true);
+    sequencer.begin_turn(DecisionContext::at(UnixMs(1_001)));
+    assert!(!sequencer.turn_full(), "the next one begins from nothing");
 }

@@ -14,7 +14,7 @@ use qiang_engine::order::{Item, Items, Order, ReturnReason};
 use qiang_engine::promotion::{Channel, Channels, Limits, Price, PromotionState, Rate, Terms};
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::{
-    Answer, Command, OrderId, Place, PromotionId, Record, Rejection, Shard, UnixMs,
+    Answer, Command, OrderId, PromotionId, Record, Rejection, Shard, ShardIndex, UnixMs,
 };
 
 use crate::support::{self, Driven};
@@ -149,7 +149,7 @@ pub trait Listener {
 pub fn tell(steps: &[Step], default_rate: Option<Rate>, listener: &mut impl Listener) -> Driven {
     let mut told = Telling {
         driven: Driven::new(7),
-        moment: DecisionContext {
+        context: DecisionContext {
             default_rate,
             ..DecisionContext::at(UnixMs(BEGINS_AT))
         },
@@ -158,14 +158,14 @@ pub fn tell(steps: &[Step], default_rate: Option<Rate>, listener: &mut impl List
     };
     for step in steps {
         told.step(step);
-        told.listener.on_step(&told.driven.shard, &told.moment);
+        told.listener.on_step(&told.driven.shard, &told.context);
     }
     told.driven
 }
 
 struct Telling<'l, L> {
     driven: Driven,
-    moment: DecisionContext,
+    context: DecisionContext,
     /// Grabs that came, to let them come again.
     grabs: Vec<Command>,
     listener: &'l mut L,
@@ -175,7 +175,7 @@ impl<L: Listener> Telling<'_, L> {
     fn step(&mut self, step: &Step) {
         match step {
             Step::Wait { ms } => {
-                self.moment.now = self.moment.now.plus_ms(*ms);
+                self.context.now = self.context.now.plus_ms(*ms);
                 self.pass_time();
             }
             Step::Forget => self.forget(),
@@ -183,7 +183,7 @@ impl<L: Listener> Telling<'_, L> {
                 let digest = self.driven.shard.digest();
                 self.apply(Record::Checkpoint {
                     digest,
-                    at: self.moment.now,
+                    at: self.context.now,
                 });
             }
             Step::Again { back } => {
@@ -206,9 +206,9 @@ impl<L: Listener> Telling<'_, L> {
     fn execute(&mut self, command: &Command) {
         let records = self.driven.records.len();
         let shard = &self.driven.shard;
-        self.listener.before_command(command, &self.moment, shard);
-        let answer = self.driven.execute(command, &self.moment);
-        self.listener.on_command(command, &self.moment, &answer);
+        self.listener.before_command(command, &self.context, shard);
+        let answer = self.driven.execute(command, &self.context);
+        self.listener.on_command(command, &self.context, &answer);
         let new = &self.driven.records[records..];
         for (at, record) in new.iter().enumerate() {
             let later = &new[at + 1..];
@@ -230,9 +230,9 @@ impl<L: Listener> Telling<'_, L> {
     }
 
     fn pass_time(&mut self) {
-        let now = self.moment.now;
+        let now = self.context.now;
         while let Some(slot) = self.driven.shard.first_due(now) {
-            let records = self.driven.alone().end_due(Place(0), slot, now);
+            let records = self.driven.alone().end_due(ShardIndex(0), slot, now);
             for (_, record) in records {
                 let Record::Returned { order_id, .. } = &record else {
                     panic!("not what time brings about: {record:?}")
@@ -251,10 +251,10 @@ impl<L: Listener> Telling<'_, L> {
     }
 
     fn forget(&mut self) {
-        let now = self.moment.now;
+        let now = self.context.now;
         let retention = Retention::of(RETENTION_MS);
         let all = self.driven.alone();
-        let (records, _) = all.forgettable(Place(0), 0, now, retention, FORGET_BITE);
+        let (records, _) = all.forgettable(ShardIndex(0), 0, now, retention, FORGET_BITE);
         let mut forgotten = Vec::new();
         for (_, record) in records {
             if let Record::Forgotten { orders, .. } = &record {
@@ -332,7 +332,7 @@ impl<L: Listener> Telling<'_, L> {
                     reason: ReturnReason::User,
                     refund: *refund,
                     restock: *restock,
-                    pay_by: pay_by.map(|ms| self.moment.now.plus_ms(ms)),
+                    pay_by: pay_by.map(|ms| self.context.now.plus_ms(ms)),
                     pin: pin.map(|place| support::pin(PINS[place])),
                 }))
             }
@@ -343,13 +343,13 @@ impl<L: Listener> Telling<'_, L> {
             } => Command::CreatePromotion {
                 promotion_id: promotion_at(promotion),
                 quantity: *quantity,
-                terms: Box::new(from_now(terms, self.moment.now)),
+                terms: Box::new(from_now(terms, self.context.now)),
             },
             Step::Change { promotion, change } => {
                 let mut change = change.clone();
                 for time in [&mut change.starts_at, &mut change.ends_at] {
                     if let Some(Some(time)) = time {
-                        *time = self.moment.now.plus_ms(time.0);
+                        *time = self.context.now.plus_ms(time.0);
                     }
                 }
                 Command::ChangePromotion {
@@ -377,7 +377,7 @@ impl<L: Listener> Telling<'_, L> {
                     promotion_id: promotion.as_ref().map(promotion_at),
                     pin: pin.map(|place| support::pin(PINS[place])),
                     state: *state,
-                    pay_before: pay_before.map(|ms| self.moment.now.plus_ms(ms)),
+                    pay_before: pay_before.map(|ms| self.context.now.plus_ms(ms)),
                 },
                 after: None,
                 from: None,

@@ -2,12 +2,16 @@
 //! count the attempt, apply, answer. It keeps every record it applied, in order.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use qiang_engine::command::{CallerLimits, Grab, sum_items};
+use bytes::Bytes;
+use qiang_engine::Fatal;
+use qiang_engine::command::{CallerLimits, CommandSlice, Grab, sum_items};
 use qiang_engine::promotion::Channel;
-use qiang_engine::shard::{AllShards, DecisionContext, Records, Together};
+use qiang_engine::sequencer::Sequencer;
+use qiang_engine::shard::{Decision, DecisionContext, Records, ShardSet};
 use qiang_engine::{
-    Answer, Command, OrderId, Pin, Place, PromotionId, Record, Rejection, Shard, UnixMs,
+    Answer, Command, OrderId, Pin, PromotionId, Record, Rejection, Shard, ShardIndex, UnixMs,
 };
 
 pub fn order_id(text: &str) -> OrderId {
@@ -50,6 +54,25 @@ pub fn create(promotion: &str, quantity: u64) -> Command {
     }
 }
 
+/// Gives a sequencer one command, or one committed batch, at a time.
+pub trait OneByOne<R> {
+    fn handle_command(&mut self, shard: ShardIndex, command: &Command, to: R) -> Result<(), Fatal>;
+
+    fn handle_batch(&mut self, index: u64, bytes: &[u8]) -> Result<(), Fatal>;
+}
+
+impl<R> OneByOne<R> for Sequencer<R> {
+    fn handle_command(&mut self, shard: ShardIndex, command: &Command, to: R) -> Result<(), Fatal> {
+        let mut slices = CommandSlice::split(Arc::new([command.clone()]), Some(shard));
+        self.submit(slices.next().unwrap(), to);
+        self.decide()
+    }
+
+    fn handle_batch(&mut self, index: u64, bytes: &[u8]) -> Result<(), Fatal> {
+        self.handle_batches(&[(index, Bytes::copy_from_slice(bytes))])
+    }
+}
+
 /// A shard, driven as its owner drives it.
 pub struct Driven {
     pub shard: Shard,
@@ -68,31 +91,31 @@ impl Driven {
     pub fn execute(
         &mut self,
         command: &Command,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Result<Answer, Rejection> {
         let all = self.alone();
-        let decided = all.decide(Place(0), command, moment);
+        let decided = all.decide(ShardIndex(0), command, context);
         if let Command::Grab(grab) = command {
-            all.count_attempts(Place(0), grab, &decided, moment);
+            all.count_attempts(ShardIndex(0), grab, &decided, context);
         }
         match decided? {
-            Together::Answer(answer) => Ok(answer),
-            Together::Records(records) => {
+            Decision::Answer(answer) => Ok(answer),
+            Decision::Records(records) => {
                 let first = records[0].1.clone();
                 self.apply_all(records);
-                Ok(self.shard.answer(&first, moment))
+                Ok(self.shard.answer(&first, context))
             }
         }
     }
 
     /// The shard as the only one.
-    pub fn alone(&self) -> AllShards<'_> {
-        AllShards::new(std::slice::from_ref(&self.shard))
+    pub fn alone(&self) -> ShardSet<'_> {
+        ShardSet::new(std::slice::from_ref(&self.shard))
     }
 
     pub fn apply_all(&mut self, records: Records) {
         for (place, record) in records {
-            assert_eq!(place, Place(0));
+            assert_eq!(place, ShardIndex(0));
             self.apply(record);
         }
     }

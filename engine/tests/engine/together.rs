@@ -3,21 +3,25 @@
 //! refuses what was decided; a follower that folds the same log has the same state after every
 //! entry.
 
+use std::sync::Arc;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use qiang_engine::actor::{Actor, Effect};
 use qiang_engine::batch::Batch;
 use qiang_engine::command::{Code, Grab, OrderChange};
-use qiang_engine::key_filter::Met;
+use qiang_engine::executor::SingleThread;
+use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::limits::{BATCH_ITEMS_MAX, BATCH_RECORDS_MAX, ITEMS_MAX};
 use qiang_engine::order::{Item, OrderState, ReturnReason};
 use qiang_engine::promotion::Terms;
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::shard::{AllShards, DecisionContext, Retention};
-use qiang_engine::{Answer, Command, Place, Record, Refusal, Replica, UnixMs};
+use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::shard::{DecisionContext, Retention, ShardSet};
+use qiang_engine::{Answer, Command, Record, Refusal, Replica, ShardIndex, UnixMs};
 
+use crate::support::OneByOne;
 use crate::support::{self, create, grab, order_id, promotion_id};
 
 /// On four shards, the first two on the same.
@@ -40,8 +44,8 @@ const PINS: [&str; 2] = ["alice", "bob"];
 /// How a deadline is rounded up, in milliseconds.
 const BUCKET_MS: u64 = 64;
 
-fn place_of(promotion: &str) -> Place {
-    Place(u8::try_from(shard_of(&promotion_id(promotion)).0).unwrap())
+fn place_of(promotion: &str) -> ShardIndex {
+    ShardIndex(u8::try_from(shard_of(&promotion_id(promotion)).0).unwrap())
 }
 
 /// Items as drawn: places in `PROMOTIONS`, each once, with quantities.
@@ -103,10 +107,10 @@ struct Known {
 }
 
 struct Shop {
-    actor: Actor<()>,
+    sequencer: Sequencer<()>,
     follower: Replica,
     index: u64,
-    stint: u64,
+    period: u64,
     now: u64,
     refuses: bool,
     orders: BTreeMap<usize, Known>,
@@ -118,10 +122,15 @@ impl Shop {
     fn new() -> Self {
         let shards = usize::from(SHARDS);
         let mut shop = Shop {
-            actor: Actor::new(Replica::new(shards, 1), 0, Met::new(shards, 1)),
+            sequencer: Sequencer::new(
+                Replica::new(shards, 1),
+                0,
+                KnownKeys::new(shards, 1),
+                Arc::new(SingleThread),
+            ),
             follower: Replica::new(shards, 2),
             index: 0,
-            stint: 0,
+            period: 0,
             now: 1_750_000_000_000,
             refuses: false,
             orders: BTreeMap::new(),
@@ -147,69 +156,72 @@ impl Shop {
 
     fn begin_stint(&mut self) {
         self.index += 1;
-        self.stint += 1;
-        self.actor
-            .handle_blank(self.index, Some(self.stint))
+        self.period += 1;
+        self.sequencer
+            .handle_blank(self.index, Some(self.period))
             .unwrap();
     }
 
     /// Lets time do its work, and has a command decided, if there is one.
-    fn turn(&mut self, command: Option<(Place, &Command)>) -> Option<Result<Answer, Refusal>> {
-        self.actor.begin_turn(DecisionContext::at(UnixMs(self.now)));
+    fn turn(&mut self, command: Option<(ShardIndex, &Command)>) -> Option<Result<Answer, Refusal>> {
+        self.sequencer
+            .begin_turn(DecisionContext::at(UnixMs(self.now)));
         if let Some((place, command)) = command {
-            self.actor.prefetch([(place, command)].into_iter());
-            self.actor.handle_command(place, command, ()).unwrap();
+            self.sequencer.handle_command(place, command, ()).unwrap();
         } else {
-            self.actor.run_deadlines(0).unwrap();
-            self.actor.run_chores(Retention::of(RETENTION_MS)).unwrap();
+            self.sequencer.expire_orders(0).unwrap();
+            self.sequencer
+                .run_maintenance(Retention::of(RETENTION_MS))
+                .unwrap();
         }
-        self.actor.end_turn(true);
+        self.sequencer.end_turn(true);
         let mut effects = Vec::new();
-        self.actor.take_effects(&mut effects);
+        self.sequencer.take_effects(&mut effects);
         let proposed = effects.iter().find_map(|effect| match effect {
             Effect::Propose { tag, bytes } => Some((*tag, bytes.clone())),
             _ => None,
         });
         if let Some((tag, bytes)) = proposed {
             if std::mem::take(&mut self.refuses) {
-                self.actor.handle_refused(tag).unwrap();
+                self.sequencer.handle_refused(tag).unwrap();
                 self.begin_stint();
             } else {
                 self.index += 1;
-                self.actor.handle_batch(self.index, &bytes).unwrap();
+                self.sequencer.handle_batch(self.index, &bytes).unwrap();
                 let batch = Batch::decode(&bytes).unwrap();
-                self.follower.fold(self.index, &batch).unwrap();
+                self.follower.apply_batch(self.index, &batch).unwrap();
             }
         }
-        self.actor.take_effects(&mut effects);
-        assert!(self.actor.replica().shards == self.follower.shards);
+        self.sequencer.take_effects(&mut effects);
+        assert!(self.sequencer.replica().shards().eq(self.follower.shards()));
         effects.into_iter().find_map(|effect| match effect {
-            Effect::Reply { result, .. } => Some(result),
+            Effect::Reply { mut outcomes, .. } => outcomes.pop(),
             _ => None,
         })
     }
 
     /// A turn for many grabs, and for what is due.
     fn grab_all(&mut self, grabs: impl Iterator<Item = Grab>) {
-        self.actor.begin_turn(DecisionContext::at(UnixMs(self.now)));
+        self.sequencer
+            .begin_turn(DecisionContext::at(UnixMs(self.now)));
         for grab in grabs {
-            let home = Place(u8::try_from(shard_of(&grab.items[0].promotion_id).0).unwrap());
+            let home = ShardIndex(u8::try_from(shard_of(&grab.items[0].promotion_id).0).unwrap());
             let command = Command::Grab(grab);
-            self.actor.handle_command(home, &command, ()).unwrap();
+            self.sequencer.handle_command(home, &command, ()).unwrap();
         }
-        self.actor.run_deadlines(0).unwrap();
-        self.actor.end_turn(true);
+        self.sequencer.expire_orders(0).unwrap();
+        self.sequencer.end_turn(true);
         let mut effects = Vec::new();
-        self.actor.take_effects(&mut effects);
+        self.sequencer.take_effects(&mut effects);
         for effect in effects {
             if let Effect::Propose { bytes, .. } = effect {
                 self.index += 1;
-                self.actor.handle_batch(self.index, &bytes).unwrap();
+                self.sequencer.handle_batch(self.index, &bytes).unwrap();
             }
         }
     }
 
-    fn ask(&mut self, place: Place, command: &Command) -> Result<Answer, Refusal> {
+    fn ask(&mut self, place: ShardIndex, command: &Command) -> Result<Answer, Refusal> {
         self.turn(Some((place, command))).expect("an answer")
     }
 
@@ -257,7 +269,7 @@ impl Shop {
                     order_id: order_id(&id(*order)),
                     lead: None,
                 };
-                match (self.ask(Place(3), &command), self.orders.get(order)) {
+                match (self.ask(ShardIndex(3), &command), self.orders.get(order)) {
                     (Ok(Answer::Order(found)), Some(known)) => {
                         assert_eq!(found.state, known.state);
                         let items = found.all_items().iter();
@@ -379,7 +391,7 @@ impl Shop {
                 return self.close(order, &command, Err(Code::PromotionNotFound));
             }
             let refuses = self.refuses;
-            match self.ask(Place(0), &command) {
+            match self.ask(ShardIndex(0), &command) {
                 Ok(Answer::Order(cancelled)) => assert_eq!(cancelled.state, returned),
                 Err(Refusal::Unavailable) if refuses => return,
                 other => panic!("{other:?}"),
@@ -413,7 +425,7 @@ impl Shop {
         let command = change(order, &named, restock, pin.map(|pin| PINS[pin]));
         let expected = self.expect_change(order, kept, restock, pin);
         let refuses = self.refuses;
-        match (self.ask(Place(2), &command), expected) {
+        match (self.ask(ShardIndex(2), &command), expected) {
             (Ok(Answer::Order(found)), Ok(known)) => {
                 assert_eq!(found.state, known.state);
                 let before = self.orders.insert(order, known.clone()).unwrap();
@@ -501,7 +513,7 @@ impl Shop {
     /// An order is closed as expected, or was before.
     fn close(&mut self, order: usize, command: &Command, expected: Result<OrderState, Code>) {
         let refuses = self.refuses;
-        let answer = self.ask(Place(7), command);
+        let answer = self.ask(ShardIndex(7), command);
         match (answer, expected) {
             (Ok(Answer::Order(found)), Ok(state)) => {
                 let known = self.orders.get_mut(&order).unwrap();
@@ -567,12 +579,7 @@ impl Shop {
     /// All parts of an order are in the state that the model knows, and no unit is lost.
     fn check(&self) {
         let mut parts = BTreeMap::new();
-        for order in self
-            .follower
-            .shards
-            .iter()
-            .flat_map(qiang_engine::Shard::orders)
-        {
+        for order in self.follower.shards().flat_map(qiang_engine::Shard::orders) {
             parts
                 .entry(order.order_id)
                 .or_insert_with(Vec::new)
@@ -581,12 +588,12 @@ impl Shop {
         assert_eq!(parts.len(), self.orders.len());
         for (order, known) in &self.orders {
             let shards = known.items.iter().map(|(at, _)| place_of(PROMOTIONS[*at]));
-            let shards: std::collections::BTreeSet<Place> = shards.collect();
+            let shards: std::collections::BTreeSet<ShardIndex> = shards.collect();
             let states = &parts[&order_id(&id(*order))];
             assert_eq!(*states, vec![known.state; shards.len()]);
         }
         for (at, name) in PROMOTIONS.iter().enumerate() {
-            let shard = &self.follower.shards[place_of(name).index()];
+            let shard = self.follower.shard(place_of(name));
             let promotion = shard.promotion(&promotion_id(name));
             assert_eq!(promotion.is_none(), self.is_forgotten(at), "{name}");
             if let Some(promotion) = promotion {
@@ -647,13 +654,13 @@ fn by_a_promotion_that_it_does_not_have_no_order_is_found() {
             (cancel(&[]), Code::OrderNotFound),
             (cancel(&[other]), Code::OrderMismatch),
         ] {
-            match shop.ask(Place(0), &command) {
+            match shop.ask(ShardIndex(0), &command) {
                 Err(Refusal::Rejected(rejection)) => assert_eq!(rejection.code, code),
                 answer => panic!("{command:?}: {answer:?}"),
             }
         }
     }
-    match shop.ask(Place(0), &read("A")) {
+    match shop.ask(ShardIndex(0), &read("A")) {
         Ok(Answer::Order(found)) => assert_eq!(found.state, OrderState::Held),
         answer => panic!("{answer:?}"),
     }
@@ -669,13 +676,13 @@ fn a_cancel_that_came_first_is_found_by_each_promotion_that_it_named() {
         promotion_ids: vec![promotion_id("A"), promotion_id("C")],
         lead: None,
     };
-    shop.ask(Place(0), &cancel).unwrap();
+    shop.ask(ShardIndex(0), &cancel).unwrap();
     for name in ["A", "C"] {
         let read = Command::GetOrder {
             order_id: order_id(&id(0)),
             lead: Some(promotion_id(name)),
         };
-        match shop.ask(Place(0), &read) {
+        match shop.ask(ShardIndex(0), &read) {
             Ok(Answer::Order(found)) => assert!(!found.state.live()),
             answer => panic!("{answer:?}"),
         }
@@ -710,22 +717,22 @@ fn of_an_order_that_went_back_otherwise_nothing_is_taken_out_of_sale() {
         shop.ask(place_of("A"), &cart).unwrap();
     }
     let broken = |order| change(order, &none_left, false, None);
-    shop.ask(Place(0), &broken(0)).unwrap();
-    shop.ask(Place(0), &cancel(1, &[])).unwrap();
-    shop.ask(Place(0), &change(2, &none_left, true, None))
+    shop.ask(ShardIndex(0), &broken(0)).unwrap();
+    shop.ask(ShardIndex(0), &cancel(1, &[])).unwrap();
+    shop.ask(ShardIndex(0), &change(2, &none_left, true, None))
         .unwrap();
     // The last one expires.
     shop.now += 2 * PAY_MS;
     shop.turn(None);
-    shop.ask(Place(0), &broken(0)).unwrap();
+    shop.ask(ShardIndex(0), &broken(0)).unwrap();
     for order in 1..4 {
-        match shop.ask(Place(0), &broken(order)) {
+        match shop.ask(ShardIndex(0), &broken(order)) {
             Err(Refusal::Rejected(rejection)) => assert_eq!(rejection.code, Code::OrderReturned),
             answer => panic!("{answer:?}"),
         }
     }
     for name in ["A", "C"] {
-        let shard = &shop.follower.shards[place_of(name).index()];
+        let shard = shop.follower.shard(place_of(name));
         let counters = shard.promotion(&promotion_id(name)).unwrap().counters;
         assert_eq!(counters.remaining, u64::from(OFFERED) - 1);
     }
@@ -739,10 +746,10 @@ fn a_change_that_left_nothing_is_answered_again_whatever_else_it_wanted() {
         let cart = Command::Grab(grab(&id(order), "alice", "1.2.3.4", &items));
         shop.ask(place_of("A"), &cart).unwrap();
         let all_back = change(order, &[("A", 0), ("C", 0)], restock, Some("bob"));
-        let first = shop.ask(Place(0), &all_back).unwrap();
-        assert_eq!(shop.ask(Place(0), &all_back), Ok(first));
+        let first = shop.ask(ShardIndex(0), &all_back).unwrap();
+        assert_eq!(shop.ask(ShardIndex(0), &all_back), Ok(first));
         let only_handed_on = change(order, &[], true, Some("bob"));
-        assert!(shop.ask(Place(0), &only_handed_on).is_err());
+        assert!(shop.ask(ShardIndex(0), &only_handed_on).is_err());
     }
 }
 
@@ -753,12 +760,12 @@ fn a_change_is_answered_again_when_the_rest_of_the_order_went_back_since() {
     let cart = Command::Grab(grab(&id(0), "alice", "1.2.3.4", &items));
     shop.ask(place_of("A"), &cart).unwrap();
     let without = |name, restock| change(0, &[(name, 0)], restock, None);
-    shop.ask(Place(0), &without("A", false)).unwrap();
-    let returned = shop.ask(Place(0), &cancel(0, &[])).unwrap();
-    assert_eq!(shop.ask(Place(0), &without("A", false)), Ok(returned));
+    shop.ask(ShardIndex(0), &without("A", false)).unwrap();
+    let returned = shop.ask(ShardIndex(0), &cancel(0, &[])).unwrap();
+    assert_eq!(shop.ask(ShardIndex(0), &without("A", false)), Ok(returned));
     // That one is on sale again, and the order never had this one.
-    assert!(shop.ask(Place(0), &without("C", false)).is_err());
-    assert!(shop.ask(Place(0), &without("D", true)).is_err());
+    assert!(shop.ask(ShardIndex(0), &without("C", false)).is_err());
+    assert!(shop.ask(ShardIndex(0), &without("D", true)).is_err());
 }
 
 /// How many parts of orders are forgotten after so long, looking from the shard of `A`.
@@ -767,7 +774,7 @@ fn forgotten_after(shop: &Shop, ms: u64, orders_max: usize) -> usize {
         closed_ms: 1_000,
         while_open_ms: 10_000,
     };
-    let all = AllShards::new(&shop.actor.replica().shards);
+    let all = ShardSet::new(shop.sequencer.replica().shards());
     let now = UnixMs(shop.now + ms);
     let (records, _) = all.forgettable(place_of("A"), 0, now, retention, orders_max);
     let orders = records.iter().map(|(_, record)| match record {
@@ -795,7 +802,7 @@ fn the_id_of_a_cancelled_order_is_kept_for_longer_while_its_promotion_sells() {
     shop.ask(place_of("A"), &of_a).unwrap();
     // The grab of the second has not come yet.
     for order in [0, 1] {
-        shop.ask(Place(0), &cancel(order, &["A"])).unwrap();
+        shop.ask(ShardIndex(0), &cancel(order, &["A"])).unwrap();
     }
     let promotion_id = promotion_id("A");
     let end = Command::EndPromotion {
@@ -819,7 +826,7 @@ fn the_id_of_a_paid_order_is_kept_for_longer_while_its_promotion_may_go_on() {
     let of_a = Command::Grab(grab(&id(0), "alice", "1.2.3.4", &[("A", 1)]));
     shop.ask(place_of("A"), &of_a).unwrap();
     let (order_id, lead) = (order_id(&id(0)), None);
-    shop.ask(Place(0), &Command::Confirm { order_id, lead })
+    shop.ask(ShardIndex(0), &Command::Confirm { order_id, lead })
         .unwrap();
     let promotion_id = promotion_id("A");
     let end = Command::EndPromotion {
@@ -841,7 +848,7 @@ fn all_parts_of_an_order_count_when_it_is_forgotten() {
         let items = [("A", 1), ("C", 1), ("D", 1)];
         let cart = Command::Grab(grab(&id(order), "alice", "1.2.3.4", &items));
         shop.ask(place_of("A"), &cart).unwrap();
-        shop.ask(Place(0), &cancel(order, &["A", "C", "D"]))
+        shop.ask(ShardIndex(0), &cancel(order, &["A", "C", "D"]))
             .unwrap();
     }
     for (orders_max, forgotten) in [(0, 0), (1, 3), (3, 3), (4, 6), (100, 9)] {
@@ -858,15 +865,21 @@ fn what_is_asked_at_once_and_is_too_much_for_one_entry_comes_to_two() {
         terms: Box::default(),
     };
     shop.ask(place_of("F"), &create).unwrap();
-    shop.actor.begin_turn(DecisionContext::at(UnixMs(shop.now)));
+    shop.sequencer
+        .begin_turn(DecisionContext::at(UnixMs(shop.now)));
     for order in 0..=BATCH_RECORDS_MAX {
         let of_f = Command::Grab(grab(&id(order), "alice", "1.2.3.4", &[("F", 1)]));
-        assert_eq!(shop.actor.split_turn(), order == BATCH_RECORDS_MAX);
-        shop.actor.handle_command(place_of("F"), &of_f, ()).unwrap();
+        assert_eq!(shop.sequencer.turn_full(), order == BATCH_RECORDS_MAX);
+        if shop.sequencer.turn_full() {
+            shop.sequencer.end_turn(true);
+        }
+        shop.sequencer
+            .handle_command(place_of("F"), &of_f, ())
+            .unwrap();
     }
-    shop.actor.end_turn(true);
+    shop.sequencer.end_turn(true);
     let mut effects = Vec::new();
-    shop.actor.take_effects(&mut effects);
+    shop.sequencer.take_effects(&mut effects);
     let records = effects.iter().map(|effect| match effect {
         Effect::Propose { bytes, .. } => Batch::decode(bytes).unwrap().records().count(),
         other => panic!("nothing is committed yet: {other:?}"),
@@ -878,19 +891,22 @@ fn what_is_asked_at_once_and_is_too_much_for_one_entry_comes_to_two() {
 fn changes_of_many_items_fill_an_entry_as_their_grabs_do() {
     let mut shop = Shop::new();
     let names = (0..).map(|number| format!("N{number}"));
-    let on_one_shard = names.filter(|name| place_of(name) == Place(0));
+    let on_one_shard = names.filter(|name| place_of(name) == ShardIndex(0));
     let names: Vec<String> = on_one_shard.take(ITEMS_MAX).collect();
     for name in &names {
-        shop.ask(Place(0), &create(name, 100_000)).unwrap();
+        shop.ask(ShardIndex(0), &create(name, 100_000)).unwrap();
     }
     let items: Vec<(&str, u32)> = names.iter().map(|name| (name.as_str(), 1)).collect();
     let full = BATCH_ITEMS_MAX / ITEMS_MAX;
     shop.grab_all((0..=full).map(|order| grab(&id(order), "alice", "1.2.3.4", &items)));
-    shop.actor.begin_turn(DecisionContext::at(UnixMs(shop.now)));
+    shop.sequencer
+        .begin_turn(DecisionContext::at(UnixMs(shop.now)));
     for order in 0..=full {
-        assert_eq!(shop.actor.split_turn(), order == full);
+        assert_eq!(shop.sequencer.turn_full(), order == full);
         let handed_on = change(order, &[], true, Some("bob"));
-        shop.actor.handle_command(Place(0), &handed_on, ()).unwrap();
+        shop.sequencer
+            .handle_command(ShardIndex(0), &handed_on, ())
+            .unwrap();
     }
 }
 
@@ -923,7 +939,7 @@ fn carts_expire_as_fast_as_others_buy() {
         shop.grab_all(carts.map(|id| grab(&id, "alice", "1.2.3.4", &items)));
     }
     let held = |shop: &Shop| {
-        let shard = &shop.actor.replica().shards[0];
+        let shard = shop.sequencer.replica().shard(ShardIndex(0));
         let promotion = shard.promotion(&promotion_id(&names[0]));
         promotion.expect("it is on sale").counters.held
     };

@@ -6,7 +6,7 @@ use qiang_engine::ids::{IdError, NameError, check_id, check_name};
 use qiang_engine::limits::{DEADLINE_BUCKET_MS_LOG2, FORGET_BITE, QUANTITY_MAX};
 use qiang_engine::promotion::{Channel, Channels, Counters};
 use qiang_engine::shard::Retention;
-use qiang_engine::{Command, OrderId, Place, Record, UnixMs};
+use qiang_engine::{Command, OrderId, Record, ShardIndex, UnixMs};
 
 use crate::support::{Driven, create, grab, order_id, promotion_id};
 
@@ -163,7 +163,7 @@ fn no_deadline_is_early_and_none_is_later_than_its_bucket() {
     let mut expired = 0;
     for now in 0..1_000 {
         while let Some(slot) = driven.shard.first_due(UnixMs(now)) {
-            let records = driven.alone().end_due(Place(0), slot, UnixMs(now));
+            let records = driven.alone().end_due(ShardIndex(0), slot, UnixMs(now));
             let record = records[0].1.clone();
             let Record::Returned { order_id, .. } = &record else {
                 panic!("{record:?}")
@@ -214,7 +214,8 @@ fn forgetting_takes_bounded_bites_and_comes_round_to_every_order() {
     let mut driven = closed_with_orders(5_000);
     let forget = |driven: &Driven, cursor, now| {
         let all = driven.alone();
-        let (mut records, next) = all.forgettable(Place(0), cursor, UnixMs(now), KEPT, FORGET_BITE);
+        let (mut records, next) =
+            all.forgettable(ShardIndex(0), cursor, UnixMs(now), KEPT, FORGET_BITE);
         (records.pop().map(|(_, record)| record), next)
     };
     let (nothing, _) = forget(&driven, 0, 11_999);
@@ -264,7 +265,7 @@ fn open_orders_of_a_closed_promotion_are_not_forgotten() {
         )
         .unwrap();
     let all = driven.alone();
-    let (records, _) = all.forgettable(Place(0), 0, UnixMs(50_000), KEPT, FORGET_BITE);
+    let (records, _) = all.forgettable(ShardIndex(0), 0, UnixMs(50_000), KEPT, FORGET_BITE);
     assert_eq!(records.len(), 1, "the paid order is forgotten");
     driven.apply_all(records);
     assert_eq!(driven.shard.order_count(), 1);

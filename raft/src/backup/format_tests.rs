@@ -1,6 +1,7 @@
 //! Tests that a backup file round-trips, and that any damage is detected.
 
 use qiang_engine::Replica;
+use qiang_engine::executor::SingleThread;
 
 use super::*;
 use crate::backup::{inspect, verify};
@@ -186,7 +187,9 @@ fn a_backup_with_a_newer_protocol_is_refused_for_that_reason() {
     header.cuts.retain(|cut| GROUPS.contains(&cut.group_id()));
     let file = tempfile::NamedTempFile::new().expect("a file");
     let mut writer = Writer::begin(file.as_file(), &header).expect("its head");
-    Replica::new(16, 0).save(&mut writer).expect("no sales");
+    Replica::new(16, 0)
+        .save(&mut writer, &SingleThread)
+        .expect("no sales");
     writer.end_group().expect("their end");
     writer.write_all(&later.encode()).expect("the state");
     writer.end_group().expect("its end");

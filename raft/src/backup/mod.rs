@@ -20,6 +20,7 @@ use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
 use qiang_engine::codec::DecodeError;
+use qiang_engine::executor::SingleThread;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{Replica, Shard, UnixMs, protocol};
 use qiang_storage::GroupId;
@@ -95,7 +96,7 @@ pub struct GroupContents {
 /// # Errors
 /// If writing to `out` fails.
 pub fn write_state(
-    state: &Replica,
+    state: &mut Replica,
     index: u64,
     at: UnixMs,
     version: &str,
@@ -116,7 +117,7 @@ pub fn write_state(
         cuts: vec![cut(SALES), cut(META_GROUP)],
     };
     let mut writer = Writer::begin(out, &header)?;
-    state.save(&mut writer)?;
+    state.save(&mut writer, &SingleThread)?;
     writer.end_group()?;
     writer.write_all(&MetaState::default().encode())?;
     writer.end_group()?;
@@ -166,15 +167,15 @@ pub fn inspect(path: &Path) -> Result<Contents, BackupError> {
             meta = Some(read_meta_state(&mut reader)?);
             groups.push((SHARDS, contents(group.clone(), None)));
         } else {
-            let replica = Replica::load(&mut reader, random_u64())
+            let replica = Replica::load(&mut reader, random_u64(), &SingleThread)
                 .map_err(|error| undecodable(&group, &error))?;
             let sharing = reader.header().sharing();
             let sharing =
                 sharing.ok_or_else(|| undecodable(&group, &"the number of logs is invalid"))?;
-            if replica.shards.len() != sharing.shards_per_log() {
+            if replica.shards().len() != sharing.shards_per_log() {
                 return Err(undecodable(&group, &"it has the wrong number of shards"));
             }
-            for (number, shard) in sharing.shards_of(cut.group).zip(&replica.shards) {
+            for (number, shard) in sharing.shards_of(cut.group).zip(replica.shards()) {
                 groups.push((number.0, contents(number.to_string(), Some(shard))));
             }
         }

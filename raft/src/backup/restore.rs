@@ -14,6 +14,7 @@ use std::sync::mpsc;
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
+use qiang_engine::executor::SingleThread;
 use qiang_engine::{Replica, codec, protocol};
 use qiang_storage::{Identity, OpenError, Options, Store};
 
@@ -193,14 +194,14 @@ fn fill_store(
             let begin = GroupStart::new(&cut, options);
             begin.write(store, &mut reader).map_err(to_error)?;
         } else {
-            let replica = Replica::load(&mut reader, random_u64());
+            let replica = Replica::load(&mut reader, random_u64(), &SingleThread);
             of_old_logs.push(replica.map_err(|error| to_error(io::Error::other(error)))?);
             if of_old_logs.len() == usize::from(contents.logs()) {
                 // The shards now share one log, which continues after all legacy logs.
-                let joined = joined(std::mem::take(&mut of_old_logs)).map_err(to_error)?;
+                let mut joined = joined(std::mem::take(&mut of_old_logs)).map_err(to_error)?;
                 let cut = contents.last_cut(cut);
                 let mut state = Vec::new();
-                joined.save(&mut state).map_err(to_error)?;
+                joined.save(&mut state, &SingleThread).map_err(to_error)?;
                 let begin = GroupStart::new(&cut, options);
                 begin.write(store, &mut &state[..]).map_err(to_error)?;
             }

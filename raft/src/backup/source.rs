@@ -5,6 +5,7 @@
 
 use std::io::{self, Write};
 
+use qiang_engine::executor::SingleThread;
 use qiang_engine::routing::SHARDS;
 use qiang_storage::{GroupLog, SnapshotDir, SnapshotReader, Store};
 
@@ -42,12 +43,18 @@ impl ShardSource {
     pub(super) fn write(self, out: &mut impl Write) -> io::Result<()> {
         let mut state = ReplayState::new(usize::from(SHARDS));
         if let Some(mut reader) = self.snapshot {
-            state.replica = snapshot::load(&mut reader)?;
+            state.replica = snapshot::load(&mut reader, &SingleThread)?;
         }
         if self.from <= self.cut.index {
-            snapshot::replay(&mut state, &self.log, self.from, self.cut.index)?;
+            snapshot::replay(
+                &mut state,
+                &self.log,
+                self.from,
+                self.cut.index,
+                &SingleThread,
+            )?;
         }
-        state.replica.save(out)
+        state.replica.save(out, &SingleThread)
     }
 }
 

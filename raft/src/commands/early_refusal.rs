@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use qiang_engine::command::Grab;
 use qiang_engine::shard::DecisionContext;
-use qiang_engine::{Place, Rejection, UnixMs, early};
+use qiang_engine::{Rejection, ShardIndex, UnixMs, early};
 
 use crate::clock::agreed_time::AgreedTime;
 use crate::commands::read_view::ReadView;
@@ -33,9 +33,9 @@ pub struct EarlyRefusals {
 impl EarlyRefusals {
     /// Refuses a grab on the shard at `place` at once, if that is certain; otherwise
     /// the actor is to decide.
-    pub fn refuse(&self, group: &ShardGroup, place: Place, grab: &Grab) -> Option<Rejection> {
+    pub fn refuse(&self, group: &ShardGroup, place: ShardIndex, grab: &Grab) -> Option<Rejection> {
         // What waits came first. One of it may be the same grab.
-        let term = group.stint_term()?;
+        let term = group.leader_term()?;
         if group.mailbox.depth() > 0 {
             return None;
         }
@@ -50,7 +50,7 @@ impl EarlyRefusals {
             protocol: group.protocol(),
         };
         self.read_view.with_promotion(&item.promotion_id, |shown| {
-            let refused = early::refuse(shown, grab, (&group.met, place), &moment)?;
+            let refused = early::refuse(shown, grab, (&group.known_keys, place), &moment)?;
             // Asked after the board was read, of the term that was seen before:
             // nobody else has led in between.
             if !group.is_confirmed_leader(term, self.lease.get()) {

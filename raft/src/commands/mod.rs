@@ -1,6 +1,5 @@
 //! The way of a command: to the leader, into a turn of the actor, and as a proposal into the log.
 
-pub mod actor_task;
 mod by_shard;
 pub mod early_refusal;
 pub mod forward;
@@ -9,3 +8,4 @@ pub mod read_view;
 pub mod relay;
 mod retry;
 pub mod router;
+pub mod sequencer_task;

@@ -15,7 +15,7 @@ use crate::mailbox::LogEvent;
 
 /// Proposes a decided batch to Raft as one entry. Raft accepts it only under `leadership`, the
 /// leadership under which the batch was decided.
-pub fn propose(group: &ShardGroup, leadership: Option<LogId>, tag: Tag, bytes: Vec<u8>) {
+pub fn propose(group: &ShardGroup, leadership: Option<LogId>, tag: Tag, bytes: Bytes) {
     let mailbox = group.mailbox.clone();
     let callback =
         ProposalCallback::new(
@@ -33,7 +33,7 @@ pub fn propose(group: &ShardGroup, leadership: Option<LogId>, tag: Tag, bytes: V
         return refused();
     };
     let write = raft
-        .write(Payload(Bytes::from(bytes)))
+        .write(Payload(bytes))
         .with_leader(leadership.leader_id)
         .responder(callback);
     // Handing over needs no waiting unless Raft's queue is full; what was not handed over was

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use dashmap::DashMap;
 use fxhash::FxBuildHasher;
 use qiang_engine::promotion::Promotion;
-use qiang_engine::shard::{Change, PublishedPromotion, Showing};
+use qiang_engine::shard::{PublishedPromotion, ViewUpdate, Visibility};
 use qiang_engine::{PromotionId, UnixMs};
 
 /// Closed promotions that are still news: a listener that goes on at another node hears of them.
@@ -29,10 +29,10 @@ pub struct ReadView {
 
 impl ReadView {
     /// Shows what was committed.
-    pub fn publish(&self, change: Change) {
+    pub fn publish(&self, change: ViewUpdate) {
         change.publish(|shown, showing| match showing {
-            Showing::Begins => self.put(shown),
-            Showing::Ends => self.take(shown),
+            Visibility::Begins => self.put(shown),
+            Visibility::Ends => self.take(shown),
         });
     }
 

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use openraft::RaftMetrics;
 use qiang_engine::command::Grab;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Command, Place, Refusal, Rejection, ShardId, codec};
+use qiang_engine::{Command, Refusal, Rejection, ShardId, ShardIndex, codec};
 use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
@@ -50,7 +50,7 @@ enum Target {
 }
 
 /// The place of a shard; none for [`ANY_SHARD`].
-fn place(shard: ShardId) -> Option<Place> {
+fn place(shard: ShardId) -> Option<ShardIndex> {
     (shard != ANY_SHARD).then(|| shard.place())
 }
 

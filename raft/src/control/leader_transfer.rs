@@ -171,7 +171,12 @@ impl Node {
                 match self.transfer_leadership(group, to).await {
                     Ok(()) => return,
                     Err(error) => {
-                        tracing::warn!(group = name(group), to, error, "leadership transfer failed");
+                        tracing::warn!(
+                            group = name(group),
+                            to,
+                            error,
+                            "leadership transfer failed"
+                        );
                     }
                 }
             }

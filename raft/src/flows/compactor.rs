@@ -262,6 +262,7 @@ async fn write_snapshot(
             .log(group)
             .map_err(|error| fail(error.to_string()))?,
         snapshots: groups.store.snapshots(group),
+        executor: groups.shards.threads.snapshots.clone(),
         last_log_id,
         is_written: false,
     };

@@ -3,14 +3,13 @@
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchSender;
 use openraft::entry::RaftEntry;
-use qiang_engine::{Place, Tag, TryId};
+use qiang_engine::{ShardIndex, Tag, TryId};
 use qiang_storage::{GroupId, Store};
 use tempfile::TempDir;
 
 use super::*;
 use crate::log::log_store::encode_log_id;
 use crate::log::types::{Entry, Payload, encode_entry};
-use crate::mailbox::Mailbox;
 use crate::testing::{empty_store, log_id};
 
 /// A log, and a reader of its only shard.
@@ -24,7 +23,7 @@ impl TestLog {
     fn new() -> Self {
         let (dir, store) = empty_store();
         let log = store.log(GroupId(0)).expect("a new log");
-        let group = ShardGroup::new(Mailbox::new());
+        let group = crate::testing::shard_group();
         TestLog {
             reader: FlowReader {
                 group: Arc::new(group),
@@ -49,12 +48,12 @@ impl TestLog {
             tries: vec![(TryId(u64::MAX), UnixMs(u64::MAX)); nonces],
             at,
         };
-        let records = vec![(Place(0), record); records];
+        let records = vec![(ShardIndex(0), record); records];
         let tag = Tag {
-            stint: 1,
+            period: 1,
             seq: index,
         };
-        let batch = Batch::encode_decided(tag, Tag::default(), &records);
+        let batch = Batch::of(tag, Tag::default(), &records).encode();
         let entry = Entry::new_normal(log_id(index), Payload(Bytes::from(batch)));
         let written = Box::new(|written: Result<(), _>| written.expect("the write succeeds"));
         self.reader
@@ -187,7 +186,7 @@ fn the_oldest_cursor_is_reported_after_retention_has_passed_the_legacy_logs() {
     test_log.reader.old = Some(LegacyShardLog {
         log,
         shards: 1,
-        place: Place(0),
+        place: ShardIndex(0),
         last_index: 2,
         next_index: 6,
         voids: Vec::new(),

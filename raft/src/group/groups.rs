@@ -22,7 +22,7 @@ use crate::group::meta_machine::MetaMachine;
 use crate::group::network::Network;
 use crate::group::raft::GroupRaft;
 use crate::group::shard_group::ShardGroup;
-use crate::group::state_machine::{Machine, StateMachine, ToActor};
+use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
 use crate::lease::liveness::{Lease, Liveness};
 use crate::log::group_id::{GROUPS, META_GROUP, SALES, name};
 use crate::log::log_store::LogStore;
@@ -342,13 +342,13 @@ impl Groups {
         mended.map_err(|error| to_error(&error))?;
         let vote = log_store.vote().map_err(|error| to_error(&error))?;
         let (state, follower_acks) = if let Some(shards) = self.shard_group(group) {
-            let to_actor = ToActor {
+            let to_sequencer = ToSequencer {
                 node_id: self.node_id,
                 mailbox: shards.mailbox.clone(),
                 inherited_term: vote.map_or(0, |vote| vote.leader_id.term),
                 log_bytes: shards.log_bytes.clone(),
             };
-            (Machine::Sales(to_actor), shards.follower_acks.clone())
+            (Machine::Sales(to_sequencer), shards.follower_acks.clone())
         } else {
             // The meta leader serves nothing under a lease alone, so its acknowledgements are not
             // used.
@@ -359,6 +359,7 @@ impl Groups {
             state,
             log,
             snapshots: self.store.snapshots(group),
+            executor: self.shards.threads.snapshots.clone(),
             applied: None,
             membership: StoredMembership::default(),
             alive_guard,
@@ -389,7 +390,8 @@ impl Groups {
             return Ok(());
         };
         let (log, snapshots) = (log.clone(), self.store.snapshots(group));
-        blocking(move || snapshot::repair(&log, &snapshots, floor)).await?
+        let executor = self.shards.threads.snapshots.clone();
+        blocking(move || snapshot::repair(&log, &snapshots, floor, executor)).await?
     }
 
     /// Stops a group; its data stays.

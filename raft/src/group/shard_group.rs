@@ -7,10 +7,10 @@ use std::time::Duration;
 use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchSender;
-use qiang_engine::actor::Actor;
-use qiang_engine::key_filter::Met;
-use qiang_engine::protocol;
+use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::routing::SHARDS;
+use qiang_engine::sequencer::Sequencer;
+use qiang_engine::{ShardIndex, protocol};
 
 use crate::group::deleted_flows::DeletedFlows;
 use crate::group::flow_notifier::FlowNotifier;
@@ -22,6 +22,7 @@ use crate::log::types::TypeConfig;
 use crate::mailbox::command_batch::ReplySender;
 use crate::mailbox::{LogEvent, Mailbox};
 use crate::runtime::{random_u64, watch};
+use crate::shard_threads::ShardThreads;
 
 /// The group of all shards on this node: they share a log, and thereby its Raft instance and its
 /// actor.
@@ -29,8 +30,10 @@ pub struct ShardGroup {
     /// What is shown of each shard, by their numbers.
     shards: Vec<ShardStats>,
     /// What they may have met, for who refuses without asking them.
-    pub met: Met,
+    pub known_keys: KnownKeys,
     pub mailbox: Mailbox,
+    /// The threads that run the shard actors.
+    pub threads: ShardThreads,
     pub follower_acks: Arc<FollowerAcks>,
     /// Present while the group runs on this node. Threads that read it do not
     /// write to the same memory for it.
@@ -55,7 +58,7 @@ pub struct ShardGroup {
     pub pending: AtomicUsize,
     /// The term whose leader this node's actor decides as; 0 while it does not decide, or the board
     /// is not yet as its stint found it.
-    stint_term: AtomicU64,
+    leader_term: AtomicU64,
     /// The time of the actor's last decision, in milliseconds of Unix time.
     pub decided_at: AtomicU64,
     /// Bytes of entries applied since the process started.
@@ -68,16 +71,28 @@ pub struct ShardGroup {
 #[derive(Default)]
 struct ShardStats {
     orders: AtomicU64,
+    /// Commands that the shard has decided since the process started.
+    decisions: AtomicU64,
     /// A log index and the digest of the state there, the last with nothing pending.
     digest: Mutex<Option<(u64, u64)>>,
 }
 
+/// The work of one shard's actor.
+#[derive(Debug, Clone, Copy)]
+pub struct ShardLoad {
+    /// Commands that it has decided. A command over several shards counts on each.
+    pub decisions: u64,
+    /// How long threads have run it, to decide commands or to apply log entries.
+    pub busy: Duration,
+}
+
 impl ShardGroup {
-    pub fn new(mailbox: Mailbox) -> Self {
+    pub fn new(mailbox: Mailbox, threads: ShardThreads) -> Self {
         ShardGroup {
             shards: (0..SHARDS).map(|_| ShardStats::default()).collect(),
-            met: Met::new(usize::from(SHARDS), random_u64()),
+            known_keys: KnownKeys::new(usize::from(SHARDS), random_u64()),
             mailbox,
+            threads,
             follower_acks: Arc::default(),
             raft: ShardedLock::default(),
             paused: AtomicBool::new(false),
@@ -90,7 +105,7 @@ impl ShardGroup {
             stopped: RwLock::default(),
             deciding: AtomicBool::new(false),
             pending: AtomicUsize::new(0),
-            stint_term: AtomicU64::new(0),
+            leader_term: AtomicU64::new(0),
             decided_at: AtomicU64::new(0),
             log_bytes: Arc::default(),
             snapshot_bytes: AtomicU64::new(0),
@@ -124,8 +139,8 @@ impl ShardGroup {
 
     /// The term whose leader the actor decides as, whoever vouches for it, if it decides. The board
     /// shows at least all that was committed before it began to.
-    pub fn stint_term(&self) -> Option<u64> {
-        let term = self.stint_term.load(Ordering::Acquire);
+    pub fn leader_term(&self) -> Option<u64> {
+        let term = self.leader_term.load(Ordering::Acquire);
         (term != 0).then_some(term)
     }
 
@@ -188,9 +203,9 @@ impl ShardGroup {
     }
 
     /// Shows others how far the actor is.
-    pub fn publish(&self, actor: &Actor<ReplySender>) {
-        let index = actor.applied_index();
-        let voids = &actor.replica().voids;
+    pub fn publish(&self, sequencer: &mut Sequencer<ReplySender>) {
+        let index = sequencer.applied_index();
+        let voids = &sequencer.replica().voids;
         let show_applied = || {
             self.applied
                 .send_if_modified(|shown| std::mem::replace(shown, index) != index)
@@ -209,24 +224,29 @@ impl ShardGroup {
         }
         show_applied();
         self.notifier.notify();
-        for (stats, shard) in self.shards.iter().zip(&actor.replica().shards) {
-            if actor.pending() == 0 {
+        for (stats, shard) in self.shards.iter().zip(sequencer.replica().shards()) {
+            if sequencer.pending() == 0 {
                 stats.publish_digest(index, shard.digest());
             }
             let orders = shard.order_count() as u64;
             stats.orders.store(orders, Ordering::Relaxed);
         }
-        let decides = actor.deciding() && !self.paused.load(Ordering::Acquire);
+        for (published, count) in self.shards.iter().zip(sequencer.take_decision_counts()) {
+            if count > 0 {
+                published.decisions.fetch_add(count, Ordering::Relaxed);
+            }
+        }
+        let decides = sequencer.deciding() && !self.paused.load(Ordering::Acquire);
         self.deciding.store(decides, Ordering::Relaxed);
-        let decided_at = actor.moment().now.0;
+        let decided_at = sequencer.context().now.0;
         self.decided_at.store(decided_at, Ordering::Release);
-        self.pending.store(actor.pending(), Ordering::Relaxed);
+        self.pending.store(sequencer.pending(), Ordering::Relaxed);
     }
 
     /// Shows the term whose leader the actor decides as, if it decides. The board shows
     /// all that was committed before.
-    pub fn show_stint_term(&self, term: Option<u64>) {
-        self.stint_term
+    pub fn publish_leader_term(&self, term: Option<u64>) {
+        self.leader_term
             .store(term.unwrap_or_default(), Ordering::Release);
     }
 
@@ -242,6 +262,17 @@ impl ShardGroup {
     /// What is known of the entries that retention has deleted, for a moment.
     pub fn deleted(&self) -> MutexGuard<'_, DeletedFlows> {
         self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The work of each shard's actor since the process started, in the order of the shards.
+    pub fn loads(&self) -> impl Iterator<Item = ShardLoad> {
+        (0..)
+            .map(ShardIndex)
+            .zip(&self.shards)
+            .map(|(shard, published)| ShardLoad {
+                decisions: published.decisions.load(Ordering::Relaxed),
+                busy: self.threads.busy.of(shard),
+            })
     }
 
     /// Its shards, in order, by one look at Raft.

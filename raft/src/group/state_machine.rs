@@ -12,6 +12,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, OptionalSend};
+use qiang_engine::executor::Executor;
 use qiang_storage::{GroupLog, SnapshotDir};
 
 use crate::cluster::member::NodeInfo;
@@ -28,6 +29,8 @@ pub struct StateMachine {
     pub state: Machine,
     pub log: GroupLog,
     pub snapshots: SnapshotDir,
+    /// Runs the actors that load or build a snapshot.
+    pub executor: Arc<dyn Executor>,
     pub applied: Option<LogId>,
     pub membership: StoredMembership,
     #[expect(dead_code, reason = "it is there to be dropped")]
@@ -37,13 +40,13 @@ pub struct StateMachine {
 /// The owner of the state that a group's entries change.
 pub enum Machine {
     /// The sequencer owns the state of all shards.
-    Sales(ToActor),
+    Sales(ToSequencer),
     /// The state machine owns the meta state itself.
     Meta(MetaMachine),
 }
 
 /// Delivers committed entries to the sequencer.
-pub struct ToActor {
+pub struct ToSequencer {
     pub node_id: u64,
     pub mailbox: Mailbox,
     /// The term of the stored vote when the group started. This instance was not the leader of any
@@ -53,7 +56,7 @@ pub struct ToActor {
     pub log_bytes: Arc<AtomicU64>,
 }
 
-impl ToActor {
+impl ToSequencer {
     async fn deliver(&self, log_id: LogId, payload: EntryPayload<Payload, u64, NodeInfo>) {
         self.mailbox.wait_for_log_capacity().await;
         let index = log_id.index;
@@ -95,8 +98,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 self.membership = StoredMembership::new(Some(log_id), membership.clone());
             }
             let outcome = match &mut self.state {
-                Machine::Sales(actor) => {
-                    actor.deliver(log_id, entry.payload).await;
+                Machine::Sales(sequencer) => {
+                    sequencer.deliver(log_id, entry.payload).await;
                     EntryOutcome::Done(log_id.index)
                 }
                 Machine::Meta(meta) => meta.apply(log_id.index, entry.payload)?,
@@ -122,6 +125,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         SnapshotBuilder {
             log: self.log.clone(),
             snapshots: self.snapshots.clone(),
+            executor: self.executor.clone(),
             last_log_id: self.applied,
             is_written: false,
         }
@@ -134,11 +138,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), io::Error> {
         let (log, snapshots, index) = (self.log.clone(), self.snapshots.clone(), file.index);
         match &mut self.state {
-            Machine::Sales(actor) => {
-                let load = |mut reader| snapshot::load(&mut reader);
+            Machine::Sales(sequencer) => {
+                let executor = self.executor.clone();
+                let load = move |mut reader| snapshot::load(&mut reader, &*executor);
                 let import = move || snapshot::import(&log, &snapshots, &file, load);
                 let replica = Box::new(blocking(import).await??);
-                actor
+                sequencer
                     .mailbox
                     .push_log(LogEvent::Snapshot { index, replica });
             }

@@ -13,11 +13,12 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{OptionalSend, StorageError};
+use qiang_engine::executor::SingleThread;
 use qiang_storage::{GroupId, GroupLog};
 use tempfile::TempDir;
 
 use crate::group::groups::AliveGuard;
-use crate::group::state_machine::{Machine, StateMachine, ToActor};
+use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
 use crate::log::log_store::LogStore;
 use crate::log::types::{Entry, LogId, StoredMembership, TypeConfig, encode_entry};
 use crate::mailbox::Mailbox;
@@ -91,14 +92,15 @@ impl StoreBuilder<TypeConfig, LogStore, Logged, TempDir> for Builder {
         let (dir, store) = empty_store();
         let (under_test, replayed) = (GroupId(0), GroupId(1));
         let log = store.log(replayed).expect("a new group's log");
-        let to_actor = ToActor {
+        let to_sequencer = ToSequencer {
             node_id: 1,
             mailbox: Mailbox::new(),
             inherited_term: 0,
             log_bytes: std::sync::Arc::default(),
         };
         let machine = StateMachine {
-            state: Machine::Sales(to_actor),
+            executor: std::sync::Arc::new(SingleThread),
+            state: Machine::Sales(to_sequencer),
             log: log.clone(),
             snapshots: store.snapshots(replayed),
             applied: None,

@@ -12,9 +12,10 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
+use qiang_engine::executor::SingleThread;
 use qiang_engine::replica::Head;
 use qiang_engine::routing::{SHARDS, Sharing};
-use qiang_engine::{Place, Replica, Shard, ShardId, codec};
+use qiang_engine::{Replica, Shard, ShardId, ShardIndex, codec};
 use qiang_storage::{
     GroupId, GroupLog, Identity, OldLog, OldLogs, ReadError, SnapshotReader, Store,
 };
@@ -149,7 +150,7 @@ fn has_all_shards(store: &Store) -> io::Result<bool> {
 
 fn write_snapshot(store: &Store, replayed: Vec<ReplayedLog>, last: LogId) -> io::Result<()> {
     let meta = codec::encode(&(Some(last), &replayed[0].membership));
-    let all = joined(
+    let mut all = joined(
         replayed
             .into_iter()
             .map(|replayed| replayed.replica)
@@ -157,7 +158,7 @@ fn write_snapshot(store: &Store, replayed: Vec<ReplayedLog>, last: LogId) -> io:
     )?;
     let writer = store.snapshots(SALES).create(last.index, &meta);
     let mut writer = writer.map_err(io::Error::other)?;
-    all.save(&mut writer)?;
+    all.save(&mut writer, &SingleThread)?;
     writer.finish().map_err(io::Error::other)?;
     Ok(())
 }
@@ -167,12 +168,12 @@ pub fn joined(logs: Vec<Replica>) -> io::Result<Replica> {
     let sharing = sharing_of(logs.len())?;
     let mut shards: Vec<(ShardId, Shard)> = Vec::new();
     for (log, replica) in (0..).zip(logs) {
-        shards.extend(sharing.shards_of(log).zip(replica.shards));
+        shards.extend(sharing.shards_of(log).zip(replica.into_shards()));
     }
     shards.sort_by_key(|(number, _)| *number);
-    let mut all = Replica::new(0, 0);
-    all.shards = shards.into_iter().map(|(_, shard)| shard).collect();
-    Ok(all)
+    Ok(Replica::from_shards(
+        shards.into_iter().map(|(_, shard)| shard),
+    ))
 }
 
 /// A log that was replayed to its end.
@@ -219,10 +220,10 @@ fn replay(store: &Store, logs: u16, group: GroupId) -> io::Result<ReplayedLog> {
     let mut state = ReplayState::new(usize::from(SHARDS / logs));
     if let Some(mut reader) = newest {
         state.membership = snapshot::read_meta(&reader)?.last_membership;
-        state.replica = snapshot::load(&mut reader)?;
+        state.replica = snapshot::load(&mut reader, &SingleThread)?;
     }
     if let Some(last) = last {
-        snapshot::replay(&mut state, &log, from, last.index)?;
+        snapshot::replay(&mut state, &log, from, last.index, &SingleThread)?;
     }
     Ok(ReplayedLog {
         replica: state.replica,
@@ -244,7 +245,7 @@ pub struct LegacyShardLog {
     pub log: GroupLog,
     /// How many shards shared that log.
     pub shards: usize,
-    pub place: Place,
+    pub place: ShardIndex,
     /// The last index of that log.
     pub last_index: u64,
     /// The first index after all legacy logs.
@@ -384,9 +385,10 @@ mod tests {
         assert!(log.joined_up_to().is_some(), "{cut:?}");
         assert_eq!(log.floor().map(|(floor, _)| floor), log.joined_up_to());
         let newest = store.snapshots(SALES).newest_good().unwrap();
-        snapshot::load(&mut newest.expect("it is written"))
+        snapshot::load(&mut newest.expect("it is written"), &SingleThread)
             .unwrap()
-            .shards
+            .into_shards()
+            .collect()
     }
 
     #[test]

@@ -4,20 +4,19 @@
 //! `outcome_unknown`, so a caller never waits for ever and never gets a result that may be wrong.
 
 use std::future::poll_fn;
+use std::iter::repeat;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use futures::task::AtomicWaker;
-use qiang_engine::command::Grab;
+pub use qiang_engine::command::CommandResult;
+use qiang_engine::command::{CommandResults, CommandSlice, Grab};
 use qiang_engine::routing::shard_of;
-use qiang_engine::{Answer, Command, Place, Refusal, ShardId};
+use qiang_engine::{Command, Refusal, ShardId, ShardIndex};
 use smallvec::{SmallVec, smallvec};
 use tokio::time::{Instant, timeout_at};
-
-/// The result of one command.
-pub type CommandResult = Result<Answer, Refusal>;
 
 /// One value per command of a batch. The common case of a single command needs no allocation.
 pub type PerCommand<T> = SmallVec<[T; 1]>;
@@ -119,12 +118,15 @@ impl CommandBatch {
         std::mem::take(&mut self.lock().outcomes)
     }
 
-    fn set_result(&self, position: usize, outcome: CommandResult) {
-        // A caller that has timed out learns the outcome by retrying with the same order id.
-        if let Some(answer) = self.lock().outcomes.get_mut(position) {
-            *answer = outcome;
+    fn set_results(&self, positions: Range<usize>, outcomes: impl Iterator<Item = CommandResult>) {
+        // The list is empty if the caller has timed out. It learns the outcome when it retries.
+        if let Some(slots) = self.lock().outcomes.get_mut(positions.clone()) {
+            slots
+                .iter_mut()
+                .zip(outcomes)
+                .for_each(|(slot, outcome)| *slot = outcome);
         }
-        if self.remaining.fetch_sub(1, Ordering::AcqRel) > 1 {
+        if self.remaining.fetch_sub(positions.len(), Ordering::AcqRel) > positions.len() {
             return;
         }
         let on_complete = self.lock().on_complete.take();
@@ -139,106 +141,60 @@ impl CommandBatch {
     }
 }
 
-/// Sends the result of one command to its batch.
-pub struct ReplySender(Option<(Arc<CommandBatch>, usize)>);
+impl AsRef<[Command]> for CommandBatch {
+    fn as_ref(&self) -> &[Command] {
+        &self.commands
+    }
+}
+
+/// Splits a batch into the slices that the sequencer takes, each with the handle for its reply.
+pub fn slices_of(
+    batch: &Arc<CommandBatch>,
+    shard: Option<ShardIndex>,
+) -> impl Iterator<Item = (CommandSlice, ReplySender)> {
+    CommandSlice::split(batch.clone(), shard).map(|slice| {
+        let reply = ReplySender {
+            batch: batch.clone(),
+            positions: slice.positions(),
+        };
+        (slice, reply)
+    })
+}
+
+/// The handle for replying to one slice of a batch.
+pub struct ReplySender {
+    batch: Arc<CommandBatch>,
+    /// The positions of the slice's commands. Empty once the reply was sent.
+    positions: Range<usize>,
+}
 
 impl ReplySender {
-    /// A sender whose result is discarded.
-    #[cfg(test)]
-    pub fn detached() -> Self {
-        ReplySender(None)
+    /// Replies with one outcome for each command.
+    pub fn send(mut self, outcomes: CommandResults) {
+        self.fill(outcomes.into_iter());
     }
 
-    /// Sends the result.
-    pub fn send(mut self, outcome: CommandResult) {
-        self.fill(outcome);
+    /// Replies with the same refusal for all commands.
+    pub fn refuse(mut self, refusal: &Refusal) {
+        self.fill(repeat(Err(refusal.clone())));
     }
 
-    fn fill(&mut self, outcome: CommandResult) {
-        if let Some((batch, position)) = self.0.take() {
-            batch.set_result(position, outcome);
+    fn fill(&mut self, outcomes: impl Iterator<Item = CommandResult>) {
+        let positions = std::mem::take(&mut self.positions);
+        if !positions.is_empty() {
+            self.batch.set_results(positions, outcomes);
         }
     }
 }
 
 impl Drop for ReplySender {
     fn drop(&mut self) {
-        self.fill(Err(Refusal::OutcomeUnknown));
-    }
-}
-
-/// Consecutive commands of a batch, queued in the mailbox.
-pub struct CommandSlice {
-    /// The target shard. `None` if each command goes to [its own](own_shard).
-    place: Option<Place>,
-    batch: Arc<CommandBatch>,
-    /// Positions in the batch of the commands that are not decided yet.
-    positions: Range<usize>,
-}
-
-impl CommandSlice {
-    /// Splits all commands of `batch` into slices of at most `slice_len`.
-    pub fn all(
-        place: impl Into<Option<Place>>,
-        batch: &Arc<CommandBatch>,
-        slice_len: usize,
-    ) -> impl Iterator<Item = CommandSlice> {
-        let (place, count) = (place.into(), batch.commands.len());
-        (0..count)
-            .step_by(slice_len)
-            .map(move |first| CommandSlice {
-                place,
-                batch: batch.clone(),
-                positions: first..count.min(first + slice_len),
-            })
-    }
-
-    /// The number of commands.
-    pub fn len(&self) -> usize {
-        self.positions.len()
-    }
-
-    /// The commands, each with its shard.
-    pub fn commands(&self) -> impl Iterator<Item = (Place, &Command)> {
-        let commands = &self.batch.commands[self.positions.clone()];
-        let commands = commands.iter();
-        commands.map(|command| (place_of(self.place, command), command))
-    }
-
-    /// Calls `decide` for each command, and stops at the first error.
-    pub fn decide<E>(
-        mut self,
-        mut decide: impl FnMut(Place, &Command, ReplySender) -> Result<(), E>,
-    ) -> Result<(), E> {
-        let batch = self.batch.clone();
-        for position in self.positions.by_ref() {
-            let reply = ReplySender(Some((batch.clone(), position)));
-            let command = &batch.commands[position];
-            decide(place_of(self.place, command), command, reply)?;
-        }
-        Ok(())
-    }
-
-    /// Answers all commands with `refusal`.
-    pub fn refuse(mut self, refusal: &Refusal) {
-        self.end(refusal);
-    }
-
-    fn end(&mut self, refusal: &Refusal) {
-        for position in std::mem::take(&mut self.positions) {
-            self.batch.set_result(position, Err(refusal.clone()));
-        }
-    }
-}
-
-impl Drop for CommandSlice {
-    fn drop(&mut self) {
-        self.end(&Refusal::OutcomeUnknown);
+        self.fill(repeat(Err(Refusal::OutcomeUnknown)));
     }
 }
 
 /// The shard of a command: the `requested` one, or otherwise [its own](own_shard).
-pub fn place_of(requested: Option<Place>, command: &Command) -> Place {
+pub fn place_of(requested: Option<ShardIndex>, command: &Command) -> ShardIndex {
     requested.unwrap_or_else(|| own_shard(command).place())
 }
 

@@ -1,4 +1,4 @@
-//! Tests that every command gets exactly one result, even if its sender is dropped.
+//! Every command is answered once, whoever forgets it.
 
 use std::time::Duration;
 
@@ -18,83 +18,66 @@ fn gets(count: usize) -> Vec<Command> {
     (0..count).map(get).collect()
 }
 
-fn slice(batch: &Arc<CommandBatch>, slice_len: usize) -> Vec<CommandSlice> {
-    CommandSlice::all(Place(3), batch, slice_len).collect()
+/// Commands in a full slice.
+const FULL: usize = qiang_engine::limits::SLICE_COMMANDS_MAX;
+
+fn replies(batch: &Arc<CommandBatch>) -> Vec<ReplySender> {
+    slices_of(batch, None).map(|(_, reply)| reply).collect()
 }
 
 #[tokio::test]
-async fn commands_are_decided_in_order_and_answered_in_any_order() {
-    let batch = CommandBatch::new(gets(5));
-    let parts = slice(&batch, 2);
-    let lengths: Vec<usize> = parts.iter().map(CommandSlice::len).collect();
-    assert_eq!(lengths, [2, 2, 1]);
-    let shown: Vec<Command> = parts
-        .iter()
-        .flat_map(CommandSlice::commands)
-        .map(|(_, command)| command.clone())
-        .collect();
-    assert_eq!(shown, gets(5));
-    let mut replies = Vec::new();
-    for part in parts {
-        part.decide(|place, command, reply| {
-            assert_eq!(place, Place(3));
-            assert_eq!(*command, gets(5)[replies.len()]);
-            replies.push(reply);
-            Ok::<(), ()>(())
-        })
-        .expect("nothing fails");
-    }
-    // Reply in reverse order, and drop one sender without a reply.
-    while let Some(reply) = replies.pop() {
-        if replies.len() != 2 {
-            reply.send(OVERLOADED);
-        }
-    }
+async fn slices_keep_the_order_of_the_commands_and_get_their_replies_in_any_order() {
+    let batch = CommandBatch::new(gets(2 * FULL + 2));
+    let (slices, mut replies): (Vec<_>, Vec<_>) = slices_of(&batch, Some(ShardIndex(3))).unzip();
+    let commands: Vec<&[Command]> = slices.iter().map(CommandSlice::commands).collect();
+    assert_eq!(
+        commands,
+        gets(2 * FULL + 2).chunks(FULL).collect::<Vec<_>>()
+    );
+    let last = [Err(Refusal::Unavailable), OVERLOADED];
+    replies
+        .pop()
+        .expect("three")
+        .send(last.iter().cloned().collect());
+    // The second slice is dropped without a reply.
+    replies.truncate(1);
+    replies.pop().expect("one").refuse(&Refusal::Overloaded);
     let outcomes = batch.results(Instant::now() + SOON).await;
-    let expected = [OVERLOADED, OVERLOADED, UNKNOWN, OVERLOADED, OVERLOADED];
+    let expected = [&[OVERLOADED; FULL][..], &[UNKNOWN; FULL], &last].concat();
     assert_eq!(outcomes.as_slice(), expected);
 }
 
-#[tokio::test]
-async fn undecided_commands_still_get_a_result() {
-    let batch = CommandBatch::new(gets(6));
-    let mut parts = slice(&batch, 3);
-    parts.pop().expect("two").refuse(&Refusal::Overloaded);
-    let mut decided = 0;
-    let failed = parts.pop().expect("one").decide(|_, _, reply| {
-        reply.send(OVERLOADED);
-        decided += 1;
-        if decided == 2 {
-            Err("it fails")
-        } else {
-            Ok(())
-        }
-    });
-    assert_eq!(failed, Err("it fails"));
-    let outcomes = batch.results(Instant::now() + SOON).await;
-    let mut expected = vec![OVERLOADED; 6];
-    expected[2] = UNKNOWN;
-    assert_eq!(outcomes.as_slice(), expected);
+#[test]
+fn a_slice_ends_after_a_command_that_may_write_a_promotions_terms() {
+    let mut commands = gets(4);
+    let promotion_id = PromotionId::new("P").expect("an id");
+    commands.insert(1, Command::EndPromotion { promotion_id });
+    let batch = CommandBatch::new(commands);
+    let slices = slices_of(&batch, None).map(|(slice, _)| slice.positions());
+    assert_eq!(slices.collect::<Vec<_>>(), [0..2, 2..5]);
 }
 
 #[tokio::test]
-async fn a_caller_gets_the_partial_results_at_its_deadline() {
-    let batch = CommandBatch::new(gets(2));
-    let mut parts = slice(&batch, 1);
-    let late = parts.pop().expect("two");
-    parts.pop().expect("one").refuse(&Refusal::Overloaded);
+async fn a_caller_that_times_out_gets_the_results_so_far() {
+    let batch = CommandBatch::new(gets(FULL + 1));
+    let mut replies = replies(&batch);
+    let late = replies.pop().expect("two");
+    replies.pop().expect("one").refuse(&Refusal::Overloaded);
     let outcomes = batch.results(Instant::now()).await;
-    assert_eq!(outcomes.as_slice(), [OVERLOADED, UNKNOWN]);
+    assert_eq!(
+        outcomes.as_slice(),
+        [&[OVERLOADED; FULL][..], &[UNKNOWN]].concat()
+    );
     late.refuse(&Refusal::Overloaded);
 }
 
 #[tokio::test]
-async fn the_callback_receives_all_results_once() {
-    let (tell, told) = oneshot::channel();
-    let batch = CommandBatch::with_callback(PerCommand::from_vec(gets(3)), |_, outcomes| {
-        tell.send(outcomes).expect("the test listens");
+async fn a_callback_gets_all_results_once() {
+    let (sender, receiver) = oneshot::channel();
+    let batch = CommandBatch::with_callback(PerCommand::from_vec(gets(FULL + 1)), |_, outcomes| {
+        sender.send(outcomes).expect("the test is waiting");
     });
-    drop(slice(&batch, 2));
-    let outcomes = told.await.expect("answers");
-    assert_eq!(outcomes.as_slice(), [UNKNOWN, UNKNOWN, UNKNOWN]);
+    drop(replies(&batch));
+    let outcomes = receiver.await.expect("results");
+    assert_eq!(outcomes.as_slice(), [UNKNOWN; FULL + 1]);
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::task::Poll;
 use std::time::Duration;
 
+use qiang_engine::limits::SLICE_COMMANDS_MAX;
 use qiang_engine::{Command, OrderId, PromotionId};
 
 use super::*;
@@ -22,16 +23,15 @@ fn get(id: &str) -> Command {
 async fn execute(mailbox: Mailbox, id: &'static str) -> PerCommand<CommandResult> {
     let deadline = Instant::now() + SOON;
     let batch = CommandBatch::new([get(id)]);
-    mailbox.execute(Place(0), &batch, deadline).await
+    mailbox.execute(ShardIndex(0), &batch, deadline).await
 }
 
 /// Refuses all queued commands and returns their number.
 fn refuse_all(mailbox: &Mailbox) -> usize {
     let next = std::iter::from_fn(|| mailbox.take_commands());
-    let refuse = |slice: CommandSlice| {
-        let count = slice.len();
-        slice.refuse(&Refusal::Unavailable);
-        count
+    let refuse = |(slice, reply): (CommandSlice, ReplySender)| {
+        reply.refuse(&Refusal::Unavailable);
+        slice.commands().len()
     };
     next.map(refuse).sum()
 }
@@ -131,7 +131,7 @@ async fn submitting_with_a_callback_wakes_the_sequencer() {
             tell.send(outcomes).expect("the test listens");
         },
     );
-    mailbox.submit(Place(0), &batch);
+    mailbox.submit(ShardIndex(0), &batch);
     mailbox.wakeup().await;
     assert_eq!(refuse_all(&mailbox), 2);
     let refused = Err(Refusal::Unavailable);
@@ -144,8 +144,8 @@ async fn submitting_with_a_callback_wakes_the_sequencer() {
 #[tokio::test]
 async fn commands_beyond_the_limit_are_refused_at_once_and_the_rest_is_queued() {
     let mailbox = Mailbox::new();
-    let crowd = CommandBatch::new(vec![get("A"); MAILBOX_COMMANDS_MAX + PREFETCH_MAX]);
-    mailbox.put(Place(0), &crowd);
+    let crowd = CommandBatch::new(vec![get("A"); MAILBOX_COMMANDS_MAX + SLICE_COMMANDS_MAX]);
+    mailbox.put(ShardIndex(0), &crowd);
     assert_eq!(mailbox.depth(), MAILBOX_COMMANDS_MAX);
     assert_eq!(
         execute(mailbox.clone(), "B").await[0],
@@ -155,7 +155,10 @@ async fn commands_beyond_the_limit_are_refused_at_once_and_the_rest_is_queued() 
     assert_eq!(mailbox.depth(), 0);
     let outcomes = crowd.results(Instant::now() + SOON).await;
     let overloaded = |outcome: &&CommandResult| **outcome == Err(Refusal::Overloaded);
-    assert_eq!(outcomes.iter().filter(overloaded).count(), PREFETCH_MAX);
+    assert_eq!(
+        outcomes.iter().filter(overloaded).count(),
+        SLICE_COMMANDS_MAX
+    );
     assert!(
         outcomes[..MAILBOX_COMMANDS_MAX]
             .iter()
@@ -168,7 +171,7 @@ async fn a_full_mailbox_still_accepts_urgent_commands_and_order_lookups() {
     let mailbox = Mailbox::new();
     let submit = |command: Command, count| {
         let batch = CommandBatch::new(vec![command; count]);
-        mailbox.submit(Place(0), &batch);
+        mailbox.submit(ShardIndex(0), &batch);
         batch
     };
     submit(get("A"), MAILBOX_COMMANDS_MAX);

@@ -8,13 +8,15 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use crossbeam::queue::SegQueue;
-use qiang_engine::shard::PREFETCH_MAX;
-use qiang_engine::{Command, Place, Refusal, Replica, Tag};
+use qiang_engine::command::CommandSlice;
+use qiang_engine::{Command, Refusal, Replica, ShardIndex, Tag};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::log::types::LogId;
-use crate::mailbox::command_batch::{CommandBatch, CommandResult, CommandSlice, PerCommand};
+use crate::mailbox::command_batch::{
+    CommandBatch, CommandResult, PerCommand, ReplySender, slices_of,
+};
 use crate::runtime::{capacity, spawn, yield_to_others};
 
 /// Maximum queued commands. Further commands get `overloaded` at once. [Urgent](Command::is_urgent)
@@ -44,9 +46,9 @@ pub enum LogEvent {
 }
 
 struct Inner {
-    commands: SegQueue<CommandSlice>,
+    commands: SegQueue<(CommandSlice, ReplySender)>,
     /// Order searches, which are taken one at a time.
-    searches: SegQueue<CommandSlice>,
+    searches: SegQueue<(CommandSlice, ReplySender)>,
     commands_waiting: AtomicUsize,
     commands_max: usize,
     log: SegQueue<LogEvent>,
@@ -115,7 +117,7 @@ impl Mailbox {
     /// deadline get `outcome_unknown`.
     pub async fn execute(
         &self,
-        place: impl Into<Option<Place>>,
+        place: impl Into<Option<ShardIndex>>,
         batch: &Arc<CommandBatch>,
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
@@ -127,7 +129,7 @@ impl Mailbox {
     }
 
     /// Like [`Mailbox::execute`], but does not wait for the results.
-    pub fn submit(&self, place: impl Into<Option<Place>>, batch: &Arc<CommandBatch>) {
+    pub fn submit(&self, place: impl Into<Option<ShardIndex>>, batch: &Arc<CommandBatch>) {
         self.put(place, batch);
         if let Some(wake_up) = self.begin_wake_up() {
             spawn(wake_up.soon());
@@ -136,7 +138,7 @@ impl Mailbox {
 
     /// Queues a batch without waking the sequencer. If no shard is given, each grab goes to its own
     /// shard.
-    pub fn put(&self, place: impl Into<Option<Place>>, batch: &Arc<CommandBatch>) {
+    pub fn put(&self, place: impl Into<Option<ShardIndex>>, batch: &Arc<CommandBatch>) {
         let waiting = &self.0.commands_waiting;
         let headroom = |command: &Command| match command {
             Command::GetOrder { .. } => self.0.commands_max / 2,
@@ -146,18 +148,18 @@ impl Mailbox {
         let headroom = batch.commands().iter().map(headroom).min();
         let most = self.0.commands_max + headroom.unwrap_or(0);
         let is_search = |command: &Command| matches!(command, Command::FindOrders(_));
-        let (queue, slice_len) = if batch.commands().iter().any(is_search) {
-            (&self.0.searches, 1)
+        let queue = if batch.commands().iter().any(is_search) {
+            &self.0.searches
         } else {
-            (&self.0.commands, PREFETCH_MAX)
+            &self.0.commands
         };
-        for slice in CommandSlice::all(place, batch, slice_len) {
-            let count = slice.len();
+        for (slice, reply) in slices_of(batch, place.into()) {
+            let count = slice.positions().len();
             if waiting.fetch_add(count, Ordering::Relaxed) >= most {
                 waiting.fetch_sub(count, Ordering::Relaxed);
-                slice.refuse(&Refusal::Overloaded);
+                reply.refuse(&Refusal::Overloaded);
             } else {
-                queue.push(slice);
+                queue.push((slice, reply));
             }
         }
     }
@@ -191,21 +193,23 @@ impl Mailbox {
     }
 
     /// Takes the oldest queued commands, excluding searches.
-    pub(crate) fn take_commands(&self) -> Option<CommandSlice> {
+    pub(crate) fn take_commands(&self) -> Option<(CommandSlice, ReplySender)> {
         self.take(&self.0.commands)
     }
 
     /// Takes the oldest queued search.
-    pub(crate) fn take_search(&self) -> Option<CommandSlice> {
+    pub(crate) fn take_search(&self) -> Option<(CommandSlice, ReplySender)> {
         self.take(&self.0.searches)
     }
 
-    fn take(&self, queue: &SegQueue<CommandSlice>) -> Option<CommandSlice> {
-        let slice = queue.pop()?;
-        self.0
-            .commands_waiting
-            .fetch_sub(slice.len(), Ordering::Relaxed);
-        Some(slice)
+    fn take(
+        &self,
+        queue: &SegQueue<(CommandSlice, ReplySender)>,
+    ) -> Option<(CommandSlice, ReplySender)> {
+        let (slice, reply) = queue.pop()?;
+        let count = slice.positions().len();
+        self.0.commands_waiting.fetch_sub(count, Ordering::Relaxed);
+        Some((slice, reply))
     }
 
     pub(crate) fn push_log(&self, event: LogEvent) {

@@ -23,6 +23,7 @@ use crate::commands::read_view::ReadView;
 use crate::commands::router::Router;
 use crate::flows::reader::{FlowError, FlowReader};
 use crate::group::groups::Groups;
+use crate::group::shard_group::ShardLoad;
 use crate::mailbox::command_batch::{CommandBatch, CommandResult, PerCommand, only_result};
 use crate::node::messages::SplitBrain;
 use crate::options::{NodeOptions, Policy, PolicyCell, Timing};
@@ -60,7 +61,7 @@ pub(crate) struct Inner {
     pub started_at: UnixMs,
     pub stop: Arc<AtomicBool>,
     pub stopped: watch::Sender<bool>,
-    pub actor: Mutex<Option<Task<()>>>,
+    pub sequencer: Mutex<Option<Task<()>>>,
     pub tasks: Mutex<Vec<Task<()>>>,
 }
 
@@ -178,7 +179,12 @@ impl Node {
 
     /// The number of order ids, pins and IP addresses in the Bloom filters for early refusals.
     pub fn filter_keys(&self) -> u64 {
-        self.groups().shards.met.filters().keys()
+        self.groups().shards.known_keys.filters().keys()
+    }
+
+    /// The work of each shard's actor on this node, in the order of the shards.
+    pub fn shard_loads(&self) -> Vec<ShardLoad> {
+        self.inner.groups.shards.loads().collect()
     }
 
     /// Replaces the policy in effect.

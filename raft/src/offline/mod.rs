@@ -18,7 +18,7 @@ use qiang_storage::{GroupId, OpenError, ReadError, SnapshotReader, Store};
 
 use self::entries::{EntryReader, list};
 pub use self::entries::{Missing, MissingReason};
-pub use self::replay::{Rebuilt, ReplaySource, Replayed, ShardSet};
+pub use self::replay::{Rebuilt, ReplaySource, Replayed, ShardRange};
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::state::MetaState;
 use crate::flows::reader::{Flow, flows_of, next_entry};
@@ -259,7 +259,7 @@ impl Offline {
     }
 
     /// Whether these shards still have all flows from the very first.
-    pub fn is_whole(&self, (log, places): &ShardSet) -> Result<bool, OfflineError> {
+    pub fn is_whole(&self, (log, places): &ShardRange) -> Result<bool, OfflineError> {
         let old = self.legacy_log_of(*log, places)?;
         Ok(self.whole_from(*log, old.as_ref().map(|(_, old)| old))? <= 1)
     }

@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
-use qiang_engine::replica::{Folded, Head};
+use qiang_engine::executor::SingleThread;
+use qiang_engine::replica::{Applied, Head};
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Batch, Place, Record, Replica, Shard, ShardId};
+use qiang_engine::{Batch, Record, Replica, Shard, ShardId, ShardIndex};
 use qiang_storage::{GroupId, SnapshotReader};
 
 use super::entries::{EntryReader, Missing};
@@ -45,7 +46,7 @@ pub enum ReplaySource {
 }
 
 /// Shards that are replayed in one pass: the log's number, and their indexes in that log.
-pub type ShardSet = (u16, Range<usize>);
+pub type ShardRange = (u16, Range<usize>);
 
 /// The result of replaying a [`ShardSet`].
 #[derive(Debug)]
@@ -90,7 +91,7 @@ pub struct Rebuilt {
 
 impl Offline {
     /// All shards, divided into sets that are replayed together.
-    pub fn parts(&self) -> Result<Vec<ShardSet>, OfflineError> {
+    pub fn parts(&self) -> Result<Vec<ShardRange>, OfflineError> {
         if self.store.identity().old_logs.is_some() {
             // Each shard has its first flows in a different log, or at a different index in it.
             let alone = |place| (SALES.0, place..place + 1);
@@ -115,7 +116,9 @@ impl Offline {
         log: u16,
         places: &Range<usize>,
     ) -> Result<Option<(ShardId, LegacyShardLog)>, OfflineError> {
-        let shard = self.sharing.shard_at(log, place_at(places.start));
+        let shard = self
+            .sharing
+            .shard_at(log, ShardIndex::from_index(places.start));
         Ok(self.legacy_log(shard)?.map(|old| (shard, old)))
     }
 
@@ -123,7 +126,7 @@ impl Offline {
     /// order.
     pub fn replay(
         &self,
-        (log, places): ShardSet,
+        (log, places): ShardRange,
         from: ReplaySource,
         mut each: impl FnMut(ShardId, &Record),
     ) -> Result<Replayed, OfflineError> {
@@ -155,7 +158,7 @@ impl Offline {
             }
             _ => {
                 let old = self.legacy_log_of(log, &places)?.map(|(_, old)| old);
-                let shard = |place| self.sharing.shard_at(log, place_at(place));
+                let shard = |place| self.sharing.shard_at(log, ShardIndex::from_index(place));
                 return Err(OfflineError::Forgotten {
                     shards: places.clone().map(shard).collect(),
                     first_index: self.whole_from(log, old.as_ref())?,
@@ -208,14 +211,19 @@ impl Offline {
         let is_compared = comparison.as_ref().is_none_or(Comparison::is_done);
         let mut counted = comparison.map(|one| one.differing).unwrap_or_default();
         let rebuilt = |(place, state): (usize, Shard)| Rebuilt {
-            id: self.sharing.shard_at(log, place_at(place)),
+            id: self.sharing.shard_at(log, ShardIndex::from_index(place)),
             state,
-            counted: counted.remove(&place).map(|mut one| one.shards.remove(0)),
+            counted: counted
+                .remove(&place)
+                .and_then(|one| one.into_shards().next()),
         };
         Ok(Replayed {
-            shards: places.zip(fold.replica.shards).map(rebuilt).collect(),
+            voids: std::mem::take(&mut fold.replica.voids),
+            shards: places
+                .zip(fold.replica.into_shards())
+                .map(rebuilt)
+                .collect(),
             is_whole: is_whole && from != ReplaySource::Snapshot,
-            voids: fold.replica.voids,
             first_index: fold.first_index,
             last_index: fold.last_index,
             entries: fold.entries,
@@ -255,7 +263,9 @@ fn replay_legacy(
     if let Some(missing) = entries.missing().into_iter().next() {
         return Err(OfflineError::Missing(missing));
     }
-    next.shards = fold.replica.shards;
+    for (into, shard) in next.shards_mut().zip(fold.replica.into_shards()) {
+        *into = shard;
+    }
     Ok(Replay {
         entries: fold.entries,
         ..Replay::new(next, old.next_index)
@@ -286,7 +296,7 @@ impl Replay {
         if index < self.first_index {
             return Ok(self.replica.voids.binary_search(&index).is_err());
         }
-        let folded = batch.map(|batch| self.replica.fold(index, batch));
+        let folded = batch.map(|batch| self.replica.apply_batch(index, batch));
         let folded = folded.transpose();
         let folded =
             folded.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
@@ -294,7 +304,7 @@ impl Replay {
         if self.entries.is_multiple_of(ENTRIES_PER_CLEANUP) {
             self.replica.forget_touched();
         }
-        Ok(folded != Some(Folded::Void))
+        Ok(folded != Some(Applied::Void))
     }
 }
 
@@ -330,9 +340,9 @@ impl Comparison {
         };
         state.forget_touched();
         let head = head_before(&mut snapshot, self.places.start)?;
-        for (place, shard) in self.places.clone().zip(&state.shards) {
+        for (place, shard) in self.places.clone().zip(state.shards()) {
             let saved = load_part(&head, place..place + 1, &mut snapshot)?;
-            let other = &saved.shards[0];
+            let other = saved.shard(ShardIndex::from_index(place));
             let is_same = other.digest() == shard.digest()
                 && other.has_same_promotions(shard)
                 && (!self.is_thorough || other == shard);
@@ -345,7 +355,7 @@ impl Comparison {
 
     fn advance(&mut self, index: u64, batch: &Batch) -> io::Result<()> {
         for replica in self.differing.values_mut() {
-            let folded = replica.fold(index, batch);
+            let folded = replica.apply_batch(index, batch);
             folded.map_err(|error| {
                 io::Error::other(format!(
                     "log entry {index}, after the newest snapshot: {error}"
@@ -376,10 +386,6 @@ fn load_part(
     places: Range<usize>,
     snapshot: &mut SnapshotReader,
 ) -> io::Result<Replica> {
-    let loaded = Replica::load_part(head, places, snapshot, random_u64());
+    let loaded = Replica::load_part(head, places, snapshot, random_u64(), &SingleThread);
     loaded.map_err(|error| in_file(snapshot, &error))
-}
-
-fn place_at(place: usize) -> Place {
-    Place(u8::try_from(place).expect("there are few shards"))
 }

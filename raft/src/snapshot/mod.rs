@@ -12,10 +12,12 @@ mod meta_on_disk;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use openraft::Snapshot;
 use openraft::storage::{RaftSnapshotBuilder, SnapshotMeta};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
+use qiang_engine::executor::Executor;
 use qiang_engine::replica::{Head, LoadError};
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{Replica, codec};
@@ -121,7 +123,13 @@ pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
 }
 
 /// Folds the committed entries of `log` from `from` to `to` inclusive into `folding`.
-pub fn replay(state: &mut ReplayState, log: &GroupLog, from: u64, to: u64) -> io::Result<u64> {
+pub fn replay(
+    state: &mut ReplayState,
+    log: &GroupLog,
+    from: u64,
+    to: u64,
+    executor: &dyn Executor,
+) -> io::Result<u64> {
     let read_bytes = capacity(REPLAY_READ_BYTES);
     let mut next = from;
     while next <= to {
@@ -134,19 +142,17 @@ pub fn replay(state: &mut ReplayState, log: &GroupLog, from: u64, to: u64) -> io
                 format!("log entry {next} is missing"),
             ));
         }
+        let mut batches = Vec::with_capacity(values.len());
         for value in &values {
             if let Some(bytes) = batch_in(next, value)? {
-                let to_error =
-                    |error: String| io::Error::other(format!("log entry {next}: {error}"));
-                let batch = state.replica.decode(&bytes);
-                let batch = batch.map_err(|error| to_error(error.to_string()))?;
-                let folded = state.replica.fold(next, &batch);
-                folded.map_err(|error| to_error(error.to_string()))?;
+                batches.push((next, bytes));
             } else if let Some(membership) = membership_in(next, value)? {
                 state.membership = membership;
             }
             next += 1;
         }
+        let applied = state.replica.apply_entries(&batches, executor);
+        applied.map_err(|error| io::Error::other(format!("log {error}")))?;
         state.replica.forget_touched();
     }
     Ok(next - from)
@@ -169,8 +175,8 @@ pub fn read_meta(reader: &SnapshotReader) -> io::Result<SnapshotMetaOf<TypeConfi
 }
 
 /// Loads the state in a snapshot.
-pub fn load(reader: &mut SnapshotReader) -> io::Result<Replica> {
-    let loaded = Replica::load(reader, random_u64());
+pub fn load(reader: &mut SnapshotReader, executor: &dyn Executor) -> io::Result<Replica> {
+    let loaded = Replica::load(reader, random_u64(), executor);
     loaded.map_err(|error| in_file(reader, &error))
 }
 
@@ -201,6 +207,8 @@ impl From<BuildError> for io::Error {
 pub struct SnapshotBuilder {
     pub log: GroupLog,
     pub snapshots: SnapshotDir,
+    /// Runs the actors that replay the log and encode their shards.
+    pub executor: Arc<dyn Executor>,
     pub last_log_id: Option<LogId>,
     /// Whether the keeper has written it already.
     pub is_written: bool,
@@ -223,7 +231,7 @@ impl SnapshotBuilder {
         let Some(floor) = floor.filter(|_| found.is_none()) else {
             return Ok(found);
         };
-        repair(&self.log, &self.snapshots, floor)?;
+        repair(&self.log, &self.snapshots, floor, self.executor.clone())?;
         current(&self.snapshots)
     }
 
@@ -280,10 +288,10 @@ impl SnapshotBuilder {
         let mut writer = None;
         for first in (0..usize::from(SHARDS)).step_by(SHARDS_AT_ONCE) {
             let mut state = last
-                .part(first..first + SHARDS_AT_ONCE)
+                .part(first..first + SHARDS_AT_ONCE, &*self.executor)
                 .map_err(BuildError::Replay)?;
             if let Some(to) = self.last_log_id {
-                let folded = replay(&mut state, &self.log, from, to.index);
+                let folded = replay(&mut state, &self.log, from, to.index, &*self.executor);
                 folded.map_err(BuildError::Replay)?;
             }
             // How the log ends, the first part says as well as any.
@@ -296,7 +304,7 @@ impl SnapshotBuilder {
                     writer
                 }
             };
-            let saved = state.replica.save_shards(writer);
+            let saved = state.replica.save_shards(writer, &*self.executor);
             saved.map_err(BuildError::Write)?;
         }
         Ok(writer.expect("there are shards"))
@@ -339,9 +347,9 @@ impl BaseState {
     }
 
     /// The state of the shards at these places, which come next.
-    fn part(&mut self, places: Range<usize>) -> io::Result<ReplayState> {
+    fn part(&mut self, places: Range<usize>, executor: &dyn Executor) -> io::Result<ReplayState> {
         let replica = match &mut self.reader {
-            Some(reader) => Replica::load_part(&self.head, places, reader, random_u64())
+            Some(reader) => Replica::load_part(&self.head, places, reader, random_u64(), executor)
                 .map_err(|error| in_file(reader, &error))?,
             None => Replica::new(self.head.shards, random_u64()).part(places),
         };
@@ -385,7 +393,12 @@ impl SnapshotFile {
 /// Raft can replay only what is above the floor of its log. If no good snapshot reaches
 /// up to there, because files went bad or were deleted, the flows below it, which are
 /// kept for much longer, make one.
-pub fn repair(log: &GroupLog, snapshots: &SnapshotDir, floor: LogId) -> io::Result<()> {
+pub fn repair(
+    log: &GroupLog,
+    snapshots: &SnapshotDir,
+    floor: LogId,
+    executor: Arc<dyn Executor>,
+) -> io::Result<()> {
     let newest = snapshots.newest_good().map_err(io::Error::other)?;
     let reached = newest.as_ref().map(SnapshotReader::index);
     if reached >= Some(floor.index) {
@@ -399,6 +412,7 @@ pub fn repair(log: &GroupLog, snapshots: &SnapshotDir, floor: LogId) -> io::Resu
     SnapshotBuilder {
         log: log.clone(),
         snapshots: snapshots.clone(),
+        executor,
         last_log_id: Some(floor),
         is_written: false,
     }

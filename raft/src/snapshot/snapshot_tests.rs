@@ -6,14 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftStateMachine;
+use qiang_engine::executor::SingleThread;
 use qiang_engine::promotion::{Counters, Promotion, Terms};
-use qiang_engine::{Batch, Place, PromotionId, Record, Tag, UnixMs};
+use qiang_engine::{Batch, PromotionId, Record, ShardIndex, Tag, UnixMs};
 use qiang_storage::{GroupId, Store};
 use tempfile::TempDir;
 
 use super::*;
 use crate::group::groups::AliveGuard;
-use crate::group::state_machine::{Machine, StateMachine, ToActor};
+use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
 use crate::log::log_store::encode_log_id;
 use crate::log::types::{Entry, Payload, encode_entry};
 use crate::mailbox::{LogEvent, Mailbox};
@@ -53,6 +54,7 @@ impl Shelf {
 
     fn builder(&self, index: u64) -> SnapshotBuilder {
         SnapshotBuilder {
+            executor: std::sync::Arc::new(SingleThread),
             log: self.log.clone(),
             snapshots: self.snapshots.clone(),
             last_log_id: Some(log_id(index)),
@@ -68,14 +70,14 @@ impl Shelf {
     /// How many promotions the snapshot of this index has.
     fn promotions(&self, index: u64) -> usize {
         let mut reader = self.snapshots.open(index).expect("a snapshot");
-        let state = load(&mut reader).expect("a state");
-        state.shards[0].promotion_count()
+        let state = load(&mut reader, &SingleThread).expect("a state");
+        state.shard(ShardIndex(0)).promotion_count()
     }
 }
 
 fn tag(index: u64) -> Tag {
     Tag {
-        stint: 1,
+        period: 1,
         seq: index,
     }
 }
@@ -97,7 +99,7 @@ fn entry(index: u64) -> Bytes {
         promotion: Box::new(promotion),
     };
     let before = index.checked_sub(1).map_or(Tag::default(), tag);
-    let batch = Batch::encode_decided(tag(index), before, &[(Place(0), record)]);
+    let batch = Batch::of(tag(index), before, &[(ShardIndex(0), record)]).encode();
     encode_entry(&Entry::new_normal(
         log_id(index),
         Payload(Bytes::from(batch)),
@@ -160,14 +162,15 @@ async fn who_hears_of_a_snapshot_reads_nothing_that_it_may_contradict() {
     mine.append(0..5);
     mine.committed(3);
     let mailbox = Mailbox::new();
-    let to_actor = ToActor {
+    let to_sequencer = ToSequencer {
         node_id: 1,
         mailbox: mailbox.clone(),
         inherited_term: 0,
         log_bytes: Arc::default(),
     };
     let mut machine = StateMachine {
-        state: Machine::Sales(to_actor),
+        executor: std::sync::Arc::new(SingleThread),
+        state: Machine::Sales(to_sequencer),
         log: mine.log.clone(),
         snapshots: mine.snapshots.clone(),
         applied: Some(log_id(3)),

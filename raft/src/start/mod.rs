@@ -22,10 +22,12 @@ use crate::across_nodes::backfill::run_backfill;
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::steady_time::SteadyTimeUpdater;
 use crate::cluster::desired_state::Cluster;
-use crate::commands::actor_task::{ActorContext, ActorTask, run_actor_task, run_ticker};
 use crate::commands::early_refusal::EarlyRefusals;
 use crate::commands::read_view::ReadView;
 use crate::commands::router::Router;
+use crate::commands::sequencer_task::{
+    SequencerContext, SequencerTask, run_sequencer_task, run_ticker,
+};
 use crate::control::heartbeats::{CLOCKS_PROTOCOL, run_heartbeats};
 use crate::control::reconcile::run_reconciler;
 use crate::control::recover::split_brain::run_split_brain_detector;
@@ -42,6 +44,7 @@ use crate::node::{Inner, Node};
 use crate::options::{Environment, NodeOptions, Policy, PolicyCell, StartError, StartMode};
 use crate::peer::{Credentials, Peers};
 use crate::runtime::{blocking, spawn, watch};
+use crate::shard_threads::ShardThreads;
 
 /// Maximum entries in one replication message.
 const PAYLOAD_ENTRIES_MAX: u64 = 1024;
@@ -62,7 +65,7 @@ impl Node {
         let lease = Lease::of(options.timing);
         let clock = AgreedTime::new(store.identity().node_id, environment.clock);
         let time_updater = SteadyTimeUpdater::new(store.dir(), clock.now());
-        let context = ActorContext {
+        let context = SequencerContext {
             read_view: read_view.clone(),
             policy: policy.clone(),
             lease: lease.clone(),
@@ -70,8 +73,11 @@ impl Node {
             waits_for_clocks: known.protocol >= CLOCKS_PROTOCOL,
             steady_time: time_updater.time(),
         };
+        let doing = "start the threads of the shard actors";
+        let threads = ShardThreads::start(options.shard_threads);
+        let threads = threads.map_err(|source| StartError::System { doing, source })?;
         let stop = Arc::new(AtomicBool::new(false));
-        let (shards, actor) = start_actor(&context, &stop);
+        let (shards, sequencer) = start_sequencer(threads, &context, &stop);
         *shards.deleted() = DeletedFlows::load(&store);
         let credentials = Credentials::of(&store);
         credentials.set_protocols(options.protocols.clone());
@@ -97,7 +103,7 @@ impl Node {
             Ok(flows) => flows,
             Err(error) => {
                 groups.stop_all().await;
-                stop_actor(&stop, &groups.shards, actor).await;
+                stop_sequencer(&stop, &groups.shards, sequencer).await;
                 return Err(error);
             }
         };
@@ -132,7 +138,7 @@ impl Node {
             split_brain: Mutex::default(),
             stop,
             stopped: watch::Sender::new(false),
-            actor: Mutex::new(Some(actor)),
+            sequencer: Mutex::new(Some(sequencer)),
             tasks: Mutex::new(tasks),
         };
         let node = Node {
@@ -163,11 +169,11 @@ impl Node {
             .send_if_modified(|stopped| !std::mem::replace(stopped, true));
         self.inner.groups.stop_all().await;
         self.inner.groups.peers.close();
-        let actor = self.inner.actor.lock();
-        let actor = actor.unwrap_or_else(PoisonError::into_inner).take();
+        let sequencer = self.inner.sequencer.lock();
+        let sequencer = sequencer.unwrap_or_else(PoisonError::into_inner).take();
         let groups = &self.inner.groups;
-        if let Some(actor) = actor {
-            stop_actor(&self.inner.stop, &groups.shards, actor).await;
+        if let Some(sequencer) = sequencer {
+            stop_sequencer(&self.inner.stop, &groups.shards, sequencer).await;
         }
         let store = groups.store.clone();
         if let Err(error) = blocking(move || store.close()).await {
@@ -249,19 +255,20 @@ fn raft_config(options: &NodeOptions) -> Config {
 }
 
 /// Spawns the sequencer's task, and the ticker that wakes it periodically.
-fn start_actor(
-    context: &ActorContext,
+fn start_sequencer(
+    threads: ShardThreads,
+    context: &SequencerContext,
     stop: &Arc<AtomicBool>,
 ) -> (Arc<ShardGroup>, JoinHandle<()>) {
-    let group = Arc::new(ShardGroup::new(Mailbox::new()));
-    let actor = ActorTask::new(group.clone(), context.clone());
-    let task = spawn(run_actor_task(actor, stop.clone()));
+    let group = Arc::new(ShardGroup::new(Mailbox::new(), threads));
+    let sequencer = SequencerTask::new(group.clone(), context.clone());
+    let task = spawn(run_sequencer_task(sequencer, stop.clone()));
     spawn(run_ticker(group.clone(), stop.clone()));
     (group, task)
 }
 
 /// Stops the sequencer, which answers all waiting callers, and waits for its task.
-async fn stop_actor(stop: &AtomicBool, group: &ShardGroup, task: JoinHandle<()>) {
+async fn stop_sequencer(stop: &AtomicBool, group: &ShardGroup, task: JoinHandle<()>) {
     stop.store(true, Ordering::Release);
     group.mailbox.wake();
     if let Err(error) = task.await {

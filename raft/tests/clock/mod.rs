@@ -24,6 +24,7 @@ fn options(dir: &Path) -> NodeOptions {
         start_mode: StartMode::Bootstrap,
         snapshot_entries: 1_000,
         entries_kept: 100,
+        shard_threads: 2,
         timing: Timing::default(),
         version: String::new(),
         protocols: PROTOCOLS,

@@ -39,6 +39,7 @@ impl Collector for NodeCollector {
         super::promotions::encode(&self.service, self.timeline, &mut encoder)?;
         self.encode_interface(&mut encoder)?;
         self.encode_shards(&mut encoder)?;
+        self.encode_shard_loads(&mut encoder)?;
         self.encode_retained(&mut encoder)?;
         self.encode_clocks(&mut encoder)?;
         self.encode_storage(&mut encoder)
@@ -158,6 +159,24 @@ impl NodeCollector {
             "1 when the store takes no more writes",
             status.fault.is_some().into(),
         )
+    }
+
+    fn encode_shard_loads(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let loads = self.service.node().shard_loads();
+        let help = "Commands that the shard's actor has decided on this node";
+        let mut family =
+            encoder.encode_descriptor("shard_decisions", help, None, MetricType::Counter)?;
+        for (shard, load) in (0_u64..).zip(&loads) {
+            ConstCounter::new(load.decisions).encode(family.encode_family(&[("shard", shard)])?)?;
+        }
+        let help = "Time that threads have spent running the shard's actor";
+        let mut family =
+            encoder.encode_descriptor("shard_busy_seconds", help, None, MetricType::Counter)?;
+        for (shard, load) in (0_u64..).zip(&loads) {
+            let busy = ConstCounter::new(load.busy.as_secs_f64());
+            busy.encode(family.encode_family(&[("shard", shard)])?)?;
+        }
+        Ok(())
     }
 
     fn encode_retained(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {

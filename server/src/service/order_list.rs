@@ -11,7 +11,7 @@ use qiang_engine::command::{OrderFilter, OrderSearch, Position};
 use qiang_engine::limits::{PAYMENT_TIMEOUT_MS_MAX, TIME_MS_MAX};
 use qiang_engine::order::{Order, OrderState};
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Answer, Command, OrderId, Place, Refusal, ShardId, UnixMs};
+use qiang_engine::{Answer, Command, OrderId, Refusal, ShardId, ShardIndex, UnixMs};
 use tokio::time::Instant;
 
 use crate::service::{Service, as_read};
@@ -26,7 +26,7 @@ pub enum OrderCursor {
         /// Which node's state it is.
         state: u16,
         /// Where.
-        place: Place,
+        place: ShardIndex,
         /// Where there.
         slot: u32,
     },
@@ -57,7 +57,7 @@ impl FromStr for OrderCursor {
             }
             return Ok(OrderCursor::Others {
                 state: state.parse().map_err(|_| ())?,
-                place: Place(place),
+                place: ShardIndex(place),
                 slot: slot.parse().map_err(|_| ())?,
             });
         }
@@ -244,7 +244,7 @@ mod tests {
         let order_id = OrderId::new("gid://a.b/订单").unwrap();
         let others = OrderCursor::Others {
             state: 65_535,
-            place: Place(3),
+            place: ShardIndex(3),
             slot: 17,
         };
         for cursor in [
@@ -270,7 +270,7 @@ mod tests {
             let mut page = OrderPage::new(10, after.map(|ms| (UnixMs(ms), Some(order_id))), None);
             page.next = Some(Position::Due {
                 bucket,
-                place: Place(1),
+                place: ShardIndex(1),
                 slot: Some(7),
             });
             page.makes_progress()

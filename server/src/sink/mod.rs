@@ -212,10 +212,10 @@ pub(crate) fn backup_of(
 ) -> Result<NamedTempFile, Failure> {
     let now = UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default());
     let password = sql::password(password_file)?;
-    let found = sql::read(address, password.as_deref(), rand::random(), now)?;
+    let mut found = sql::read(address, password.as_deref(), rand::random(), now)?;
     let file = NamedTempFile::new()?;
     backup::write_state(
-        &found.state,
+        &mut found.state,
         found.index,
         now,
         env!("CARGO_PKG_VERSION"),

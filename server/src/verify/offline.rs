@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use qiang_engine::{PromotionId, Shard};
-use qiang_raft::offline::{Offline, OfflineError, Rebuilt, ReplaySource, Replayed, ShardSet};
+use qiang_raft::offline::{Offline, OfflineError, Rebuilt, ReplaySource, Replayed, ShardRange};
 
 use super::change::CounterChange;
 use super::drift::{Drift, ShardReport, drift};
@@ -81,7 +81,11 @@ pub(crate) fn verify(dir: &Path) -> Result<Vec<ShardReport>, Failure> {
     Ok(reports)
 }
 
-fn verify_part(offline: &Offline, dir: &Path, part: ShardSet) -> Result<Vec<ShardReport>, Failure> {
+fn verify_part(
+    offline: &Offline,
+    dir: &Path,
+    part: ShardRange,
+) -> Result<Vec<ShardReport>, Failure> {
     let fail = |error: OfflineError| unreadable(dir, &error);
     let is_whole = offline.is_whole(&part).map_err(fail)?;
     let begin = || {
@@ -167,7 +171,7 @@ pub(crate) fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
 /// snapshot, because of damage, it begins with the snapshot instead.
 pub(crate) fn rebuild_part(
     offline: &Offline,
-    part: ShardSet,
+    part: ShardRange,
     is_damaged: bool,
     ignore_snapshots: bool,
 ) -> Result<Replayed, OfflineError> {

@@ -85,7 +85,7 @@ impl Shard {
 
     /// Somebody else has the order from now on.
     fn hand_on(&mut self, slot: u32, pin: &Pin) {
-        self.meet_order(&self.order_id_at(slot), Some((pin, self.ip_of(slot))));
+        self.register_order(&self.order_id_at(slot), Some((pin, self.ip_of(slot))));
         let lines: SmallVec<[Line; 1]> = self.lines(slot).collect();
         for line in lines {
             let (hasher, texts) = (&self.hasher, &mut self.texts);

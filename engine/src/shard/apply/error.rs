@@ -1,6 +1,6 @@
 //! Why a record cannot be applied.
 
-use crate::ids::{OrderId, Place, PromotionId};
+use crate::ids::{OrderId, PromotionId, ShardIndex};
 
 /// A record that cannot follow the state it meets: the log or the state is damaged, or there is a
 /// bug. The shard must stop.
@@ -8,7 +8,7 @@ use crate::ids::{OrderId, Place, PromotionId};
 pub enum ApplyError {
     /// There is no such shard.
     #[error("no shard has the place {} in this log", .0.0)]
-    NoShard(Place),
+    NoShard(ShardIndex),
     /// The promotion is not there.
     #[error("promotion {0} is not there")]
     NoPromotion(PromotionId),

@@ -99,7 +99,7 @@ impl Shard {
     /// Puts an order in, with the usage of its pin and ip, its deadline and its digest term.
     /// Returns its slot.
     pub(crate) fn put_order(&mut self, new: NewOrder<'_>, lines: &mut [Line]) -> u32 {
-        self.meet_order(new.order_id, new.buyer.map(|(pin, ip, _)| (pin, ip)));
+        self.register_order(new.order_id, new.buyer.map(|(pin, ip, _)| (pin, ip)));
         let mut channel = Channel::App;
         for line in lines.iter_mut() {
             self.promotions.count_order(line.promotion, true);

@@ -137,7 +137,7 @@ impl Shard {
         }
     }
 
-    fn check_digest(&self, recorded: u64) -> Result<(), ApplyError> {
+    pub(crate) fn check_digest(&self, recorded: u64) -> Result<(), ApplyError> {
         let here = self.digest;
         if here == recorded {
             Ok(())
@@ -154,10 +154,10 @@ impl Shard {
             return Err(ApplyError::PromotionThere(promotion.id.clone()));
         }
         let number = self.promotions.insert(promotion.clone());
-        if number as usize == self.shown.len() {
+        if number as usize == self.published.len() {
             self.promotion_digests.push(0);
             self.shared.push(Arc::default());
-            self.shown.push(None);
+            self.published.push(None);
             self.is_touched.push(false);
         }
         let term = digest::promotion_term(promotion);

@@ -8,14 +8,14 @@
 //! Invariant: `unsettled` holds the orders of a shard that are tentative, and those it is home of
 //! whose guests may not know their present state. They are settled before anything else is decided.
 
-use crate::ids::{OrderId, Place, UnixMs};
+use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::order::{
     CartPart, CartRole, DECIDED_WHOLE, GrantedItem, GrantedItems, Order, OrderState, Told,
 };
 use crate::record::Record;
-use crate::shard::rules::close_order::Outcome;
+use crate::shard::rules::close_order::Closing;
 use crate::shard::rules::parts::Part;
-use crate::shard::rules::shard_set::{AllShards, Records};
+use crate::shard::rules::shard_set::{Records, ShardSet};
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
@@ -148,11 +148,15 @@ impl Shard {
     }
 }
 
-impl AllShards<'_> {
+impl ShardSet<'_> {
     /// What settles the next order from `from` on, a slot of a shard, and where to go on; `None`
     /// when all are settled. Home's word counts: what it has not granted is undone, and what it has
     /// decided its guests follow.
-    pub fn settle(self, from: (Place, u32), now: UnixMs) -> Option<((Place, u32), Records)> {
+    pub fn settle(
+        &self,
+        from: (ShardIndex, u32),
+        now: UnixMs,
+    ) -> Option<((ShardIndex, u32), Records)> {
         let (first, slot) = from;
         let part = self.places().skip(first.index()).find_map(|place| {
             let from = if place == first { slot } else { 0 };
@@ -166,9 +170,9 @@ impl AllShards<'_> {
             let record = match order.state() {
                 OrderState::Tentative => shard.undone(part.slot, now),
                 OrderState::Held => shard.sealed(part.slot, order.pay_by(), now),
-                OrderState::Confirmed { .. } => shard.follow(part.slot, Outcome::Confirmed, now),
+                OrderState::Confirmed { .. } => shard.follow(part.slot, Closing::Confirmed, now),
                 OrderState::Returned { reason, .. } => {
-                    shard.follow(part.slot, Outcome::Returned(reason), now)
+                    shard.follow(part.slot, Closing::Returned(reason), now)
                 }
             };
             Some((part.place, record?))
@@ -181,20 +185,20 @@ impl AllShards<'_> {
 
     /// What notes at its home how an order has ended, if it is an old one.
     pub(crate) fn note_told(
-        self,
+        &self,
         home: Part,
-        outcome: Outcome,
+        outcome: Closing,
         now: UnixMs,
-    ) -> Option<(Place, Record)> {
+    ) -> Option<(ShardIndex, Record)> {
         let told = match outcome {
-            Outcome::Confirmed => Told::Confirmed,
-            Outcome::Returned(_) => Told::Returned,
+            Closing::Confirmed => Told::Confirmed,
+            Closing::Returned(_) => Told::Returned,
         };
         self.told(home, told, now)
     }
 
     /// What notes at an old order's home that all its guests know this.
-    fn told(self, home: Part, after: Told, now: UnixMs) -> Option<(Place, Record)> {
+    fn told(&self, home: Part, after: Told, now: UnixMs) -> Option<(ShardIndex, Record)> {
         let record = self.shard(home.place).told(home.slot, after, now)?;
         Some((home.place, record))
     }

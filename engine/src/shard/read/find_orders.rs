@@ -6,16 +6,16 @@
 //! going through the slots.
 
 use crate::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
-use crate::ids::{OrderId, Pin, Place, UnixMs};
+use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
 use crate::limits::{ORDERS_FOUND_MAX, ORDERS_LOOKED_AT};
 use crate::order::{CartPart, CartRole, Order, OrderState};
 use crate::shard::rules::parts::Part;
-use crate::shard::rules::shard_set::AllShards;
+use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::state::orders::{Deadlines, bucket_number};
 
-impl AllShards<'_> {
+impl ShardSet<'_> {
     /// Orders that fit, from a position on, and where to go on.
-    pub(crate) fn find_orders(self, search: &OrderSearch) -> Answer {
+    pub(crate) fn find_orders(&self, search: &OrderSearch) -> Answer {
         let mut orders = Vec::new();
         let place = self.first_place(&search.filter);
         let beginning = || match search.filter.state {
@@ -49,7 +49,7 @@ impl AllShards<'_> {
             let fits = |part: &Part| self.fits(*part, search, position);
             orders.extend(part.filter(fits).map(|part| self.order_of(part)));
         }
-        let state = self.shard(Place(0)).hasher.hash(b"state");
+        let state = self.shard(ShardIndex(0)).hasher.hash(b"state");
         Answer::FoundOrders {
             orders,
             next,
@@ -59,7 +59,7 @@ impl AllShards<'_> {
 
     /// Whether anything may be found from a position on. Whoever asks may name any: where there is
     /// no such shard, nothing is found.
-    fn goes_on(self, position: Position, filter: &OrderFilter) -> bool {
+    fn goes_on(&self, position: Position, filter: &OrderFilter) -> bool {
         let (Position::Due { place, .. } | Position::Slot { place, .. }) = position;
         let may_fit = match position {
             Position::Due { .. } => {
@@ -73,7 +73,7 @@ impl AllShards<'_> {
     }
 
     /// What is at a position, if anything is, and the next position.
-    fn look(self, position: Position, filter: &OrderFilter) -> (Option<Part>, Option<Position>) {
+    fn look(&self, position: Position, filter: &OrderFilter) -> (Option<Part>, Option<Position>) {
         match position {
             Position::Due {
                 bucket,
@@ -114,7 +114,7 @@ impl AllShards<'_> {
     }
 
     /// The list after that of a shard: the next shard's of the same time, or of the next time.
-    fn next_list(self, bucket: u64, place: Place, filter: &OrderFilter) -> Position {
+    fn next_list(&self, bucket: u64, place: ShardIndex, filter: &OrderFilter) -> Position {
         if let Some(place) = self.next_place(place, filter) {
             return Position::Due {
                 bucket,
@@ -140,18 +140,18 @@ impl AllShards<'_> {
     }
 
     /// The orders of a promotion all have a part on its shard.
-    fn first_place(self, filter: &OrderFilter) -> Place {
+    fn first_place(&self, filter: &OrderFilter) -> ShardIndex {
         let promotion = filter.promotion_id.as_ref();
-        promotion.map_or(Place(0), |id| self.place_of(id))
+        promotion.map_or(ShardIndex(0), |id| self.place_of(id))
     }
 
-    fn next_place(self, place: Place, filter: &OrderFilter) -> Option<Place> {
+    fn next_place(&self, place: ShardIndex, filter: &OrderFilter) -> Option<ShardIndex> {
         let next = self.places().nth(place.index() + 1);
         next.filter(|_| filter.promotion_id.is_none())
     }
 
     /// Whether the order of a part is looked for, and this is the part to find it by.
-    fn fits(self, part: Part, search: &OrderSearch, position: Position) -> bool {
+    fn fits(&self, part: Part, search: &OrderSearch, position: Position) -> bool {
         let filter = &search.filter;
         let shard = self.shard(part.place);
         let order = shard.orders.get(part.slot);
@@ -189,7 +189,7 @@ impl AllShards<'_> {
     }
 
     /// The whole order that a part belongs to.
-    pub(crate) fn order_of(self, part: Part) -> Order {
+    pub(crate) fn order_of(&self, part: Part) -> Order {
         let home = self.home_of(part).unwrap_or(part);
         match self.with_prices(self.shard(home.place).order_answer(home.slot)) {
             Answer::Order(order) => *order,
@@ -201,7 +201,7 @@ impl AllShards<'_> {
 impl crate::shard::Shard {
     /// Whether any order here may fit.
     fn may_have(&self, filter: &OrderFilter) -> bool {
-        let buyers = self.seen.as_ref().map(|[_, buyers]| buyers);
+        let buyers = self.key_filters.as_ref().map(|filters| &filters.buyers);
         match (buyers, &filter.pin) {
             (Some(buyers), Some(pin)) => buyers.may_have(buyers.pin(pin)),
             _ => true,

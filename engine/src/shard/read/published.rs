@@ -1,17 +1,19 @@
-//! What readers are shown of promotions: each as it was last committed.
+//! Publishes promotions to readers on other threads, each as it was last committed.
 //!
-//! Nearly every change is one of counters, and those are changed in place; with any other change
-//! another [`PublishedPromotion`] takes the place of the one before. It takes two steps: when a
-//! batch has been decided, what it changed is noted as it is then ([`Shard::take_touched`]); once
-//! the batch is committed, that is shown ([`Shard::show`]).
+//! When a batch has been decided, the actor describes what it changed as [`ViewUpdate`]s
+//! ([`Shard::take_touched`]). The host publishes them once the batch is committed. Nearly every
+//! update changes only counters, which are overwritten in place. Any other change replaces the
+//! whole [`PublishedPromotion`].
 //!
-//! Between the two a batch may be committed, and others may have seen it on another node, where it
-//! is shown sooner. A promotion is *unsettled* meanwhile if the batch changes what grabs are
-//! refused for: its version, or what remains.
+//! Before its updates are published here, a batch may already be committed and visible on another
+//! node. If it changes a promotion's version or remaining units, the promotion is *unsettled* for
+//! that time, and no grab of it is refused early.
 //!
-//! Invariant: what a shard keeps as shown of a promotion is what was last committed of it. While
-//! the version is the same, nothing but counters has changed. While a promotion is settled, nobody
-//! can have seen another version of it committed than is shown, nor that more or less remains.
+//! Invariants:
+//! - Updates are published in the order in which they were taken, or withdrawn newest first.
+//! - While a promotion's version is the same, only its counters have changed.
+//! - While a promotion is settled, nobody has seen a committed version or remaining quantity other
+//!   than the published one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -40,7 +42,8 @@ pub struct PublishedPromotion {
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     pub(crate) attempts: Attempts,
-    /// How many batches on their way unsettle the promotion. Its actor counts; anybody looks.
+    /// How many batches on their way unsettle the promotion. Any thread may read it.
+    /// Only one thread at a time writes it: the actor during a job, or the host between jobs.
     unsettled: AtomicU32,
 }
 
@@ -64,72 +67,62 @@ pub(crate) struct RefusalBasis {
     remaining: u64,
 }
 
-/// What is to be shown of a promotion that a batch has touched, once that is committed.
+/// A change of what readers see of one promotion.
 #[derive(Debug)]
-pub struct Touched {
+pub struct ViewUpdate {
+    /// The promotion's number on its shard.
     number: u32,
-    now: Now,
-    /// Whether the batch unsettles the promotion until it is shown, or taken back.
-    unsettles: bool,
-}
-
-#[derive(Debug)]
-enum Now {
-    Counters(Counters),
-    Whole(Arc<PublishedPromotion>),
-    Gone,
-}
-
-/// What readers are to see from now on.
-#[derive(Debug)]
-pub struct Change {
-    shown: Arc<PublishedPromotion>,
-    how: How,
+    published: Arc<PublishedPromotion>,
+    kind: UpdateKind,
+    /// Whether the promotion is unsettled until this update is published or withdrawn.
     settles: bool,
 }
 
-#[derive(Debug, Clone, Copy)]
-enum How {
-    /// It is shown already, and nothing but these has changed.
+#[derive(Debug)]
+enum UpdateKind {
+    /// Only the counters have changed.
     Counters(Counters),
-    Whole(Showing),
+    /// A new promotion, or a new version that replaces the one given here.
+    Put(Option<Arc<PublishedPromotion>>),
+    Remove,
 }
 
-/// What becomes of a promotion where readers look for it.
+/// What the host must do with a promotion in its read view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Showing {
-    /// It takes the place of the one of its id, if there is one.
+pub enum Visibility {
+    /// Insert it, replacing any promotion with the same id.
     Begins,
-    /// It goes, unless another of its id has taken its place already.
+    /// Remove it, unless another promotion with the same id has already replaced it.
     Ends,
 }
 
-impl Change {
-    /// What it is about, and the counters that it is to have.
-    pub fn shown(&self) -> (&Arc<PublishedPromotion>, Counters) {
-        match self.how {
-            How::Counters(counters) => (&self.shown, counters),
-            How::Whole(_) => (&self.shown, self.shown.counters()),
+impl ViewUpdate {
+    /// The promotion, and the counters that it will have.
+    pub fn promotion(&self) -> (&Arc<PublishedPromotion>, Counters) {
+        match self.kind {
+            UpdateKind::Counters(counters) => (&self.published, counters),
+            _ => (&self.published, self.published.counters()),
         }
     }
 
-    /// Shows it; `show` puts a promotion where readers find it, or takes it away.
-    pub fn publish(self, show: impl FnOnce(&Arc<PublishedPromotion>, Showing)) {
-        match self.how {
-            How::Counters(counters) => self.shown.counters.store(counters),
-            How::Whole(showing) => show(&self.shown, showing),
+    /// Publishes the update. `change_view` inserts a promotion into the read view or removes it.
+    pub fn publish(self, change_view: impl FnOnce(&Arc<PublishedPromotion>, Visibility)) {
+        match self.kind {
+            UpdateKind::Counters(counters) => self.published.counters.store(counters),
+            UpdateKind::Put(_) => change_view(&self.published, Visibility::Begins),
+            UpdateKind::Remove => change_view(&self.published, Visibility::Ends),
         }
-        // Not before it is shown.
+        // Readers must see the change before they see the promotion as settled.
         if self.settles {
-            self.shown.shared.settle();
+            self.published.shared.settle();
         }
     }
 
-    fn end_of(shown: Arc<PublishedPromotion>, settles: bool) -> Self {
-        let how = How::Whole(Showing::Ends);
-        Change {
-            shown,
-            how,
+    fn remove(number: u32, published: Arc<PublishedPromotion>, settles: bool) -> Self {
+        ViewUpdate {
+            number,
+            published,
+            kind: UpdateKind::Remove,
             settles,
         }
     }
@@ -182,88 +175,66 @@ impl PublishedPromotion {
 }
 
 impl Shard {
-    /// Notes the promotions changed since the last call as they are now. Each is shown, or
-    /// [withdrawn](Shard::withdraw), later.
-    pub fn take_touched(&mut self, mut note: impl FnMut(Touched)) {
+    /// Adds an update for each promotion that has changed since the last call. Each must later be
+    /// published or [withdrawn](Shard::withdraw).
+    pub(crate) fn take_touched(&mut self, updates: &mut Vec<ViewUpdate>) {
         let mut touched = std::mem::take(&mut self.touched);
+        updates.reserve(touched.len());
         for (number, before) in touched.drain(..) {
             self.is_touched[number as usize] = false;
-            note(self.touched_as_it_is(number, before));
+            let unsettles = self.refusal_basis(number) != before;
+            self.update_view(number, unsettles, updates);
         }
         self.touched = touched;
     }
 
-    /// What was touched was taken back, and is never shown.
-    pub fn withdraw(&self, touched: &Touched) {
-        if touched.unsettles {
-            self.shared[touched.number as usize].settle();
+    /// How many promotions have changed since they were last taken.
+    pub(crate) fn touched_count(&self) -> usize {
+        self.touched.len()
+    }
+
+    /// Drops the newest update, because its batch was reverted. Readers never see it.
+    pub(crate) fn withdraw(&mut self, update: ViewUpdate) {
+        if update.settles {
+            update.published.shared.settle();
+        }
+        let newest = &mut self.published[update.number as usize];
+        match update.kind {
+            UpdateKind::Counters(_) => {}
+            UpdateKind::Put(replaced) => *newest = replaced,
+            UpdateKind::Remove => *newest = Some(update.published),
         }
     }
 
-    /// Forgets which promotions were changed.
+    /// Forgets which promotions have changed.
     pub fn forget_touched(&mut self) {
         for (number, _) in self.touched.drain(..) {
             self.is_touched[number as usize] = false;
         }
     }
 
-    /// Adds to `changes` what readers are to see now that it is committed.
-    pub fn show(&mut self, touched: Touched, changes: &mut Vec<Change>) {
-        let settles = touched.unsettles;
-        let place = &mut self.shown[touched.number as usize];
-        match touched.now {
-            Now::Counters(counters) => {
-                let shown = place.clone().expect("counters alone are of what is shown");
-                let how = How::Counters(counters);
-                changes.push(Change {
-                    shown,
-                    how,
-                    settles,
-                });
-            }
-            Now::Whole(shown) => {
-                let before = place.replace(shown.clone());
-                let other = before.filter(|before| before.id() != shown.id());
-                changes.extend(other.map(|other| Change::end_of(other, false)));
-                let how = How::Whole(Showing::Begins);
-                changes.push(Change {
-                    shown,
-                    how,
-                    settles,
-                });
-            }
-            Now::Gone => match place.take() {
-                Some(shown) => changes.push(Change::end_of(shown, settles)),
-                // It came and went within one batch.
-                None => self.withdraw(&touched),
-            },
-        }
-    }
-
-    /// What readers are to see of all promotions, where all that there is is committed.
-    pub fn show_all(&mut self) -> Vec<Change> {
+    /// The updates that publish all promotions. The whole state must be committed.
+    pub fn publish_all(&mut self) -> Vec<ViewUpdate> {
         self.forget_touched();
-        let whole = |(number, _)| Touched {
-            number,
-            now: self.whole(number),
-            unsettles: false,
-        };
-        let all: Vec<Touched> = self.promotions.iter().map(whole).collect();
-        let mut changes = Vec::with_capacity(all.len());
-        for touched in all {
-            self.show(touched, &mut changes);
+        self.published.fill(None);
+        let numbers: Vec<u32> = self.promotions.iter().map(|(number, _)| number).collect();
+        let mut updates = Vec::with_capacity(numbers.len());
+        for number in numbers {
+            self.update_view(number, false, &mut updates);
         }
-        changes
+        updates
     }
 
-    /// Ends what is shown of this shard and is not in the one that has taken its place.
-    pub(crate) fn show_no_more(self, successor: &Shard) -> impl Iterator<Item = Change> {
-        let shown = self.shown.into_iter().flatten();
-        let gone = shown.filter(|shown| successor.promotion(shown.id()).is_none());
-        gone.map(|shown| Change::end_of(shown, false))
+    /// The updates that remove this shard's promotions that its replacement does not have.
+    pub(crate) fn unpublish_missing(self, replacement: &Shard) -> impl Iterator<Item = ViewUpdate> {
+        let published = (0..)
+            .zip(self.published)
+            .filter_map(|(number, one)| Some((number, one?)));
+        let missing = published.filter(|(_, one)| replacement.promotion(one.id()).is_none());
+        missing.map(|(number, one)| ViewUpdate::remove(number, one, false))
     }
 
-    /// Of the promotion that has this number, if one has.
+    /// `None` if no promotion has this number.
     pub(crate) fn refusal_basis(&self, number: u32) -> Option<RefusalBasis> {
         self.promotions.get(number).map(|promotion| RefusalBasis {
             generation: self.promotions.generation(number),
@@ -272,35 +243,46 @@ impl Shard {
         })
     }
 
-    fn touched_as_it_is(&self, number: u32, before: Option<RefusalBasis>) -> Touched {
-        let unsettles = self.refusal_basis(number) != before;
-        if unsettles {
-            self.shared[number as usize].unsettle();
-        }
-        let shown = self.shown[number as usize].as_ref();
-        let shown = shown.filter(|shown| shown.generation == self.promotions.generation(number));
-        let now = match (self.promotions.get(number), shown) {
-            (Some(promotion), Some(shown)) if shown.promotion.version == promotion.version => {
-                Now::Counters(promotion.counters)
+    /// Adds the updates that bring the view of this number to the shard's current state.
+    fn update_view(&mut self, number: u32, unsettles: bool, updates: &mut Vec<ViewUpdate>) {
+        let (newest, shared) = (
+            &mut self.published[number as usize],
+            &self.shared[number as usize],
+        );
+        let generation = self.promotions.generation(number);
+        let (published, kind) = match (self.promotions.get(number), &*newest) {
+            (Some(promotion), Some(old))
+                if old.generation == generation && old.promotion.version == promotion.version =>
+            {
+                (old.clone(), UpdateKind::Counters(promotion.counters))
             }
-            (Some(_), _) => self.whole(number),
-            (None, _) => Now::Gone,
+            (Some(promotion), _) => {
+                // The number may have belonged to another promotion, which was purged.
+                let other = newest.take_if(|old| *old.id() != promotion.id);
+                updates.extend(other.map(|other| ViewUpdate::remove(number, other, false)));
+                let new = Arc::new(PublishedPromotion {
+                    counters: AtomicCell::new(promotion.counters),
+                    promotion: promotion.clone(),
+                    generation,
+                    shared: shared.clone(),
+                });
+                (new.clone(), UpdateKind::Put(newest.replace(new)))
+            }
+            (None, _) => match newest.take() {
+                Some(old) => (old, UpdateKind::Remove),
+                // It was created and purged within one batch.
+                None => return,
+            },
         };
-        Touched {
-            number,
-            now,
-            unsettles,
+        if unsettles {
+            shared.unsettle();
         }
-    }
-
-    fn whole(&self, number: u32) -> Now {
-        let promotion = self.promotion_at(number).clone();
-        Now::Whole(Arc::new(PublishedPromotion {
-            counters: AtomicCell::new(promotion.counters),
-            promotion,
-            generation: self.promotions.generation(number),
-            shared: self.shared[number as usize].clone(),
-        }))
+        updates.push(ViewUpdate {
+            number,
+            published,
+            kind,
+            settles: unsettles,
+        });
     }
 }
 

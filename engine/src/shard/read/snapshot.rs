@@ -1,88 +1,196 @@
-//! A shard as bytes: promotions and orders in blocks of bounded size, behind the counts and
-//! the digest that loading must arrive at.
+//! Saves and loads one shard as a sequence of length-prefixed blocks.
+//!
+//! The first block has the numbers of promotions and orders and the digest. Blocks of promotions
+//! and blocks of orders follow. Loading must arrive at the saved digest.
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 
-use crate::codec;
+use crate::codec::{self, DecodeError};
 use crate::ids::{TryId, UnixMs};
 use crate::limits::TERMS_BYTES_MAX;
 use crate::order::Order;
 use crate::promotion::Promotion;
-use crate::replica::{BLOCK_BYTES_MAX, LoadError, read_block, write_block};
 use crate::shard::{ApplyError, Shard};
 
-/// Orders of one block.
-const BLOCK_ITEMS: usize = 1024;
+/// The longest block in bytes. A longer length prefix means that the file is damaged.
+const BLOCK_BYTES_MAX: u32 = 64 << 20;
 
-/// Promotions of one block. Each has its terms twice: as created and as changed.
+/// Orders in one block.
+const BLOCK_ORDERS: usize = 1024;
+
+/// Promotions in one block. Each has its terms twice: as created and as changed.
 const BLOCK_PROMOTIONS: usize = 128;
 
 const _: () = assert!(BLOCK_PROMOTIONS * TERMS_BYTES_MAX < BLOCK_BYTES_MAX as usize);
 
-impl Shard {
-    /// Writes the state.
-    pub fn save(&self, out: &mut impl Write) -> std::io::Result<()> {
-        // The third count is that of nonces, which only old files have.
-        let counts = (
-            self.promotions.len() as u64,
-            self.orders.len() as u64,
-            0_u64,
-        );
-        write_block(out, &codec::encode(&(counts, self.digest)))?;
-        let promotions: Vec<&Promotion> = self.promotions().collect();
-        for block in promotions.chunks(BLOCK_PROMOTIONS) {
-            write_block(out, &codec::encode(&block))?;
+/// Why a saved state could not be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// The file could not be read.
+    #[error("cannot read the state: {0}")]
+    Io(#[from] io::Error),
+    /// The file does not contain a state.
+    #[error("cannot decode the state: {0}")]
+    Decode(#[from] DecodeError),
+    /// The file contains an impossible state.
+    #[error("the state contradicts itself: {0}")]
+    Apply(#[from] ApplyError),
+}
+
+/// How far a shard has been saved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum SaveCursor {
+    #[default]
+    Start,
+    /// The orders from this slot on are left.
+    Orders(u32),
+    Done,
+}
+
+/// A block that was read and is not decoded yet.
+#[derive(Debug)]
+pub(crate) enum SavedBlock {
+    Promotions(Vec<u8>),
+    Orders(Vec<u8>),
+    /// Nonces of the former two-phase commit. Only old files have them.
+    Nonces(Vec<u8>),
+    /// The end of the shard, with the digest that it must have.
+    End(u64),
+}
+
+impl SavedBlock {
+    /// Its size in bytes.
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::Promotions(bytes) | Self::Orders(bytes) | Self::Nonces(bytes) => bytes.len(),
+            Self::End(_) => 0,
         }
-        let mut orders = self.orders();
-        loop {
-            let block: Vec<Order> = orders.by_ref().take(BLOCK_ITEMS).collect();
-            if block.is_empty() {
-                break;
+    }
+}
+
+/// Reads the blocks of one shard without decoding their items.
+pub(crate) struct BlockReader {
+    /// How many promotions, orders and nonces are left to read.
+    left: [u64; 3],
+    /// `None` after the end of the shard.
+    digest: Option<u64>,
+}
+
+impl BlockReader {
+    /// Reads the first block of a shard.
+    pub(crate) fn new(input: &mut impl Read) -> Result<Self, LoadError> {
+        let (counts, digest): ((u64, u64, u64), u64) = codec::decode(&read_block(input)?)?;
+        Ok(BlockReader {
+            left: counts.into(),
+            digest: Some(digest),
+        })
+    }
+
+    /// The next block of the shard. The last one is [`SavedBlock::End`].
+    pub(crate) fn next(&mut self, input: &mut impl Read) -> Result<Option<SavedBlock>, LoadError> {
+        let kinds = [
+            SavedBlock::Promotions,
+            SavedBlock::Orders,
+            SavedBlock::Nonces,
+        ];
+        let Some((left, kind)) = self.left.iter_mut().zip(kinds).find(|(left, _)| **left > 0)
+        else {
+            return Ok(self.digest.take().map(SavedBlock::End));
+        };
+        let bytes = read_block(input)?;
+        // A block is an encoded vector, which starts with its length.
+        let (items, _) = codec::decode_front::<{ size_of::<u64>() }, u64>(&bytes)?;
+        if items == 0 {
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+        }
+        *left = left.saturating_sub(items);
+        Ok(Some(kind(bytes)))
+    }
+}
+
+impl Shard {
+    /// Appends blocks to `out` until it has `bytes_max` bytes or the whole shard is saved.
+    pub(crate) fn save_blocks(
+        &self,
+        cursor: &mut SaveCursor,
+        out: &mut Vec<u8>,
+        bytes_max: usize,
+    ) -> io::Result<()> {
+        if *cursor == SaveCursor::Start {
+            let counts = (
+                self.promotions.len() as u64,
+                self.orders.len() as u64,
+                0_u64,
+            );
+            write_block(out, &codec::encode(&(counts, self.digest)))?;
+            let promotions: Vec<&Promotion> = self.promotions().collect();
+            for block in promotions.chunks(BLOCK_PROMOTIONS) {
+                write_block(out, &codec::encode(&block))?;
             }
-            write_block(out, &codec::encode(&block))?;
+            *cursor = SaveCursor::Orders(0);
+        }
+        while let SaveCursor::Orders(from) = *cursor
+            && out.len() < bytes_max
+        {
+            let mut slots = from..self.orders.end();
+            let taken = slots.by_ref().filter(|slot| self.orders.get(*slot).taken());
+            let block: Vec<Order> = taken
+                .take(BLOCK_ORDERS)
+                .map(|slot| self.order_at(slot))
+                .collect();
+            if block.is_empty() {
+                *cursor = SaveCursor::Done;
+            } else {
+                write_block(out, &codec::encode(&block))?;
+                *cursor = SaveCursor::Orders(slots.start);
+            }
         }
         Ok(())
     }
 
-    /// Reads what [`Shard::save`] wrote and checks that it arrives at the same digest.
-    pub fn load(input: &mut impl Read, hash_seed: u64) -> Result<Self, LoadError> {
-        type Head = ((u64, u64, u64), u64);
-        let ((promotions, orders, tries), recorded): Head = codec::decode(&read_block(input)?)?;
-        let mut shard = Shard::new(hash_seed);
-        read_blocks(input, promotions, |promotion: Promotion| {
-            shard.put_promotion(&promotion)
-        })?;
-        read_blocks(input, orders, |order: Order| shard.restore_order(&order))?;
-        read_blocks(input, tries, |_: (TryId, UnixMs)| Ok(()))?;
-        if shard.digest != recorded {
-            return Err(ApplyError::Diverged {
-                here: shard.digest,
-                recorded,
+    /// Loads the next block into a shard that started empty.
+    pub(crate) fn load_block(&mut self, block: &SavedBlock) -> Result<(), LoadError> {
+        match block {
+            SavedBlock::Promotions(bytes) => {
+                for promotion in codec::decode::<Vec<Promotion>>(bytes)? {
+                    self.put_promotion(&promotion)?;
+                }
             }
-            .into());
+            SavedBlock::Orders(bytes) => {
+                for order in codec::decode::<Vec<Order>>(bytes)? {
+                    self.restore_order(&order)?;
+                }
+            }
+            SavedBlock::Nonces(bytes) => drop(codec::decode::<Vec<(TryId, UnixMs)>>(bytes)?),
+            SavedBlock::End(digest) => {
+                self.check_digest(*digest)?;
+                // Loading a promotion does not count as changing it.
+                self.forget_touched();
+            }
         }
-        // What is loaded is no change.
-        shard.forget_touched();
-        Ok(shard)
+        Ok(())
     }
 }
 
-/// Reads blocks until `count` items have come and hands each to `put`.
-fn read_blocks<T: serde::de::DeserializeOwned>(
-    input: &mut impl Read,
-    count: u64,
-    mut put: impl FnMut(T) -> Result<(), ApplyError>,
-) -> Result<(), LoadError> {
-    let mut left = count;
-    while left > 0 {
-        let items: Vec<T> = codec::decode(&read_block(input)?)?;
-        left = left.saturating_sub(items.len() as u64);
-        if items.is_empty() {
-            return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
-        }
-        for item in items {
-            put(item)?;
-        }
+/// Writes one length-prefixed block.
+pub(crate) fn write_block(out: &mut impl Write, block: &[u8]) -> io::Result<()> {
+    let length = u32::try_from(block.len()).map_err(io::Error::other)?;
+    out.write_all(&length.to_le_bytes())?;
+    out.write_all(block)
+}
+
+/// Reads one length-prefixed block.
+pub(crate) fn read_block(input: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut length = [0u8; 4];
+    input.read_exact(&mut length)?;
+    let length = u32::from_le_bytes(length);
+    if length > BLOCK_BYTES_MAX {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("a block of {length} bytes is longer than any that is written"),
+        ));
     }
-    Ok(())
+    let mut block = vec![0; length as usize];
+    input.read_exact(&mut block)?;
+    Ok(block)
 }

@@ -7,22 +7,22 @@
 //! had until then, but for units that were not to be sold again: of those it has 0.
 
 use super::checks::reject;
-use super::close_order::Outcome;
+use super::close_order::Closing;
 use super::parts::Part;
-use super::shard_set::{AllShards, Records, Together};
+use super::shard_set::{Decision, Records, ShardSet};
 use crate::command::{Code, OrderChange, Rejection};
-use crate::ids::{Pin, Place, UnixMs};
+use crate::ids::{Pin, ShardIndex, UnixMs};
 use crate::limits::PAYMENT_TIMEOUT_MS_MAX;
 use crate::order::{Item, Items, OrderState};
 use crate::record::{OrderChanged, Record};
 use crate::shard::{DecisionContext, Shard};
 
-impl AllShards<'_> {
+impl ShardSet<'_> {
     pub(crate) fn decide_change_order(
-        self,
+        &self,
         change: &OrderChange,
-        moment: &DecisionContext,
-    ) -> Result<Together, Rejection> {
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
         let home = self.find(&change.order_id, change.lead.as_ref())?;
         let shard = self.shard(home.place);
         let order = shard.orders.get(home.slot);
@@ -47,11 +47,11 @@ impl AllShards<'_> {
             state,
             pay_by: None,
             pin: None,
-            at: moment.now,
+            at: context.now,
         };
         let mut records = if !back.is_empty() && kept.iter().all(|item| item.quantity == 0) {
-            let returned = Outcome::Returned(change.reason);
-            let returned = self.follow(&self.parts_of(home), returned, moment.now);
+            let returned = Closing::Returned(change.reason);
+            let returned = self.follow(&self.parts_of(home), returned, context.now);
             if change.restock {
                 returned
             } else {
@@ -64,7 +64,7 @@ impl AllShards<'_> {
             let pay_by = change.pay_by.filter(|_| !is_paid);
             let pay_by = pay_by.filter(|pay_by| *pay_by != order.pay_by());
             if let Some(pay_by) = pay_by {
-                check_pay_by(pay_by, order.granted_at(), moment.now)?;
+                check_pay_by(pay_by, order.granted_at(), context.now)?;
             }
             let before = shard.pin_of(home.slot);
             let pin = change.pin.as_ref().filter(|pin| **pin != before);
@@ -79,14 +79,14 @@ impl AllShards<'_> {
             self.change_parts(home, &changed)
         };
         if !change.restock {
-            records.extend(back.iter().map(|item| self.taken_away(item, moment.now)));
+            records.extend(back.iter().map(|item| self.taken_away(item, context.now)));
         }
-        Ok(Together::Records(records))
+        Ok(Decision::Records(records))
     }
 
     /// The records that change all parts of an order, home's first. Parts that were once decided
     /// one by one may have been paid at different times: each is changed from what it is.
-    fn change_parts(self, home: Part, whole: &OrderChanged) -> Records {
+    fn change_parts(&self, home: Part, whole: &OrderChanged) -> Records {
         let parts = self.parts_of(home);
         let is_cart = self.shard(home.place).cart(home.slot).is_some();
         let back = |item: Item| {
@@ -117,7 +117,7 @@ impl AllShards<'_> {
     }
 
     /// The account may have these units.
-    fn check_new_pin(self, items: &Items, pin: &Pin) -> Result<(), Rejection> {
+    fn check_new_pin(&self, items: &Items, pin: &Pin) -> Result<(), Rejection> {
         for item in items.iter().filter(|item| item.quantity > 0) {
             let shard = self.shard(self.place_of(&item.promotion_id));
             let number = shard.known_promotion(&item.promotion_id)?;
@@ -128,7 +128,7 @@ impl AllShards<'_> {
     }
 
     /// The record by which units that went back are not sold again.
-    fn taken_away(self, item: &Item, at: UnixMs) -> (Place, Record) {
+    fn taken_away(&self, item: &Item, at: UnixMs) -> (ShardIndex, Record) {
         let place = self.place_of(&item.promotion_id);
         let units = -i64::from(item.quantity);
         let record = self
@@ -139,7 +139,7 @@ impl AllShards<'_> {
 }
 
 /// The record that gives back a part of an order which was emptied just before.
-fn without_units((place, mut record): (Place, Record)) -> (Place, Record) {
+fn without_units((place, mut record): (ShardIndex, Record)) -> (ShardIndex, Record) {
     if let Record::Returned { lines, .. } = &mut record {
         lines.iter_mut().for_each(|item| item.quantity = 0);
     }

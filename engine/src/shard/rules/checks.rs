@@ -15,7 +15,7 @@ use crate::shard::{DecisionContext, Shard};
 
 /// What a command comes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Decision {
+pub enum PromotionDecision {
     /// An accepted change: apply it, commit it, then answer with [`Shard::answer`].
     Record(Record),
     /// Nothing to change: a read, a replay, or something already done.
@@ -62,7 +62,7 @@ pub(crate) fn grant_record(
     items: Items,
     cart: Option<Box<CartPart>>,
     pay_within_ms: u64,
-    moment: &DecisionContext,
+    context: &DecisionContext,
 ) -> record::Granted {
     record::Granted {
         order_id: grab.order_id.clone(),
@@ -70,7 +70,7 @@ pub(crate) fn grant_record(
         ip: grab.ip,
         channel: grab.channel,
         items,
-        at: moment.now,
+        at: context.now,
         pay_within_ms: u32::try_from(pay_within_ms).expect("the longest timeout fits 32 bits"),
         cart,
     }
@@ -81,27 +81,27 @@ impl Shard {
     pub(crate) fn decide_about_promotions(
         &self,
         command: &Command,
-        moment: &DecisionContext,
-    ) -> Result<Decision, Rejection> {
+        context: &DecisionContext,
+    ) -> Result<PromotionDecision, Rejection> {
         match command {
             Command::CreatePromotion {
                 promotion_id,
                 quantity,
                 terms,
-            } => self.decide_create(promotion_id, *quantity, terms, moment),
+            } => self.decide_create(promotion_id, *quantity, terms, context),
             Command::ChangePromotion {
                 promotion_id,
                 change,
-            } => self.decide_change(promotion_id, change, moment),
+            } => self.decide_change(promotion_id, change, context),
             Command::StopPromotion {
                 promotion_id,
                 stopped,
-            } => self.decide_stop(promotion_id, *stopped, moment),
+            } => self.decide_stop(promotion_id, *stopped, context),
             Command::DeletePromotion { promotion_id } => {
-                self.decide_close(promotion_id, CloseReason::Deleted, moment)
+                self.decide_close(promotion_id, CloseReason::Deleted, context)
             }
             Command::EndPromotion { promotion_id } => {
-                self.decide_close(promotion_id, CloseReason::Ended, moment)
+                self.decide_close(promotion_id, CloseReason::Ended, context)
             }
             Command::FindHolders {
                 promotion_id,
@@ -109,20 +109,22 @@ impl Shard {
                 from,
             } => {
                 let number = self.known_promotion(promotion_id)?;
-                Ok(Decision::Answer(self.find_holders(number, *paid, *from)))
+                Ok(PromotionDecision::Answer(
+                    self.find_holders(number, *paid, *from),
+                ))
             }
             Command::GetPromotion { promotion_id } => {
                 let number = self.known_promotion(promotion_id)?;
-                let answer = self.promotion_answer(number, false, moment);
-                Ok(Decision::Answer(answer))
+                let answer = self.promotion_answer(number, false, context);
+                Ok(PromotionDecision::Answer(answer))
             }
             Command::ListPromotions {
                 state,
                 after,
                 limit,
             } => {
-                let promotions = self.list_promotions(*state, after.as_ref(), *limit, moment);
-                Ok(Decision::Answer(promotions))
+                let promotions = self.list_promotions(*state, after.as_ref(), *limit, context);
+                Ok(PromotionDecision::Answer(promotions))
             }
             Command::Grab(_)
             | Command::ChangeOrder(_)
@@ -134,16 +136,16 @@ impl Shard {
     }
 
     /// What to answer once `record`, which was decided for a command and applied, is committed.
-    pub fn answer(&self, record: &Record, moment: &DecisionContext) -> Answer {
+    pub fn answer(&self, record: &Record, context: &DecisionContext) -> Answer {
         match record {
             Record::PromotionCreated { promotion } => {
-                self.answer_about(&promotion.id, true, moment)
+                self.answer_about(&promotion.id, true, context)
             }
             Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
-                self.answer_about(&changed.promotion_id, false, moment)
+                self.answer_about(&changed.promotion_id, false, context)
             }
             Record::PromotionClosed { promotion_id, .. } => {
-                self.answer_about(promotion_id, false, moment)
+                self.answer_about(promotion_id, false, context)
             }
             Record::Granted(granted) => Answer::Granted(self.just_granted(granted)),
             Record::GrantedTogether(record::Granted { order_id, .. }) => self
@@ -165,10 +167,10 @@ impl Shard {
     }
 
     /// Counts an attempt at a promotion, if there is such a one.
-    pub(crate) fn count_attempt(&self, promotion_id: &PromotionId, moment: &DecisionContext) {
+    pub(crate) fn count_attempt(&self, promotion_id: &PromotionId, context: &DecisionContext) {
         if let Some(number) = self.promotion_number(promotion_id) {
             let terms = &self.promotions[number as usize].terms;
-            self.attempts_of(number).count(terms, moment);
+            self.attempts_of(number).count(terms, context);
         }
     }
 
@@ -208,15 +210,15 @@ impl Shard {
         &self,
         item: &Item,
         grab: &Grab,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Result<u32, Rejection> {
         let number = self.known_promotion(&item.promotion_id)?;
         let promotion = &self.promotions[number as usize];
-        if let Some(code) = closed_to(promotion, grab.channel, moment.now) {
+        if let Some(code) = closed_to(promotion, grab.channel, context.now) {
             return reject(code, Some(&item.promotion_id));
         }
         let attempts = self.attempts_of(number);
-        let used_up = attempts.used_up(&promotion.terms, grab.within.attempts, moment);
+        let used_up = attempts.used_up(&promotion.terms, grab.within.attempts, context);
         if let Some(retry_after_ms) = used_up {
             return reject(
                 Code::RateLimited { retry_after_ms },
@@ -361,11 +363,11 @@ impl Shard {
         &self,
         promotion_id: &PromotionId,
         created: bool,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Answer {
         self.promotion_number(promotion_id)
             .map_or(Answer::Done, |number| {
-                self.promotion_answer(number, created, moment)
+                self.promotion_answer(number, created, context)
             })
     }
 
@@ -373,10 +375,10 @@ impl Shard {
         &self,
         number: u32,
         created: bool,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Answer {
         Answer::Promotion {
-            view: Box::new(self.view_at(number, moment)),
+            view: Box::new(self.view_at(number, context)),
             created,
         }
     }

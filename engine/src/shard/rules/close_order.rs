@@ -6,16 +6,16 @@ use smallvec::smallvec;
 
 use super::checks::reject;
 use super::parts::Part;
-use super::shard_set::{AllShards, Records, Together};
+use super::shard_set::{Decision, Records, ShardSet};
 use crate::command::{Code, Rejection};
-use crate::ids::{OrderId, Place, PromotionId, UnixMs};
+use crate::ids::{OrderId, PromotionId, ShardIndex, UnixMs};
 use crate::order::{Item, Items, OrderState, ReturnReason};
 use crate::record::{Record, ReturnedFrom};
 use crate::shard::{DecisionContext, Shard};
 
 /// What becomes of an order that was granted, and thereby of all its parts.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Outcome {
+pub(crate) enum Closing {
     Confirmed,
     Returned(ReturnReason),
 }
@@ -23,17 +23,17 @@ pub(crate) enum Outcome {
 impl Shard {
     /// The record by which an order's part at `slot` comes to what becomes of the order, if it has
     /// not yet.
-    pub(crate) fn follow(&self, slot: u32, outcome: Outcome, at: UnixMs) -> Option<Record> {
+    pub(crate) fn follow(&self, slot: u32, outcome: Closing, at: UnixMs) -> Option<Record> {
         let state = self.orders.get(slot).state();
         match outcome {
-            Outcome::Confirmed if state.closed_at().is_some() => None,
-            Outcome::Confirmed => Some(Record::Confirmed {
+            Closing::Confirmed if state.closed_at().is_some() => None,
+            Closing::Confirmed => Some(Record::Confirmed {
                 order_id: self.order_id_at(slot),
                 lines: self.lines_of(slot),
                 from: state,
                 at,
             }),
-            Outcome::Returned(reason) => {
+            Closing::Returned(reason) => {
                 let from = match state {
                     OrderState::Tentative => ReturnedFrom::Tentative,
                     OrderState::Held => ReturnedFrom::Held,
@@ -53,16 +53,16 @@ impl Shard {
     }
 }
 
-impl AllShards<'_> {
+impl ShardSet<'_> {
     /// What ends the order of a part whose deadline has passed: the first part found due ends all.
     /// Where home is further already, as a recovery by force may leave it, the part follows.
-    pub fn end_due(self, place: Place, slot: u32, now: UnixMs) -> Records {
+    pub fn end_due(&self, place: ShardIndex, slot: u32, now: UnixMs) -> Records {
         let part = Part { place, slot };
         let home = self.home_of(part).unwrap_or(part);
         let shard = self.shard(home.place);
-        let expired = Outcome::Returned(ReturnReason::Expired);
+        let expired = Closing::Returned(ReturnReason::Expired);
         match shard.orders.get(home.slot).state() {
-            OrderState::Confirmed { .. } => self.follow(&[part], Outcome::Confirmed, now),
+            OrderState::Confirmed { .. } => self.follow(&[part], Closing::Confirmed, now),
             OrderState::Returned { .. } => self.follow(&[part], expired, now),
             OrderState::Held | OrderState::Tentative => {
                 self.follow(&self.parts_of(home), expired, now)
@@ -71,31 +71,31 @@ impl AllShards<'_> {
     }
 
     pub(crate) fn decide_confirm(
-        self,
+        &self,
         order_id: &OrderId,
         lead: Option<&PromotionId>,
-        moment: &DecisionContext,
-    ) -> Result<Together, Rejection> {
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
         let part = self.find(order_id, lead)?;
         match self.shard(part.place).orders.get(part.slot).state() {
             OrderState::Confirmed { .. } => Ok(self.answer(part)),
             OrderState::Returned { .. } => reject(Code::OrderReturned, None),
             OrderState::Held | OrderState::Tentative => {
                 let parts = self.parts_of(part);
-                let confirmed = self.follow(&parts, Outcome::Confirmed, moment.now);
-                Ok(Together::Records(confirmed))
+                let confirmed = self.follow(&parts, Closing::Confirmed, context.now);
+                Ok(Decision::Records(confirmed))
             }
         }
     }
 
     pub(crate) fn decide_cancel(
-        self,
+        &self,
         part: Part,
         reason: ReturnReason,
         refund: bool,
         promotion_ids: &[PromotionId],
-        moment: &DecisionContext,
-    ) -> Result<Together, Rejection> {
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
         let shard = self.shard(part.place);
         let order = shard.orders.get(part.slot);
         // Whoever names a part of it keeps the rest, and a cancel gives all of it back.
@@ -111,21 +111,21 @@ impl AllShards<'_> {
             OrderState::Confirmed { .. } if !refund => reject(Code::OrderConfirmed, None),
             OrderState::Returned { .. } => Ok(self.answer(part)),
             _ => {
-                let returned = Outcome::Returned(reason);
-                let records = self.follow(&self.parts_of(part), returned, moment.now);
-                Ok(Together::Records(records))
+                let returned = Closing::Returned(reason);
+                let records = self.follow(&self.parts_of(part), returned, context.now);
+                Ok(Decision::Records(records))
             }
         }
     }
 
     /// Cancels an order that has not come yet, if its promotions are named: it never grabs.
     pub(crate) fn decide_cancel_in_advance(
-        self,
+        &self,
         order_id: &OrderId,
         reason: ReturnReason,
         promotion_ids: &[PromotionId],
-        moment: &DecisionContext,
-    ) -> Result<Together, Rejection> {
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
         let Some(first) = promotion_ids.first() else {
             return reject(Code::OrderNotFound, None);
         };
@@ -149,13 +149,13 @@ impl AllShards<'_> {
             from: ReturnedFrom::Unknown {
                 promotion_id: first.clone(),
             },
-            at: moment.now,
+            at: context.now,
         };
-        Ok(Together::Records(smallvec![(place, record)]))
+        Ok(Decision::Records(smallvec![(place, record)]))
     }
 
     /// The records that bring these parts, home's first, to what became of their order.
-    pub(crate) fn follow(self, parts: &[Part], outcome: Outcome, now: UnixMs) -> Records {
+    pub(crate) fn follow(&self, parts: &[Part], outcome: Closing, now: UnixMs) -> Records {
         let home = parts[0];
         let record = |part: &Part| {
             let record = self.shard(part.place).follow(part.slot, outcome, now)?;

@@ -7,9 +7,9 @@
 
 use super::checks::{attempts_of, grant_record, reject};
 use super::parts::Part;
-use super::shard_set::{AllShards, Records, Together};
+use super::shard_set::{Decision, Records, ShardSet};
 use crate::command::{Code, Grab, Rejection};
-use crate::ids::Place;
+use crate::ids::ShardIndex;
 use crate::limits::PAYMENT_TIMEOUT_MS_MAX;
 use crate::order::{
     CartPart, CartRole, DECIDED_WHOLE, GrantedItem, GrantedItems, Item, Items, Told, copy_of,
@@ -17,25 +17,29 @@ use crate::order::{
 use crate::record::Record;
 use crate::shard::DecisionContext;
 
-impl AllShards<'_> {
+impl ShardSet<'_> {
     /// Counts the attempts of a grab that was decided.
     pub fn count_attempts(
-        self,
-        home: Place,
+        &self,
+        home: ShardIndex,
         grab: &Grab,
-        decided: &Result<Together, Rejection>,
-        moment: &DecisionContext,
+        decided: &Result<Decision, Rejection>,
+        context: &DecisionContext,
     ) {
         let granted = decided.as_ref();
-        let granted = granted.map(|decided| matches!(decided, Together::Records(_)));
+        let granted = granted.map(|decided| matches!(decided, Decision::Records(_)));
         for (place, item) in self.placed(home, grab).take(attempts_of(grab, granted)) {
             let shard = self.shard(place);
-            shard.count_attempt(&item.promotion_id, moment);
+            shard.count_attempt(&item.promotion_id, context);
         }
     }
 
     /// The items of a grab, each with its place; the first is at `home`.
-    pub(crate) fn placed(self, home: Place, grab: &Grab) -> impl Iterator<Item = (Place, &Item)> {
+    pub(crate) fn placed<'g>(
+        &self,
+        home: ShardIndex,
+        grab: &'g Grab,
+    ) -> impl Iterator<Item = (ShardIndex, &'g Item)> {
         grab.items.iter().enumerate().map(move |(position, item)| {
             let place = match position {
                 0 => home,
@@ -47,21 +51,21 @@ impl AllShards<'_> {
 
     /// Runs all checks of a grab in their fixed order, item by item in the order given.
     pub(crate) fn decide_grab(
-        self,
-        home: Place,
+        &self,
+        home: ShardIndex,
         grab: &Grab,
-        moment: &DecisionContext,
-    ) -> Result<Together, Rejection> {
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
         if let Some(Part { place, slot }) = self.check_order_id(grab)? {
             let answer = self.shard(place).granted_answer(slot, true);
-            return Ok(Together::Answer(self.with_prices(answer)));
+            return Ok(Decision::Answer(self.with_prices(answer)));
         }
         let mut pay_within_ms = PAYMENT_TIMEOUT_MS_MAX;
         let mut is_on_one_shard = true;
         let mut has_room = true;
         for (place, item) in self.placed(home, grab) {
             let shard = self.shard(place);
-            let number = shard.check_open(item, grab, moment)?;
+            let number = shard.check_open(item, grab, context)?;
             pay_within_ms = pay_within_ms.min(shard.check_units(number, item, grab)?);
             is_on_one_shard &= place == home;
             has_room &= shard.has_room();
@@ -70,24 +74,24 @@ impl AllShards<'_> {
             return reject(Code::ShardFull, None);
         }
         if !is_on_one_shard {
-            let records = self.grant(home, grab, pay_within_ms, moment);
-            return Ok(Together::Records(records));
+            let records = self.grant(home, grab, pay_within_ms, context);
+            return Ok(Decision::Records(records));
         }
-        let granted = grant_record(grab, copy_of(&grab.items), None, pay_within_ms, moment);
+        let granted = grant_record(grab, copy_of(&grab.items), None, pay_within_ms, context);
         let record = (home, Record::Granted(granted));
-        Ok(Together::Records(Records::from_buf([record])))
+        Ok(Decision::Records(Records::from_buf([record])))
     }
 
     /// The records that grant an order over several shards, in the order of their first items.
     fn grant(
-        self,
-        home: Place,
+        &self,
+        home: ShardIndex,
         grab: &Grab,
         pay_within_ms: u64,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Records {
         let mut whole = GrantedItems::with_capacity(grab.items.len());
-        let mut parts: Vec<(Place, Items)> = Vec::with_capacity(grab.items.len());
+        let mut parts: Vec<(ShardIndex, Items)> = Vec::with_capacity(grab.items.len());
         for (place, item) in self.placed(home, grab) {
             let promotion = self.shard(place).promotion(&item.promotion_id);
             let remaining = promotion.map_or(0, |promotion| promotion.counters.remaining);
@@ -102,7 +106,7 @@ impl AllShards<'_> {
             }
         }
         let mut whole = Some(whole);
-        let part = |(place, items): (Place, Items)| {
+        let part = |(place, items): (ShardIndex, Items)| {
             // Home comes first.
             let role = match whole.take() {
                 Some(items) => CartRole::Home {
@@ -115,17 +119,17 @@ impl AllShards<'_> {
             };
             let cart = Box::new(CartPart {
                 try_id: DECIDED_WHOLE,
-                tentative_until: moment.now,
+                tentative_until: context.now,
                 role,
             });
-            let granted = grant_record(grab, items, Some(cart), pay_within_ms, moment);
+            let granted = grant_record(grab, items, Some(cart), pay_within_ms, context);
             (place, Record::GrantedTogether(granted))
         };
         Records::from_vec(parts.into_iter().map(part).collect())
     }
 
     /// The order id is new, or names this same grab.
-    fn check_order_id(self, grab: &Grab) -> Result<Option<Part>, Rejection> {
+    fn check_order_id(&self, grab: &Grab) -> Result<Option<Part>, Rejection> {
         let mut refused = Ok(None);
         for part in self.orders(&grab.order_id) {
             let shard = self.shard(part.place);

@@ -1,5 +1,5 @@
 //! The business rules. They read the shards and return records or a rejection. They never change a
-//! shard. Start at [`shard_set::AllShards::decide`].
+//! shard. Start at [`shard_set::ShardSet::decide`].
 
 pub(super) mod change_order;
 pub(super) mod checks;
@@ -8,5 +8,6 @@ pub(super) mod expiry;
 pub(super) mod grab;
 pub(super) mod parts;
 pub(super) mod promotions;
+mod required_shards;
 pub(super) mod retention;
 pub(super) mod shard_set;

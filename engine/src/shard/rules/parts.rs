@@ -5,16 +5,16 @@
 use smallvec::{SmallVec, smallvec};
 
 use super::checks::reject;
-use super::shard_set::AllShards;
+use super::shard_set::ShardSet;
 use crate::command::{Code, Rejection};
-use crate::ids::{OrderId, Place, PromotionId, TryId};
+use crate::ids::{OrderId, PromotionId, ShardIndex, TryId};
 use crate::order::{CartPart, CartRole};
 use crate::shard::Shard;
 
 /// What one shard has of an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Part {
-    pub(crate) place: Place,
+    pub(crate) place: ShardIndex,
     pub(crate) slot: u32,
 }
 
@@ -29,11 +29,11 @@ impl Shard {
     }
 }
 
-impl AllShards<'_> {
+impl ShardSet<'_> {
     /// The order of an id: the one that has the promotion `lead`, or, where none is named, the only
     /// one.
     pub(crate) fn find(
-        self,
+        &self,
         order_id: &OrderId,
         lead: Option<&PromotionId>,
     ) -> Result<Part, Rejection> {
@@ -60,37 +60,40 @@ impl AllShards<'_> {
 
     /// The order of an id that has this promotion, or the cancel that came before any: it holds for
     /// the id whatever was wanted. Somebody else's order is never taken for it.
-    fn find_with(self, order_id: &OrderId, lead: &PromotionId) -> Option<Part> {
-        let place = self.place_of(lead);
-        let slot = self.shard(place).order_slot(order_id);
-        let part = slot.map(|slot| Part { place, slot });
-        let order = part.map(|part| self.home_of(part).unwrap_or(part));
-        let has_it = |order: &Part| {
-            let items = self.shard(order.place).whole_order(order.slot);
-            items.iter().any(|item| item.promotion_id == *lead)
-        };
+    fn find_with(&self, order_id: &OrderId, lead: &PromotionId) -> Option<Part> {
         let cancelled = || self.orders(order_id).find(|part| self.is_tombstone(*part));
-        order.filter(has_it).or_else(cancelled)
+        self.order_with(order_id, lead).or_else(cancelled)
     }
 
-    fn is_tombstone(self, part: Part) -> bool {
+    /// The order with this id, if it has the promotion `lead`.
+    pub(crate) fn order_with(&self, order_id: &OrderId, lead: &PromotionId) -> Option<Part> {
+        let place = self.place_of(lead);
+        let slot = self.shard(place).order_slot(order_id)?;
+        let part = Part { place, slot };
+        let order = self.home_of(part).unwrap_or(part);
+        let items = self.shard(order.place).whole_order(order.slot);
+        items
+            .iter()
+            .any(|item| item.promotion_id == *lead)
+            .then_some(order)
+    }
+
+    fn is_tombstone(&self, part: Part) -> bool {
         self.shard(part.place).orders.get(part.slot).tombstone()
     }
 
     /// The orders of an id, each by the part that speaks for it.
-    pub(crate) fn orders(self, order_id: &OrderId) -> impl Iterator<Item = Part> {
-        let is_known = self.shard(Place(0)).may_have_met(order_id);
-        let part = move |place: Place| {
+    pub(crate) fn orders(&self, order_id: &OrderId) -> impl Iterator<Item = Part> {
+        let part = move |place: ShardIndex| {
             let slot = self.shard(place).order_slot(order_id)?;
             Some(Part { place, slot })
         };
-        let places = self.places().take(if is_known { usize::MAX } else { 0 });
-        let parts = places.filter_map(part);
+        let parts = self.order_shards.iter().filter_map(part);
         parts.filter(move |part| self.home_of(*part).is_none())
     }
 
     /// The home of a guest's part, if it is there.
-    pub(crate) fn home_of(self, part: Part) -> Option<Part> {
+    pub(crate) fn home_of(&self, part: Part) -> Option<Part> {
         let shard = self.shard(part.place);
         let CartPart { try_id, role, .. } = shard.cart(part.slot)?;
         let CartRole::Guest { home } = role else {
@@ -103,7 +106,7 @@ impl AllShards<'_> {
     }
 
     /// All parts of the order that this one speaks for, this one first.
-    pub(crate) fn parts_of(self, home: Part) -> Parts {
+    pub(crate) fn parts_of(&self, home: Part) -> Parts {
         let mut parts: Parts = smallvec![home];
         let shard = self.shard(home.place);
         let Some(CartPart { try_id, role, .. }) = shard.cart(home.slot) else {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::checks::{Decision, reject};
+use super::checks::{PromotionDecision, reject};
 use crate::command::{Answer, Code, PromotionChange, Rejection};
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::{HOLDERS_MAX, HOLDERS_SCAN_BITE, IPS_RECOUNTED_MAX, QUANTITY_MAX};
@@ -19,8 +19,8 @@ impl Shard {
         promotion_id: &PromotionId,
         quantity: u64,
         terms: &Terms,
-        moment: &DecisionContext,
-    ) -> Result<Decision, Rejection> {
+        context: &DecisionContext,
+    ) -> Result<PromotionDecision, Rejection> {
         let Some(number) = self.promotion_number(promotion_id) else {
             let terms = Arc::new(terms.clone());
             let promotion = Promotion {
@@ -31,9 +31,9 @@ impl Shard {
                 stopped: false,
                 closed: None,
                 version: 1,
-                created_at: moment.now,
+                created_at: context.now,
             };
-            return Ok(Decision::Record(Record::PromotionCreated {
+            return Ok(PromotionDecision::Record(Record::PromotionCreated {
                 promotion: Box::new(promotion),
             }));
         };
@@ -44,8 +44,8 @@ impl Shard {
         if !known.was_created_with(quantity, terms) {
             return reject(Code::PromotionExists, Some(promotion_id));
         }
-        Ok(Decision::Answer(
-            self.promotion_answer(number, false, moment),
+        Ok(PromotionDecision::Answer(
+            self.promotion_answer(number, false, context),
         ))
     }
 
@@ -53,12 +53,12 @@ impl Shard {
         &self,
         promotion_id: &PromotionId,
         change: &PromotionChange,
-        moment: &DecisionContext,
-    ) -> Result<Decision, Rejection> {
+        context: &DecisionContext,
+    ) -> Result<PromotionDecision, Rejection> {
         let number = self.known_promotion(promotion_id)?;
         let promotion = self.promotion_at(number);
         let terms = changed_terms(&promotion.terms, change);
-        check_change(promotion, change, &terms, moment.now)
+        check_change(promotion, change, &terms, context.now)
             .or_else(|code| reject(code, Some(promotion_id)))?;
         if let (Some(start), Some(end)) = (terms.starts_at, terms.ends_at)
             && end <= start
@@ -81,8 +81,8 @@ impl Shard {
         }
         let same_terms = terms == *promotion.terms;
         if same_terms && add == 0 && promotion.closed.is_none() {
-            return Ok(Decision::Answer(
-                self.promotion_answer(number, false, moment),
+            return Ok(PromotionDecision::Answer(
+                self.promotion_answer(number, false, context),
             ));
         }
         let prefix = terms.limits.ipv6_prefix;
@@ -101,9 +101,9 @@ impl Shard {
             add_quantity: add,
             stopped_before: promotion.stopped,
             stopped_after: promotion.stopped,
-            at: moment.now,
+            at: context.now,
         });
-        Ok(Decision::Record(match promotion.closed {
+        Ok(PromotionDecision::Record(match promotion.closed {
             None => Record::PromotionChanged(changed),
             Some((_, ended_at)) => Record::PromotionReopened { changed, ended_at },
         }))
@@ -113,26 +113,26 @@ impl Shard {
         &self,
         promotion_id: &PromotionId,
         stopped: bool,
-        moment: &DecisionContext,
-    ) -> Result<Decision, Rejection> {
-        let number = self.open_promotion(promotion_id, moment)?;
+        context: &DecisionContext,
+    ) -> Result<PromotionDecision, Rejection> {
+        let number = self.open_promotion(promotion_id, context)?;
         let promotion = self.promotion_at(number);
         if promotion.stopped == stopped {
-            return Ok(Decision::Answer(
-                self.promotion_answer(number, false, moment),
+            return Ok(PromotionDecision::Answer(
+                self.promotion_answer(number, false, context),
             ));
         }
-        Ok(Decision::Record(Record::PromotionChanged(Box::new(
-            PromotionChanged {
+        Ok(PromotionDecision::Record(Record::PromotionChanged(
+            Box::new(PromotionChanged {
                 promotion_id: promotion_id.clone(),
                 terms_before: None,
                 terms_after: None,
                 add_quantity: 0,
                 stopped_before: promotion.stopped,
                 stopped_after: stopped,
-                at: moment.now,
-            },
-        ))))
+                at: context.now,
+            }),
+        )))
     }
 
     /// The record by which a promotion offers so many units more, or fewer if it is negative.
@@ -161,21 +161,21 @@ impl Shard {
         &self,
         promotion_id: &PromotionId,
         reason: CloseReason,
-        moment: &DecisionContext,
-    ) -> Result<Decision, Rejection> {
+        context: &DecisionContext,
+    ) -> Result<PromotionDecision, Rejection> {
         let number = self.known_promotion(promotion_id)?;
         let before = self.promotion_at(number).closed;
         if before.is_some_and(|(before, _)| before == reason || before == CloseReason::Deleted) {
-            return Ok(Decision::Answer(
-                self.promotion_answer(number, false, moment),
+            return Ok(PromotionDecision::Answer(
+                self.promotion_answer(number, false, context),
             ));
         }
         let promotion_id = promotion_id.clone();
-        Ok(Decision::Record(Record::PromotionClosed {
+        Ok(PromotionDecision::Record(Record::PromotionClosed {
             promotion_id,
             reason,
             before,
-            at: moment.now,
+            at: context.now,
         }))
     }
 
@@ -184,10 +184,10 @@ impl Shard {
         state: Option<PromotionState>,
         after: Option<&PromotionId>,
         limit: usize,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Answer {
         let in_state = |number: &u32| {
-            state.is_none_or(|state| self.promotion_at(*number).state(moment.now) == state)
+            state.is_none_or(|state| self.promotion_at(*number).state(context.now) == state)
         };
         let first_of = |stage: &Stage| {
             let numbers = self.promotions.after(*stage, after);
@@ -196,7 +196,7 @@ impl Shard {
         let mut numbers: Vec<u32> = Stage::of_state(state).iter().flat_map(first_of).collect();
         numbers.sort_by_key(|number| &self.promotion_at(*number).id);
         let first = numbers.into_iter().take(limit);
-        Answer::Promotions(first.map(|number| self.view_at(number, moment)).collect())
+        Answer::Promotions(first.map(|number| self.view_at(number, context)).collect())
     }
 
     /// Orders that have units of a promotion, from a slot on, as many as one look should find.
@@ -232,10 +232,10 @@ impl Shard {
     fn open_promotion(
         &self,
         promotion_id: &PromotionId,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Result<u32, Rejection> {
         let number = self.known_promotion(promotion_id)?;
-        match self.promotion_at(number).state(moment.now) {
+        match self.promotion_at(number).state(context.now) {
             PromotionState::Ended => reject(Code::Ended, Some(promotion_id)),
             PromotionState::Deleted => reject(Code::Deleted, Some(promotion_id)),
             _ => Ok(number),

@@ -5,8 +5,8 @@
 use smallvec::{SmallVec, smallvec};
 
 use super::parts::Part;
-use super::shard_set::{AllShards, Records};
-use crate::ids::{Place, UnixMs};
+use super::shard_set::{Records, ShardSet};
+use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::FORGET_SCAN_BITE;
 use crate::order::Order;
 use crate::promotion::CloseReason;
@@ -47,13 +47,13 @@ impl Shard {
     }
 }
 
-impl AllShards<'_> {
+impl ShardSet<'_> {
     /// One bite of forgetting: looks at some order slots of a shard from `cursor` on, and returns
     /// the records that forget what is past its retention, if anything is, and the next cursor. No
     /// further order is begun when they hold `orders_max`, parts on all shards counted.
     pub fn forgettable(
-        self,
-        place: Place,
+        &self,
+        place: ShardIndex,
         cursor: u32,
         now: UnixMs,
         retention: Retention,
@@ -62,7 +62,7 @@ impl AllShards<'_> {
         let shard = self.shard(place);
         let end = shard.orders.end();
         let mut slot = if cursor >= end { 0 } else { cursor };
-        let mut forgotten: SmallVec<[(Place, Vec<Order>); 1]> = smallvec![(place, Vec::new())];
+        let mut forgotten: SmallVec<[(ShardIndex, Vec<Order>); 1]> = smallvec![(place, Vec::new())];
         let mut orders = 0;
         for _ in 0..FORGET_SCAN_BITE {
             if slot >= end || orders >= orders_max {
@@ -95,7 +95,7 @@ impl AllShards<'_> {
     /// Whether an order is past its retention. Its id is not free while its grab may be repeated,
     /// and the units of one that was paid count for its buyer's limits until its promotions have
     /// been closed for as long.
-    fn is_over(self, part: Part, now: UnixMs, retention: Retention) -> bool {
+    fn is_over(&self, part: Part, now: UnixMs, retention: Retention) -> bool {
         let shard = self.shard(part.place);
         let state = shard.orders.get(part.slot).state();
         let is_past = |closed: Option<UnixMs>, ms: u64| {

@@ -11,51 +11,78 @@
 
 use smallvec::{SmallVec, smallvec};
 
-use super::checks::Decision;
+use super::checks::PromotionDecision;
 use super::parts::Part;
 use crate::command::{Answer, Basis, Code, Command, Rejection};
-use crate::ids::{OrderId, Place, PromotionId};
+use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::order::{GrantedItem, GrantedItems};
 use crate::record::Record;
-use crate::routing::shard_of;
-use crate::shard::state::prefetch::Ahead;
+use crate::routing::{SHARDS, shard_of};
+use crate::shard::ShardMask;
+use crate::shard::state::prefetch::Prefetcher;
 use crate::shard::state::prices;
 use crate::shard::{DecisionContext, Shard};
 
 /// What was decided together: most often one record. Those of an order begin with home's.
-pub type Records = SmallVec<[(Place, Record); 1]>;
+pub type Records = SmallVec<[(ShardIndex, Record); 1]>;
 
 /// What a command comes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Together {
+pub enum Decision {
     /// An accepted change: apply all of it, then answer with what home makes of the first.
     Records(Records),
     /// Nothing to change.
     Answer(Answer),
 }
 
-/// All shards, each at the place of its number.
-#[derive(Debug, Clone, Copy)]
-pub struct AllShards<'a>(&'a [Shard]);
+/// The shards that a decision reads: all of them, or only those that one command requires.
+#[derive(Debug)]
+pub struct ShardSet<'a> {
+    shards: [Option<&'a Shard>; SHARDS as usize],
+    /// How many shards exist, including those that are not in this set.
+    count: usize,
+    /// The shards on which an order id is looked up.
+    pub(crate) order_shards: ShardMask,
+}
 
-impl<'a> AllShards<'a> {
-    /// The shards by their places.
-    pub fn new(shards: &'a [Shard]) -> Self {
-        AllShards(shards)
+impl<'a> ShardSet<'a> {
+    /// The set of all shards, given in order.
+    pub fn new(shards: impl IntoIterator<Item = &'a Shard>) -> Self {
+        let mut all = Self::subset((0..).map(ShardIndex).zip(shards), 0, ShardMask::NONE);
+        all.count = all.shards.iter().flatten().count();
+        all.order_shards = all.places().collect();
+        all
+    }
+
+    /// Some of `count` shards. The command's order id is on no shard outside `order_shards`.
+    pub(crate) fn subset(
+        shards: impl Iterator<Item = (ShardIndex, &'a Shard)>,
+        count: usize,
+        order_shards: ShardMask,
+    ) -> Self {
+        let mut set = ShardSet {
+            shards: [None; SHARDS as usize],
+            count,
+            order_shards,
+        };
+        for (index, shard) in shards {
+            set.shards[index.index()] = Some(shard);
+        }
+        set
     }
 
     /// Decides a command at this moment. It comes to the place of its promotion, or, if it is a
     /// grab, of its first item.
     pub fn decide(
-        self,
-        place: Place,
+        &self,
+        place: ShardIndex,
         command: &Command,
-        moment: &DecisionContext,
-    ) -> Result<Together, Rejection> {
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
         match command {
-            Command::Grab(grab) => self.decide_grab(place, grab, moment),
+            Command::Grab(grab) => self.decide_grab(place, grab, context),
             Command::Confirm { order_id, lead } => {
-                self.decide_confirm(order_id, lead.as_ref(), moment)
+                self.decide_confirm(order_id, lead.as_ref(), context)
             }
             Command::Cancel {
                 order_id,
@@ -64,72 +91,63 @@ impl<'a> AllShards<'a> {
                 promotion_ids,
                 lead,
             } => match self.find(order_id, lead.as_ref()) {
-                Ok(part) => self.decide_cancel(part, *reason, *refund, promotion_ids, moment),
+                Ok(part) => self.decide_cancel(part, *reason, *refund, promotion_ids, context),
                 Err(Rejection {
                     code: Code::OrderNotFound,
                     ..
-                }) => self.decide_cancel_in_advance(order_id, *reason, promotion_ids, moment),
+                }) => self.decide_cancel_in_advance(order_id, *reason, promotion_ids, context),
                 Err(rejection) => Err(rejection),
             },
-            Command::ChangeOrder(change) => self.decide_change_order(change, moment),
-            Command::FindOrders(search) => Ok(Together::Answer(self.find_orders(search))),
+            Command::ChangeOrder(change) => self.decide_change_order(change, context),
+            Command::FindOrders(search) => Ok(Decision::Answer(self.find_orders(search))),
             Command::GetOrder { order_id, lead } => {
                 let part = self.find(order_id, lead.as_ref());
                 part.map(|part| self.answer(part))
             }
-            _ => match self.shard(place).decide_about_promotions(command, moment)? {
-                Decision::Record(record) => Ok(Together::Records(smallvec![(place, record)])),
-                Decision::Answer(answer) => Ok(Together::Answer(answer)),
+            _ => match self
+                .shard(place)
+                .decide_about_promotions(command, context)?
+            {
+                PromotionDecision::Record(record) => {
+                    Ok(Decision::Records(smallvec![(place, record)]))
+                }
+                PromotionDecision::Answer(answer) => Ok(Decision::Answer(answer)),
             },
         }
     }
 
-    /// Adds what deciding a command will look at.
-    pub fn look_ahead(self, place: Place, command: &Command, ahead: &mut Ahead<'a>) {
-        match command {
-            Command::Grab(grab) => {
-                ahead.order_met(self.shard(place), &grab.order_id);
-                for (place, item) in self.placed(place, grab) {
-                    ahead.item(self.shard(place), grab, item);
-                }
+    /// Loads the memory that deciding a command over several shards will read.
+    pub(crate) fn prefetch(&self, primary: ShardIndex, command: &Command) {
+        let mut prefetcher = Prefetcher::default();
+        if let Command::Grab(grab) = command {
+            for (shard, item) in self.placed(primary, grab) {
+                prefetcher.item(self.shard(shard), grab, item);
             }
-            Command::Confirm { lead: None, .. }
-            | Command::Cancel { lead: None, .. }
-            | Command::GetOrder { lead: None, .. } => {
-                self.0
-                    .iter()
-                    .for_each(|shard| ahead.command(shard, command));
+        } else {
+            for shard in self.shards.iter().flatten() {
+                prefetcher.command(shard, command);
             }
-            Command::Confirm {
-                lead: Some(lead), ..
-            }
-            | Command::Cancel {
-                lead: Some(lead), ..
-            }
-            | Command::GetOrder {
-                lead: Some(lead), ..
-            } => ahead.command(self.shard(self.place_of(lead)), command),
-            _ => ahead.command(self.shard(place), command),
         }
+        prefetcher.fetch();
     }
 
-    pub(crate) fn shard(self, place: Place) -> &'a Shard {
-        &self.0[place.index()]
+    pub(crate) fn shard(&self, index: ShardIndex) -> &'a Shard {
+        self.shards[index.index()].expect("a decision reads only the shards that it requires")
     }
 
     /// The places of all shards.
-    pub(crate) fn places(self) -> impl Iterator<Item = Place> {
-        (0..).map(Place).take(self.0.len())
+    pub(crate) fn places(&self) -> impl Iterator<Item = ShardIndex> + use<> {
+        (0..).map(ShardIndex).take(self.count)
     }
 
     /// Where a promotion is.
-    pub(crate) fn place_of(self, promotion_id: &PromotionId) -> Place {
-        let shard = usize::from(shard_of(promotion_id).0) % self.0.len();
-        Place(u8::try_from(shard).expect("there are few shards"))
+    pub(crate) fn place_of(&self, promotion_id: &PromotionId) -> ShardIndex {
+        let shard = usize::from(shard_of(promotion_id).0) % self.count;
+        ShardIndex(u8::try_from(shard).expect("there are few shards"))
     }
 
     /// The refusal of what does not fit the order that this part speaks for.
-    pub(crate) fn mismatch(self, part: Part) -> Rejection {
+    pub(crate) fn mismatch(&self, part: Part) -> Rejection {
         Rejection {
             code: Code::OrderMismatch,
             promotion_id: None,
@@ -137,15 +155,15 @@ impl<'a> AllShards<'a> {
         }
     }
 
-    pub(crate) fn answer(self, part: Part) -> Together {
+    pub(crate) fn answer(&self, part: Part) -> Decision {
         let answer = self.shard(part.place).order_answer(part.slot);
-        Together::Answer(self.with_prices(answer))
+        Decision::Answer(self.with_prices(answer))
     }
 
     /// What to answer once these records, home's first, are applied and committed.
-    pub fn answer_to(self, records: &[(Place, Record)], moment: &DecisionContext) -> Answer {
+    pub fn answer_to(&self, records: &[(ShardIndex, Record)], context: &DecisionContext) -> Answer {
         let (home, record) = &records[0];
-        let answer = self.shard(*home).answer(record, moment);
+        let answer = self.shard(*home).answer(record, context);
         if matches!(record, Record::Granted(_)) {
             return answer;
         }
@@ -153,7 +171,7 @@ impl<'a> AllShards<'a> {
     }
 
     /// An answer with what its items cost: each shard knows it of its promotions.
-    pub(crate) fn with_prices(self, mut answer: Answer) -> Answer {
+    pub(crate) fn with_prices(&self, mut answer: Answer) -> Answer {
         let prices = |order_id: &OrderId, items: &GrantedItems| {
             let price = |item: &GrantedItem| {
                 let shard = self.shard(self.place_of(&item.promotion_id));

@@ -3,9 +3,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::ids::UnixMs;
+use crate::ids::{ShardIndex, UnixMs};
 use crate::promotion::{Rate, Terms};
 use crate::protocol;
+use crate::record::Record;
 
 /// What holds at the moment of a decision besides the shard's own state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +31,13 @@ impl DecisionContext {
             protocol: protocol::NEWEST,
         }
     }
+
+    /// Whether every node of the cluster can read these records.
+    pub(crate) fn allows(&self, records: &[(ShardIndex, Record)]) -> bool {
+        records
+            .iter()
+            .all(|(_, record)| record.protocol() <= self.protocol)
+    }
 }
 
 /// The attempts of one promotion in its present window. The shard's owner counts them and begins
@@ -43,8 +51,8 @@ pub struct Attempts {
 
 impl Attempts {
     /// The attempts that count at this moment.
-    pub fn at(&self, terms: &Terms, moment: &DecisionContext) -> u64 {
-        if self.has_passed(terms, moment) {
+    pub fn at(&self, terms: &Terms, context: &DecisionContext) -> u64 {
+        if self.has_passed(terms, context) {
             0
         } else {
             self.count.load(Ordering::Acquire)
@@ -53,10 +61,10 @@ impl Attempts {
 
     /// Whether the window is over at this moment: the next attempt that the
     /// shard's owner counts begins another.
-    pub fn has_passed(&self, terms: &Terms, moment: &DecisionContext) -> bool {
-        let window_ms = terms.window_ms(moment.default_rate);
+    pub fn has_passed(&self, terms: &Terms, context: &DecisionContext) -> bool {
+        let window_ms = terms.window_ms(context.default_rate);
         let started_at = self.started_at();
-        moment.now < started_at || moment.now.ms_since(started_at) >= window_ms
+        context.now < started_at || context.now.ms_since(started_at) >= window_ms
     }
 
     /// Milliseconds until the next window if this one is used up, be it
@@ -65,34 +73,34 @@ impl Attempts {
         &self,
         terms: &Terms,
         callers: Option<u32>,
-        moment: &DecisionContext,
+        context: &DecisionContext,
     ) -> Option<u64> {
-        let rate = terms.rate.or(moment.default_rate);
+        let rate = terms.rate.or(context.default_rate);
         // However few are left of one, it is not none.
         let allowed = |rate: Rate| {
-            let allowed = u128::from(rate.attempts) * u128::from(moment.rate_percent);
+            let allowed = u128::from(rate.attempts) * u128::from(context.rate_percent);
             allowed.div_ceil(100)
         };
         let allowed = rate.map(allowed).into_iter();
         let allowed = allowed.chain(callers.map(u128::from)).min()?;
-        let used = self.at(terms, moment);
+        let used = self.at(terms, context);
         (u128::from(used) >= allowed).then(|| {
-            let elapsed_ms = if self.has_passed(terms, moment) {
+            let elapsed_ms = if self.has_passed(terms, context) {
                 0
             } else {
-                moment.now.ms_since(self.started_at())
+                context.now.ms_since(self.started_at())
             };
-            let window_ms = terms.window_ms(moment.default_rate);
+            let window_ms = terms.window_ms(context.default_rate);
             window_ms.saturating_sub(elapsed_ms).max(1)
         })
     }
 
     /// Counts one attempt, for the shard's owner.
-    pub(crate) fn count(&self, terms: &Terms, moment: &DecisionContext) {
-        if self.has_passed(terms, moment) {
+    pub(crate) fn count(&self, terms: &Terms, context: &DecisionContext) {
+        if self.has_passed(terms, context) {
             self.count.store(0, Ordering::Release);
             self.window_started_at
-                .store(moment.now.0, Ordering::Release);
+                .store(context.now.0, Ordering::Release);
         }
         self.count.fetch_add(1, Ordering::AcqRel);
     }

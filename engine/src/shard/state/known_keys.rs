@@ -7,16 +7,26 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::ids::{OrderId, Pin, Place};
-use crate::key_filter::{Filters, KeyFilter, Met};
+use crate::ids::{OrderId, Pin, ShardIndex};
+use crate::key_filter::{Filters, KeyFilter, KnownKeys};
 use crate::shard::{Shard, ip_bytes};
 
+/// The filters that one shard inserts into.
+#[derive(Debug, Clone)]
+pub(crate) struct ShardFilters {
+    shard: ShardIndex,
+    /// The order ids of all shards.
+    pub(crate) orders: Arc<KeyFilter>,
+    /// The pins and addresses of this shard alone.
+    pub(crate) buyers: Arc<KeyFilter>,
+}
+
 impl Shard {
-    /// Tells `met` of every order there is and of every one that comes in from now on, as those of
+    /// Tells `known_keys` of every order there is and of every one that comes in from now on, as those of
     /// the shard at `place`.
-    pub fn show_orders(&mut self, met: &Met, place: Place) {
-        self.begin_next_filters(&met.filters(), place);
-        self.tell_next_filters(0..self.order_slots());
+    pub fn register_keys(&mut self, known_keys: &KnownKeys, place: ShardIndex) {
+        self.begin_next_filters(&known_keys.filters(), place);
+        self.fill_next_filters(0..self.order_slots());
         self.use_next_filters();
     }
 
@@ -26,23 +36,27 @@ impl Shard {
     }
 
     /// Tells these filters, too, of every order that comes in from now on.
-    pub(crate) fn begin_next_filters(&mut self, filters: &Filters, place: Place) {
-        self.seen_next = Some([filters.orders().clone(), filters.buyers(place).clone()]);
+    pub(crate) fn begin_next_filters(&mut self, filters: &Filters, place: ShardIndex) {
+        self.next_key_filters = Some(ShardFilters {
+            shard: place,
+            orders: filters.orders().clone(),
+            buyers: filters.buyers(place).clone(),
+        });
     }
 
     /// Tells them of the orders in some slots.
-    pub(crate) fn tell_next_filters(&self, slots: Range<u32>) {
-        let Some(next @ [_, buyers]) = &self.seen_next else {
+    pub(crate) fn fill_next_filters(&self, slots: Range<u32>) {
+        let Some(next @ ShardFilters { buyers, .. }) = &self.next_key_filters else {
             return;
         };
         for slot in slots.filter(|slot| self.orders.get(*slot).taken()) {
             let order_id = self.order_id_at(slot);
             if self.orders.get(slot).tombstone() {
-                tell(next, &order_id, None);
+                next.insert(&order_id, None);
                 continue;
             }
             let ip = self.ip_of(slot);
-            tell(next, &order_id, Some((&self.pin_of(slot), ip)));
+            next.insert(&order_id, Some((&self.pin_of(slot), ip)));
             for line in self.lines(slot) {
                 if let Some(network) = self.network_from(line.promotion, ip) {
                     buyers.insert(buyers.network(network));
@@ -53,35 +67,36 @@ impl Shard {
 
     /// They know all orders, and take the place of those before.
     pub(crate) fn use_next_filters(&mut self) {
-        self.seen = self.seen_next.take();
-    }
-
-    /// Whether any shard may have met an order id.
-    pub(crate) fn may_have_met(&self, order_id: &OrderId) -> bool {
-        let orders = self.seen.as_ref().map(|[orders, _]| orders);
-        orders.is_none_or(|orders| orders.may_have(orders.order(order_id)))
+        self.key_filters = self.next_key_filters.take();
     }
 
     /// Has the filters know an order and its buyer.
-    pub(crate) fn meet_order(&self, order_id: &OrderId, buyer: Option<(&Pin, IpAddr)>) {
-        for filters in self.seen.iter().chain(&self.seen_next) {
-            tell(filters, order_id, buyer);
+    pub(crate) fn register_order(&self, order_id: &OrderId, buyer: Option<(&Pin, IpAddr)>) {
+        for filters in self.key_filters.iter().chain(&self.next_key_filters) {
+            filters.insert(order_id, buyer);
         }
     }
 
     /// Has them know a network that has units.
-    pub(crate) fn meet_network(&self, network: Ipv6Addr) {
-        for [_, buyers] in self.seen.iter().chain(&self.seen_next) {
+    pub(crate) fn register_network(&self, network: Ipv6Addr) {
+        for ShardFilters { buyers, .. } in self.key_filters.iter().chain(&self.next_key_filters) {
             buyers.insert(buyers.network(network));
         }
     }
 }
 
-fn tell([orders, buyers]: &[Arc<KeyFilter>; 2], order_id: &OrderId, buyer: Option<(&Pin, IpAddr)>) {
-    orders.insert(orders.order(order_id));
-    if let Some((pin, ip)) = buyer {
-        let (ip, bytes) = ip_bytes(ip);
-        buyers.insert(buyers.pin(pin));
-        buyers.insert(buyers.ip(&ip[..bytes]));
+impl ShardFilters {
+    fn insert(&self, order_id: &OrderId, buyer: Option<(&Pin, IpAddr)>) {
+        let ShardFilters {
+            shard,
+            orders,
+            buyers,
+        } = self;
+        orders.insert_concurrently(orders.order(order_id), *shard);
+        if let Some((pin, ip)) = buyer {
+            let (ip, bytes) = ip_bytes(ip);
+            buyers.insert(buyers.pin(pin));
+            buyers.insert(buyers.ip(&ip[..bytes]));
+        }
     }
 }

@@ -56,7 +56,7 @@ impl Shard {
         if add {
             network.units += units;
             network.ips.insert(ip);
-            self.meet_network(of.1);
+            self.register_network(of.1);
             return;
         }
         network.units -= units;

@@ -9,7 +9,10 @@ use std::hint::black_box;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use smallvec::SmallVec;
+
 use super::index::Search;
+use super::known_keys::ShardFilters;
 use crate::command::{Command, Grab};
 use crate::ids::{OrderId, Pin, PromotionId};
 use crate::order::Item;
@@ -23,43 +26,22 @@ pub const PREFETCH_MAX: usize = 16;
 /// Keys of a grab of one item: an order id, a pin and an ip.
 const GRAB_KEYS: usize = 3;
 
-/// Filters in the row that knows some million order ids.
-const FILTERS_USUAL: usize = 8;
-
-/// Places in memory that will be looked at soon.
-#[derive(Debug)]
-pub struct Ahead<'a> {
-    searches: Vec<Search<'a>>,
-    promotions: Vec<(&'a Promotion, &'a Attempts)>,
-    filters: Vec<&'a AtomicU64>,
+/// Memory locations that will be read soon.
+#[derive(Debug, Default)]
+pub struct Prefetcher<'a> {
+    searches: SmallVec<[Search<'a>; GRAB_KEYS * PREFETCH_MAX]>,
+    promotions: SmallVec<[(&'a Promotion, &'a Attempts); PREFETCH_MAX]>,
+    filters: SmallVec<[&'a AtomicU64; GRAB_KEYS * PREFETCH_MAX]>,
 }
 
-impl Default for Ahead<'_> {
-    /// None yet, with room for those of [`PREFETCH_MAX`] grabs of one item.
-    fn default() -> Self {
-        Ahead {
-            searches: Vec::with_capacity(GRAB_KEYS * PREFETCH_MAX),
-            promotions: Vec::with_capacity(PREFETCH_MAX),
-            filters: Vec::with_capacity((GRAB_KEYS + FILTERS_USUAL) * PREFETCH_MAX),
-        }
-    }
-}
-
-impl<'a> Ahead<'a> {
-    /// Adds what deciding a command about an order will look at on `shard`.
+impl<'a> Prefetcher<'a> {
+    /// Adds what deciding a command will read on `shard`.
     pub(crate) fn command(&mut self, shard: &'a Shard, command: &Command) {
-        if let Command::Confirm { order_id, .. }
-        | Command::Cancel { order_id, .. }
-        | Command::GetOrder { order_id, .. } = command
-        {
+        if let Command::Grab(grab) = command {
+            let promotions = grab.items.iter().map(|item| &item.promotion_id);
+            self.grab(shard, &grab.order_id, &grab.pin, grab.ip, promotions);
+        } else if let Some(order_id) = command.order_id() {
             self.order(shard, order_id);
-        }
-    }
-
-    /// Adds what telling whether any shard has met an order id, and noting it, will look at.
-    pub(crate) fn order_met(&mut self, shard: &'a Shard, order_id: &OrderId) {
-        if let Some([orders, _]) = &shard.seen {
-            self.filters.extend(orders.places(orders.order(order_id)));
         }
     }
 
@@ -76,9 +58,6 @@ impl<'a> Ahead<'a> {
                 let promotions = granted.items.iter().map(|item| &item.promotion_id);
                 let (order_id, pin) = (&granted.order_id, &granted.pin);
                 self.grab(shard, order_id, pin, granted.ip, promotions);
-                if let Some([orders, _]) = &shard.seen {
-                    self.filters.extend(orders.place(orders.order(order_id)));
-                }
             }
             Record::Confirmed { order_id, .. } | Record::Returned { order_id, .. } => {
                 self.order(shard, order_id);
@@ -90,7 +69,7 @@ impl<'a> Ahead<'a> {
 
     /// Looks at all of it: at parts of indexes before their entries,
     /// since they say where those are.
-    pub fn fetch(self) {
+    pub fn fetch(&self) {
         let searches = || self.searches.iter().copied();
         let filters = self.filters.iter();
         let filters = filters.map(|place| place.load(Ordering::Relaxed));
@@ -106,7 +85,8 @@ impl<'a> Ahead<'a> {
         look(searches().map(Search::look_at_entries));
     }
 
-    fn order(&mut self, shard: &'a Shard, order_id: &OrderId) {
+    /// Adds the lookup of an order id on `shard`.
+    pub(crate) fn order(&mut self, shard: &'a Shard, order_id: &OrderId) {
         let hash = shard.hasher.hash(order_id.as_bytes());
         self.searches.push(shard.order_index.search(hash));
     }
@@ -125,14 +105,21 @@ impl<'a> Ahead<'a> {
         for number in promotions.filter_map(|id| shard.promotion_number(id)) {
             let pin = shard.pins.search(&shard.hasher, number, pin.as_bytes());
             let ip = shard.ips.search(&shard.hasher, number, ip);
-            self.searches.extend([pin, ip]);
+            self.searches.push(pin);
+            self.searches.push(ip);
             let at = number as usize;
             self.promotions
                 .push((&shard.promotions[at], shard.attempts_of(number)));
         }
-        if let Some([_, buyers]) = &shard.seen {
-            self.filters.extend(buyers.place(buyers.pin(pin)));
-            self.filters.extend(buyers.place(buyers.ip(ip)));
+        if let Some(ShardFilters { orders, buyers, .. }) = &shard.key_filters {
+            let words = [
+                orders.place(orders.order(order_id)),
+                buyers.place(buyers.pin(pin)),
+                buyers.place(buyers.ip(ip)),
+            ];
+            for word in words.into_iter().flatten() {
+                self.filters.push(word);
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::path::PathBuf;
 
-use qiang_engine::routing::Sharing;
+use qiang_engine::routing::{SHARDS, Sharing};
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 
 use super::effective::{EffectiveConfig, Error};
@@ -32,8 +32,8 @@ impl EffectiveConfig {
             redis,
             peer,
             storage,
+            runtime,
             log,
-            ..
         } = &self.config;
         let wrong = |key, value: &dyn Display, detail: &str| self.wrong(key, value, detail);
         let at_least_one = "must be at least 1";
@@ -110,6 +110,14 @@ impl EffectiveConfig {
         ];
         if let Some((key, value)) = not_zero.into_iter().find(|(_, value)| *value == 0) {
             return Err(wrong(key, &value, at_least_one));
+        }
+        if runtime.shard_threads > usize::from(SHARDS) {
+            let detail = format!("must be 1 to {SHARDS}, or 0 to follow the number of cores");
+            return Err(wrong(
+                "runtime.shard_threads",
+                &runtime.shard_threads,
+                &detail,
+            ));
         }
         if let Err(error) = log.filter() {
             return Err(wrong("log.level", &quoted(&log.level), &error));

@@ -13,6 +13,7 @@ mod tests;
 use std::net::{AddrParseError, IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use qiang_engine::routing::SHARDS;
 use qiang_raft::peer::TlsFiles;
 use serde::{Deserialize, Serialize};
 
@@ -169,6 +170,10 @@ section! {
         /// many fast-path threads for single grabs, and one thread for the sequencer and Raft.
         /// With 1, there is one fast-path thread, and one other thread does everything else.
         threads: usize = 0,
+        /// How many threads may run the sixteen shard actors, from 1 to 16, including the
+        /// sequencer's thread. 0 means as many as `threads`, up to 16. With 1, the sequencer's
+        /// thread runs all actors.
+        shard_threads: usize = 0,
     }
 }
 
@@ -317,6 +322,14 @@ impl NodeConfig {
         match self.threads() {
             1 => 0,
             several => several,
+        }
+    }
+
+    /// How many threads may run the shard actors.
+    pub fn shard_threads(&self) -> usize {
+        match self.runtime.shard_threads {
+            0 => self.threads().min(usize::from(SHARDS)),
+            given => given,
         }
     }
 

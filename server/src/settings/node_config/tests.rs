@@ -178,6 +178,10 @@ fn values_that_cannot_be_used_are_named_with_their_origin() {
         &["peer.listen", "http.listen"],
     );
     refused(
+        load("[runtime]\nshard_threads = 17\n", &[], &[]),
+        &["runtime.shard_threads", "1 to 16"],
+    );
+    refused(
         load("[storage]\nmemtable_bytes = 1\n", &[], &[]),
         &["storage.memtable_bytes"],
     );

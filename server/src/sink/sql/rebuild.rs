@@ -19,7 +19,7 @@ use qiang_engine::order::{
 use qiang_engine::promotion::{Channel, CloseReason, Counters, Promotion};
 use qiang_engine::record::{Granted, OrderChanged, PromotionChanged, ReturnedFrom};
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::{OrderId, Pin, PromotionId, Record, Replica, UnixMs};
+use qiang_engine::{OrderId, Pin, PromotionId, Record, Replica, ShardId, UnixMs};
 use serde_json::Value;
 
 use super::DatabaseUrl;
@@ -153,7 +153,7 @@ pub(in crate::sink) fn read(
 }
 
 fn apply(state: &mut Replica, shard: u16, record: &Record) -> Result<(), Failure> {
-    let applied = state.shards[usize::from(shard)].apply(record);
+    let applied = state.shard_mut(ShardId(shard).place()).apply(record);
     applied.map_err(|error| Failure::Check(format!("the tables contradict themselves: {error}")))
 }
 
@@ -405,7 +405,7 @@ fn by_shard(items: &[Item]) -> BTreeMap<u16, Items> {
 /// All items of an order over several shards, with what remains of each.
 fn all_items(state: &Replica, items: &[Item]) -> GrantedItems {
     let granted = items.iter().map(|item| {
-        let shard = &state.shards[usize::from(shard_of(&item.promotion_id).0)];
+        let shard = state.shard(shard_of(&item.promotion_id).place());
         let remaining = shard.promotion(&item.promotion_id);
         GrantedItem {
             promotion_id: item.promotion_id.clone(),

@@ -217,6 +217,7 @@ impl Machine {
             },
             snapshot_entries: SNAPSHOT_ENTRIES,
             entries_kept: ENTRIES_KEPT,
+            shard_threads: 2,
             timing: self.timing,
             version: "simulated".to_owned(),
             protocols,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use qiang_engine::executor::SingleThread;
 use qiang_engine::{Replica, Shard};
 use qiang_raft::backup::Reader;
 use qiang_raft::runtime::Random;
@@ -100,14 +101,14 @@ fn read(file: &[u8]) -> Result<BackupContents, String> {
     let mut reader = Reader::begin(file).map_err(|error| wrong(&error))?;
     let cut = reader.next_group().map_err(|error| wrong(&error))?;
     let cut = cut.ok_or_else(|| wrong(&"it is empty"))?;
-    let replica = Replica::load(&mut reader, 7).map_err(|error| wrong(&error))?;
+    let replica = Replica::load(&mut reader, 7, &SingleThread).map_err(|error| wrong(&error))?;
     while reader
         .next_group()
         .map_err(|error| wrong(&error))?
         .is_some()
     {}
     Ok(BackupContents {
-        shards: replica.shards,
+        shards: replica.into_shards().collect(),
         end: cut.index,
     })
 }

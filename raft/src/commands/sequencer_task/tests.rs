@@ -7,25 +7,26 @@ use std::thread;
 use bytes::Bytes;
 use openraft::impls::leader_id_adv::LeaderId;
 use qiang_engine::command::{OrderFilter, OrderSearch};
-use qiang_engine::key_filter::Met;
+use qiang_engine::executor::SingleThread;
+use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::promotion::Terms;
-use qiang_engine::{Command, Place, PromotionId, Replica, UnixMs};
+use qiang_engine::shard::DecisionContext;
+use qiang_engine::{Command, PromotionId, Replica, ShardIndex, UnixMs};
 
 use super::*;
 use crate::log::group_id::SALES;
-use crate::mailbox::Mailbox;
-use crate::mailbox::command_batch::CommandBatch;
+use crate::mailbox::command_batch::{CommandBatch, slices_of};
 use crate::options::{Policy, Timing};
 use crate::runtime::Clock;
 
-fn task() -> ActorTask {
+fn task() -> SequencerTask {
     let policy = Policy {
         default_rate: None,
         rate_percent: 100,
         order_retention_ms: 1,
         flow_retention_ms: 1,
     };
-    let context = ActorContext {
+    let context = SequencerContext {
         read_view: ReadView::default(),
         policy: PolicyCell::new(policy),
         lease: Lease::of(Timing { election_ms_min: 0 }),
@@ -33,14 +34,13 @@ fn task() -> ActorTask {
         waits_for_clocks: false,
         steady_time: SteadyTime::from(Clock::default().now()),
     };
-    let mailbox = Mailbox::new();
-    ActorTask::new(Arc::new(ShardGroup::new(mailbox)), context)
+    SequencerTask::new(Arc::new(crate::testing::shard_group()), context)
 }
 
 #[tokio::test]
 async fn who_cannot_read_an_entry_when_it_starts_does_not_lead() {
     let (_dir, groups) = crate::testing::groups();
-    let mut task = ActorTask {
+    let mut task = SequencerTask {
         group: groups.shards.clone(),
         ..task()
     };
@@ -49,7 +49,7 @@ async fn who_cannot_read_an_entry_when_it_starts_does_not_lead() {
         bytes: Bytes::from_static(b"of a later version"),
     };
     task.group.mailbox.push_log(unreadable);
-    task.run_round().await;
+    task.run_iteration().await;
     assert!(task.group.stopped().is_some());
     // Raft is there only when all that was committed has been read.
     groups.start(SALES).await.expect("it starts");
@@ -59,7 +59,7 @@ async fn who_cannot_read_an_entry_when_it_starts_does_not_lead() {
             .with_metrics(|metrics| metrics.running_state.is_ok())
     };
     while runs() == Some(true) {
-        task.run_round().await;
+        task.run_iteration().await;
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
@@ -79,35 +79,45 @@ fn create(id: &str) -> Command {
 }
 
 /// An actor that decides since blank 1 of term 1, with one batch pending.
-fn actor_with_a_pending_batch(task: &mut ActorTask) -> Actor<ReplySender> {
+fn actor_with_a_pending_batch(task: &mut SequencerTask) -> Sequencer<ReplySender> {
     actor_with_pending(task, 1)
 }
 
 /// The same, with so many records in that batch.
-fn actor_with_pending(task: &mut ActorTask, records: usize) -> Actor<ReplySender> {
-    let mut actor = Actor::new(Replica::new(1, 0), 0, Met::new(1, 0));
-    task.handle_blank_entry(&mut actor, 1, Some(own_blank(1, 1)))
+fn actor_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer<ReplySender> {
+    let mut sequencer = Sequencer::new(
+        Replica::new(1, 0),
+        0,
+        KnownKeys::new(1, 0),
+        Arc::new(SingleThread),
+    );
+    task.handle_blank_entry(&mut sequencer, 1, Some(own_blank(1, 1)))
         .expect("a blank");
-    actor.begin_turn(DecisionContext::at(UnixMs(1)));
-    for record in 0..records {
-        let create = create(&format!("A{record}"));
-        actor
-            .handle_command(Place(0), &create, ReplySender::detached())
-            .expect("a command");
+    sequencer.begin_turn(DecisionContext::at(UnixMs(1)));
+    let creates: Vec<Command> = (0..records)
+        .map(|record| create(&format!("A{record}")))
+        .collect();
+    for (slice, reply) in slices_of(&CommandBatch::new(creates), Some(ShardIndex(0))) {
+        sequencer.submit(slice, reply);
     }
-    actor.end_turn(true);
-    assert_eq!((actor.deciding(), actor.pending()), (true, 1));
-    actor
+    sequencer.decide().expect("the commands are decided");
+    sequencer.end_turn(true);
+    assert_eq!((sequencer.deciding(), sequencer.pending()), (true, 1));
+    sequencer
 }
 
 #[tokio::test]
 async fn a_further_blank_of_the_same_leadership_leaves_what_is_pending_alone() {
     let mut task = task();
-    let mut actor = actor_with_a_pending_batch(&mut task);
-    task.handle_blank_entry(&mut actor, 2, Some(own_blank(1, 2)))
+    let mut sequencer = actor_with_a_pending_batch(&mut task);
+    task.handle_blank_entry(&mut sequencer, 2, Some(own_blank(1, 2)))
         .expect("a blank");
     assert_eq!(
-        (actor.deciding(), actor.pending(), actor.applied_index()),
+        (
+            sequencer.deciding(),
+            sequencer.pending(),
+            sequencer.applied_index()
+        ),
         (true, 1, 2)
     );
 }
@@ -115,29 +125,29 @@ async fn a_further_blank_of_the_same_leadership_leaves_what_is_pending_alone() {
 #[tokio::test]
 async fn a_blank_of_a_later_leadership_of_this_node_ends_what_was_pending() {
     let mut task = task();
-    let mut actor = actor_with_a_pending_batch(&mut task);
-    task.handle_blank_entry(&mut actor, 2, Some(own_blank(2, 2)))
+    let mut sequencer = actor_with_a_pending_batch(&mut task);
+    task.handle_blank_entry(&mut sequencer, 2, Some(own_blank(2, 2)))
         .expect("a blank");
-    assert_eq!((actor.deciding(), actor.pending()), (true, 0));
+    assert_eq!((sequencer.deciding(), sequencer.pending()), (true, 0));
 }
 
 #[tokio::test]
 async fn a_blank_of_another_node_ends_what_was_pending_and_the_deciding() {
     let mut task = task();
-    let mut actor = actor_with_a_pending_batch(&mut task);
-    task.handle_blank_entry(&mut actor, 2, None)
+    let mut sequencer = actor_with_a_pending_batch(&mut task);
+    task.handle_blank_entry(&mut sequencer, 2, None)
         .expect("a blank");
-    assert_eq!((actor.deciding(), actor.pending()), (false, 0));
+    assert_eq!((sequencer.deciding(), sequencer.pending()), (false, 0));
     // And this node leads the old term no more: its blank of that term begins a stint anew.
-    task.handle_blank_entry(&mut actor, 3, Some(own_blank(1, 3)))
+    task.handle_blank_entry(&mut sequencer, 3, Some(own_blank(1, 3)))
         .expect("a blank");
-    assert!(actor.deciding());
+    assert!(sequencer.deciding());
 }
 
 /// The bytes of the only batch that an actor has proposed and not told yet.
-fn proposed(actor: &mut Actor<ReplySender>) -> Vec<u8> {
+fn proposed(sequencer: &mut Sequencer<ReplySender>) -> Bytes {
     let mut effects = Vec::new();
-    actor.take_effects(&mut effects);
+    sequencer.take_effects(&mut effects);
     let proposed = effects.into_iter().find_map(|effect| match effect {
         Effect::Propose { bytes, .. } => Some(bytes),
         _ => None,
@@ -149,12 +159,12 @@ fn proposed(actor: &mut Actor<ReplySender>) -> Vec<u8> {
 async fn who_sees_that_a_stint_has_begun_finds_all_that_was_before_on_the_board() {
     const PROMOTIONS: usize = 20_000;
     let mut before = actor_with_pending(&mut task(), PROMOTIONS);
-    let bytes = Bytes::from(proposed(&mut before));
+    let bytes = proposed(&mut before);
 
     let mut task = task();
     let (group, read_view) = (task.group.clone(), task.context.read_view.clone());
     let looking = thread::spawn(move || {
-        while group.stint_term().is_none() {
+        while group.leader_term().is_none() {
             thread::yield_now();
         }
         let last = PromotionId::new(&format!("A{}", PROMOTIONS - 1)).expect("an id");
@@ -165,7 +175,7 @@ async fn who_sees_that_a_stint_has_begun_finds_all_that_was_before_on_the_board(
     let leader = Some(own_blank(1, 2));
     mailbox.push_log(LogEvent::Blank { index: 2, leader });
     while !looking.is_finished() {
-        task.run_round().await;
+        task.run_iteration().await;
     }
     assert!(looking.join().expect("it looks"), "the board was behind");
 }
@@ -173,32 +183,34 @@ async fn who_sees_that_a_stint_has_begun_finds_all_that_was_before_on_the_board(
 #[tokio::test]
 async fn what_waits_beside_many_records_is_decided_when_it_is_half_as_many_or_the_log_has_spoken() {
     let mut task = task();
-    let mut actor = actor_with_pending(&mut task, 20);
+    let mut sequencer = actor_with_pending(&mut task, 20);
     let deadline = Instant::now() + Duration::from_mins(1);
     let execute = |number: usize| {
         let mailbox = task.group.mailbox.clone();
         let command = create(&format!("B{number}"));
         let batch = CommandBatch::new([command]);
-        spawn(async move { mailbox.execute(Place(0), &batch, deadline).await })
+        spawn(async move { mailbox.execute(ShardIndex(0), &batch, deadline).await })
     };
     let callers: Vec<_> = (0..9).map(execute).collect();
     while task.group.mailbox.depth() < callers.len() {
         tokio::task::yield_now().await;
     }
-    assert!(!task.takes_turn(&actor));
+    assert!(!task.should_run_turn(&sequencer));
     let tenth = execute(9);
     while task.group.mailbox.depth() == callers.len() {
         tokio::task::yield_now().await;
     }
-    assert!(task.takes_turn(&actor));
+    assert!(task.should_run_turn(&sequencer));
     // One of them is enough once nothing else is on its way.
     while task.group.mailbox.depth() > 1 {
         task.group.mailbox.take_commands();
     }
-    assert!(!task.takes_turn(&actor));
-    let proposed = proposed(&mut actor);
-    actor.handle_batch(2, &proposed).expect("its own batch");
-    assert!(task.takes_turn(&actor));
+    assert!(!task.should_run_turn(&sequencer));
+    let proposed = proposed(&mut sequencer);
+    sequencer
+        .handle_batches(&[(2, proposed)])
+        .expect("its own batch");
+    assert!(task.should_run_turn(&sequencer));
     // Who was taken out of the mailbox and not decided is told so; the last one still waits.
     for caller in callers {
         caller.await.expect("a task");
@@ -209,7 +221,7 @@ async fn what_waits_beside_many_records_is_decided_when_it_is_half_as_many_or_th
 #[tokio::test]
 async fn a_turn_has_one_search_and_all_else_that_waits() {
     let mut task = task();
-    let mut actor = actor_with_a_pending_batch(&mut task);
+    let mut sequencer = actor_with_a_pending_batch(&mut task);
     let search = || {
         Command::FindOrders(Box::new(OrderSearch {
             filter: OrderFilter::default(),
@@ -220,11 +232,11 @@ async fn a_turn_has_one_search_and_all_else_that_waits() {
     };
     let mailbox = task.group.mailbox.clone();
     for command in [search(), search(), create("B"), search(), create("C")] {
-        mailbox.submit(Place(0), &CommandBatch::new([command]));
+        mailbox.submit(ShardIndex(0), &CommandBatch::new([command]));
     }
     for left in [2, 1, 0] {
         assert!(!mailbox.idle());
-        task.run_turn(&mut actor).expect("a turn");
+        task.run_turn(&mut sequencer).expect("a turn");
         assert_eq!(mailbox.depth(), left);
     }
     assert!(mailbox.idle());

@@ -1,0 +1,186 @@
+//! The job in which the actors decide the commands in their queues.
+//!
+//! A command that requires several shards, such as a cart, is in the queue of each. It is a
+//! *rendezvous*: an actor that reaches it parks there. The thread that brings the last actor
+//! decides the command over all of them and makes the others ready again. No thread blocks.
+//!
+//! Invariant: all queues are in the order of the turn. The earliest undecided command is therefore
+//! at the front of all its queues, so the job cannot deadlock, and its results are those of
+//! deciding the commands one after the other.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use smallvec::SmallVec;
+
+use super::{Actors, RunQueue, ShardActor};
+use crate::command::{Command, CommandResult, CommandSlice, Refusal};
+use crate::executor::{Executor, Job, Step};
+use crate::ids::ShardIndex;
+use crate::limits::SHARDS;
+use crate::shard::{
+    ApplyError, Decision, DecisionContext, PREFETCH_MAX, Prefetcher, ShardMask, ShardSet,
+};
+
+/// One command in an actor's queue.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Task {
+    /// The position of its slice in the run.
+    pub(crate) slice: u32,
+    /// Its position in that slice.
+    pub(crate) command: u8,
+    /// The shard that it was sent to.
+    pub(crate) primary: ShardIndex,
+    /// The shards that it is decided over.
+    pub(crate) required: ShardMask,
+    /// Those of them that may hold its order id.
+    pub(crate) order_shards: ShardMask,
+    /// The number of its rendezvous, if it requires several shards.
+    pub(crate) rendezvous: u32,
+}
+
+/// Runs the actors until their queues are empty. `rendezvous` has the number of actors that each
+/// rendezvous waits for.
+pub(crate) fn decide_queued(
+    actors: &mut Actors,
+    slices: Arc<Vec<CommandSlice>>,
+    rendezvous: Vec<AtomicU8>,
+    context: DecisionContext,
+    executor: &dyn Executor,
+    extra_threads: usize,
+) -> Result<(), ApplyError> {
+    let busy = actors.iter().filter(|actor| !actor.queue.is_empty());
+    let busy = busy.map(|actor| actor.index).collect();
+    let job = Arc::new(DecideJob {
+        shard_count: actors.len(),
+        actors: RunQueue::new(actors, busy),
+        slices,
+        rendezvous,
+        context,
+    });
+    executor.run(job.clone(), extra_threads);
+    job.actors.drain_into(actors);
+    let failure = actors.iter_mut().find_map(|actor| actor.failure.take());
+    failure.map_or(Ok(()), Err)
+}
+
+struct DecideJob {
+    actors: RunQueue,
+    shard_count: usize,
+    slices: Arc<Vec<CommandSlice>>,
+    /// For each rendezvous, how many actors have not reached it yet.
+    rendezvous: Vec<AtomicU8>,
+    context: DecisionContext,
+}
+
+impl Job for DecideJob {
+    fn step(&self, preferred: ShardIndex) -> Step {
+        self.actors.step(preferred, |actor| self.run(actor))
+    }
+}
+
+impl DecideJob {
+    /// Runs an actor until its queue is empty or it has to wait at a rendezvous.
+    fn run(&self, mut actor: Box<ShardActor>) {
+        while let Some(task) = self.next_task(&mut actor) {
+            if task.required.is_single() {
+                self.execute(std::slice::from_mut(&mut actor), task);
+                continue;
+            }
+            // Park before counting down, so that the last thread to arrive finds every actor.
+            let own = actor.index;
+            self.actors.park(actor);
+            if self.rendezvous[task.rendezvous as usize].fetch_sub(1, Ordering::AcqRel) > 1 {
+                return;
+            }
+            self.execute_rendezvous(task);
+            self.actors.wake(task.required.without(own));
+            actor = self.actors.take(own);
+        }
+        self.actors.finish(actor);
+    }
+
+    /// Takes the next task. The memory for several tasks is fetched together.
+    fn next_task(&self, actor: &mut ShardActor) -> Option<Task> {
+        if actor.prefetched == 0 && !actor.queue.is_empty() {
+            actor.prefetched = actor.queue.len().min(PREFETCH_MAX);
+            let mut prefetcher = Prefetcher::default();
+            let upcoming = actor.queue.iter().take(PREFETCH_MAX);
+            for task in upcoming.filter(|task| task.required.is_single()) {
+                prefetcher.command(&actor.shard, self.command(*task));
+            }
+            prefetcher.fetch();
+        }
+        let task = actor.queue.pop_front()?;
+        actor.prefetched -= 1;
+        Some(task)
+    }
+
+    // Kept out of line, so that its stack frame does not slow down commands of one shard.
+    #[inline(never)]
+    fn execute_rendezvous(&self, task: Task) {
+        let actors = task.required.iter().map(|index| self.actors.take(index));
+        let mut actors: SmallVec<[_; SHARDS as usize]> = actors.collect();
+        let shards = self.shard_set(&actors, task);
+        shards.prefetch(task.primary, self.command(task));
+        self.execute(&mut actors, task);
+        for actor in actors {
+            self.actors.park(actor);
+        }
+    }
+
+    /// Decides a command over the actors that it requires, and leaves the outcome with the first.
+    fn execute(&self, actors: &mut [Box<ShardActor>], task: Task) {
+        if actors.iter().any(|actor| actor.failure.is_some()) {
+            return;
+        }
+        match self.decide_and_apply(actors, task) {
+            Ok(outcome) => actors[0].outcomes.push_back(outcome),
+            Err(error) => {
+                for actor in actors {
+                    actor.failure = Some(error.clone());
+                }
+            }
+        }
+    }
+
+    fn decide_and_apply(
+        &self,
+        actors: &mut [Box<ShardActor>],
+        task: Task,
+    ) -> Result<CommandResult, ApplyError> {
+        let (command, context) = (self.command(task), &self.context);
+        let shards = self.shard_set(actors, task);
+        let decision = shards.decide(task.primary, command, context);
+        if let Command::Grab(grab) = command {
+            shards.count_attempts(task.primary, grab, &decision, context);
+        }
+        let records = match decision {
+            Ok(Decision::Records(ref records)) => records,
+            Ok(Decision::Answer(answer)) => return Ok(Ok(answer)),
+            Err(rejection) => return Ok(Err(Refusal::Rejected(rejection))),
+        };
+        if !context.allows(records) {
+            return Ok(Err(Refusal::Unavailable));
+        }
+        for (shard, record) in records {
+            let owner = actors.iter_mut().find(|actor| actor.index == *shard);
+            let owner = owner.expect("a command writes only to shards that it requires");
+            owner.accept(record)?;
+            owner.accepted.size.add_record(record);
+        }
+        let accepted = &mut actors[0].accepted;
+        accepted.changes += 1;
+        accepted.first_slice.get_or_insert(task.slice as usize);
+        Ok(Ok(self.shard_set(actors, task).answer_to(records, context)))
+    }
+
+    fn command(&self, task: Task) -> &Command {
+        &self.slices[task.slice as usize].commands()[usize::from(task.command)]
+    }
+
+    fn shard_set<'a>(&self, actors: &'a [Box<ShardActor>], task: Task) -> ShardSet<'a> {
+        let shards = actors.iter().map(|actor| (actor.index, &actor.shard));
+        ShardSet::subset(shards, self.shard_count, task.order_shards)
+    }
+}

@@ -1,0 +1,116 @@
+//! A slice: a few consecutive commands of one caller, which the sequencer takes as a unit.
+//!
+//! Invariant: a slice is small enough to go into one log entry on top of a full turn. So its
+//! commands are committed together or not at all, and it gets one reply.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use super::{Answer, Command, Refusal};
+use crate::batch::BatchSize;
+use crate::ids::ShardIndex;
+use crate::limits::{
+    COMMAND_ITEMS_MAX, COMMAND_RECORDS_MAX, ITEMS_MAX, SHARDS, SLICE_COMMANDS_MAX, TERMS_BYTES_MAX,
+};
+
+/// The result of one command.
+pub type CommandResult = Result<Answer, Refusal>;
+
+/// The outcomes of a slice, in the order of its commands. One outcome needs no allocation.
+pub type CommandResults = SmallVec<[CommandResult; 1]>;
+
+/// A caller's commands, which the threads that run the actors read in place.
+pub type SharedCommands = Arc<dyn AsRef<[Command]> + Send + Sync>;
+
+/// Consecutive commands of one caller.
+#[derive(Clone)]
+pub struct CommandSlice {
+    all: SharedCommands,
+    positions: Range<usize>,
+    shard: Option<ShardIndex>,
+    size_max: BatchSize,
+}
+
+impl CommandSlice {
+    /// Splits a caller's commands into slices. `shard` is the shard that they were sent to.
+    /// Without it, each grab goes to the shard of its first item.
+    pub fn split(
+        all: SharedCommands,
+        shard: Option<ShardIndex>,
+    ) -> impl Iterator<Item = CommandSlice> {
+        let mut next = 0;
+        std::iter::from_fn(move || {
+            let (first, mut size_max) = (next, BatchSize::default());
+            for command in (*all).as_ref()[first..].iter().take(SLICE_COMMANDS_MAX) {
+                next += 1;
+                size_max += size_max_of(command);
+                // A promotion's terms can be large, and a search takes long.
+                if size_max.terms_bytes > 0 || matches!(command, Command::FindOrders(_)) {
+                    break;
+                }
+            }
+            (next > first).then(|| CommandSlice {
+                all: all.clone(),
+                positions: first..next,
+                shard,
+                size_max,
+            })
+        })
+    }
+
+    /// Its commands.
+    pub fn commands(&self) -> &[Command] {
+        &(*self.all).as_ref()[self.positions.clone()]
+    }
+
+    /// The positions of its commands among all commands of the caller.
+    pub fn positions(&self) -> Range<usize> {
+        self.positions.clone()
+    }
+
+    /// The shard that it was sent to, if any.
+    pub(crate) fn shard(&self) -> Option<ShardIndex> {
+        self.shard
+    }
+
+    /// The most that its commands can add to a log entry.
+    pub(crate) fn size_max(&self) -> BatchSize {
+        self.size_max
+    }
+}
+
+impl fmt::Debug for CommandSlice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.commands()).finish()
+    }
+}
+
+/// The most that a command can add to a log entry.
+fn size_max_of(command: &Command) -> BatchSize {
+    let (records, items, terms_bytes) = match command {
+        Command::Grab(grab) => (grab.items.len(), grab.items.len(), 0),
+        // A record on each shard, and one more for an order from the two-phase commit.
+        Command::Confirm { .. } | Command::Cancel { .. } => {
+            (usize::from(SHARDS) + 1, ITEMS_MAX + 1, 0)
+        }
+        Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
+        Command::CreatePromotion { .. }
+        | Command::ChangePromotion { .. }
+        | Command::StopPromotion { .. }
+        | Command::DeletePromotion { .. }
+        | Command::EndPromotion { .. } => (1, 1, TERMS_BYTES_MAX),
+        Command::GetOrder { .. }
+        | Command::GetPromotion { .. }
+        | Command::ListPromotions { .. }
+        | Command::FindHolders { .. }
+        | Command::FindOrders(_) => (0, 0, 0),
+    };
+    BatchSize {
+        records,
+        items,
+        terms_bytes,
+    }
+}

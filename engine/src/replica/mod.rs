@@ -1,0 +1,311 @@
+//! The replicated state: the shard actors, and the position in the log that their shards reflect.
+//!
+//! Invariant: a replica is a function of the log alone. Followers, start-up, the snapshot builder
+//! and `qiang flows rebuild` all replay the log through this module, so the recovery path is in
+//! constant use.
+
+mod snapshot;
+
+use std::convert::Infallible;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+pub use snapshot::{Head, LoadError};
+
+use crate::actor::{Actors, ShardActor, for_each};
+use crate::batch::{Batch, Tag, decode_records, parts_in};
+use crate::codec::DecodeError;
+use crate::executor::Executor;
+use crate::ids::ShardIndex;
+use crate::limits::{ENTRY_BYTES_PER_THREAD_MIN, PROMOTIONS_PER_THREAD_MIN, SHARDS};
+use crate::shard::{ApplyError, Shard, ViewUpdate};
+
+/// The promotions that a batch has changed, by shard.
+pub(crate) type Updates = Vec<(ShardIndex, Vec<ViewUpdate>)>;
+
+/// The state of all shards, or of a range of them.
+#[derive(Debug)]
+pub struct Replica {
+    pub(crate) actors: Actors,
+    /// The range of shards, if this is not the state of all shards.
+    part: Option<Range<usize>>,
+    /// The last effective batch.
+    pub tail: Tag,
+    /// The log indexes of void batches, in ascending order. Readers of flows skip them.
+    pub voids: Vec<u64>,
+}
+
+/// The result of applying a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Applied {
+    /// Its records were applied.
+    Effective,
+    /// It does not follow the tail, so it was skipped.
+    Void,
+}
+
+/// An error that stops the shards: the log or the state is damaged, or there is a bug.
+#[derive(Debug, thiserror::Error)]
+pub enum Fatal {
+    /// A record contradicts the state.
+    #[error("entry {index} cannot be applied: {source}")]
+    Apply {
+        /// The log index of the entry, or 0 if it is not in the log yet.
+        index: u64,
+        /// The cause.
+        source: ApplyError,
+    },
+    /// An entry is not a valid batch.
+    #[error("entry {index} cannot be decoded: {source}")]
+    Decode {
+        /// The log index of the entry, or 0 if it is not in the log yet.
+        index: u64,
+        /// The cause.
+        source: DecodeError,
+    },
+}
+
+impl Fatal {
+    /// The error for a record that is not in the log yet.
+    pub(crate) fn undecided(source: ApplyError) -> Self {
+        Fatal::Apply { index: 0, source }
+    }
+}
+
+impl Replica {
+    /// The state of `shards` shards before the first log entry. `hash_seed` seeds the hash tables
+    /// whose keys clients choose. It does not affect any result.
+    pub fn new(shards: usize, hash_seed: u64) -> Self {
+        Self::from_shards((0..shards).map(|_| Shard::new(hash_seed)))
+    }
+
+    /// A replica of these shards, before the first log entry.
+    pub fn from_shards(shards: impl IntoIterator<Item = Shard>) -> Self {
+        let shards = (0..).map(ShardIndex).zip(shards);
+        Replica {
+            actors: shards
+                .map(|(index, shard)| ShardActor::new(index, shard))
+                .collect(),
+            part: None,
+            tail: Tag::default(),
+            voids: Vec::new(),
+        }
+    }
+
+    /// Keeps only a range of the shards. Records of other shards are skipped from now on.
+    ///
+    /// # Panics
+    /// If the range is out of bounds, or this is already a part.
+    #[must_use]
+    pub fn part(mut self, shards: Range<usize>) -> Self {
+        assert!(self.part.is_none(), "a part cannot be divided again");
+        self.actors = self.actors.drain(shards.clone()).collect();
+        self.part = Some(shards);
+        self
+    }
+
+    /// The shards, in order.
+    pub fn shards(&self) -> impl ExactSizeIterator<Item = &Shard> + Clone {
+        self.actors.iter().map(|actor| &actor.shard)
+    }
+
+    /// The shards, in order, to change them outside the log.
+    pub fn shards_mut(&mut self) -> impl Iterator<Item = &mut Shard> {
+        self.actors.iter_mut().map(|actor| &mut actor.shard)
+    }
+
+    /// Takes the shards from their actors.
+    pub fn into_shards(self) -> impl Iterator<Item = Shard> {
+        self.actors.into_iter().map(|actor| actor.shard)
+    }
+
+    /// One shard.
+    ///
+    /// # Panics
+    /// If this replica does not have it.
+    pub fn shard(&self, index: ShardIndex) -> &Shard {
+        &self.actors[index.index() - self.first_shard()].shard
+    }
+
+    /// One shard, to apply records to it outside the log.
+    ///
+    /// # Panics
+    /// If this replica does not have it.
+    pub fn shard_mut(&mut self, index: ShardIndex) -> &mut Shard {
+        let position = index.index() - self.first_shard();
+        &mut self.actors[position].shard
+    }
+
+    /// How many orders the shards hold, in any state.
+    pub fn order_count(&self) -> usize {
+        self.shards().map(Shard::order_count).sum()
+    }
+
+    /// Applies committed batches, each with its log index. Each actor decodes and applies its own
+    /// parts of them, in parallel with the others.
+    pub fn apply_entries(
+        &mut self,
+        entries: &[(u64, Bytes)],
+        executor: &dyn Executor,
+    ) -> Result<(), Fatal> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let mut parts: [Vec<(u64, Bytes)>; SHARDS as usize] = Default::default();
+        let mut loads = [0; SHARDS as usize];
+        for (index, bytes) in entries {
+            let index = *index;
+            let undecodable = |source| Fatal::Decode { index, source };
+            let (tag, previous) = Batch::peek(bytes).map_err(undecodable)?;
+            if self.advance(index, tag, previous) == Applied::Void {
+                continue;
+            }
+            for part in parts_in(bytes) {
+                let (shard, part) = part.map_err(undecodable)?;
+                let actor = self.actor_for(shard);
+                if actor
+                    .map_err(|source| Fatal::Apply { index, source })?
+                    .is_some()
+                {
+                    loads[shard.index()] += 1 + part.len();
+                    parts[shard.index()].push((index, bytes.slice_ref(part)));
+                }
+            }
+        }
+        let load = |actor: &ShardActor| loads[actor.index.index()];
+        let apply = move |actor: &mut ShardActor| {
+            for &(index, ref part) in &parts[actor.index.index()] {
+                let records = decode_records(part);
+                let records = records.map_err(|source| Fatal::Decode { index, source })?;
+                actor
+                    .apply(&records)
+                    .map_err(|source| Fatal::Apply { index, source })?;
+            }
+            Ok(())
+        };
+        for_each(
+            &mut self.actors,
+            executor,
+            load,
+            ENTRY_BYTES_PER_THREAD_MIN,
+            apply,
+        )
+    }
+
+    /// Decodes the parts of a batch that concern this replica's shards.
+    pub fn decode(&self, bytes: &[u8]) -> Result<Batch, DecodeError> {
+        Batch::decode_parts(bytes, |shard| !self.skips(shard))
+    }
+
+    /// Applies one committed batch on the calling thread. This is for tools that have decoded the
+    /// batch because they also inspect its records.
+    pub fn apply_batch(&mut self, index: u64, batch: &Batch) -> Result<Applied, ApplyError> {
+        let applied = self.advance(index, batch.me, batch.prev);
+        for part in batch.parts.iter().filter(|_| applied == Applied::Effective) {
+            if let Some(actor) = self.actor_for(part.place)? {
+                actor.apply(&part.records)?;
+            }
+        }
+        Ok(applied)
+    }
+
+    /// Reverts the encoded batch that was applied last.
+    pub(crate) fn revert(&mut self, bytes: &[u8]) -> Result<(), Fatal> {
+        let batch = Batch::decode(bytes).map_err(|source| Fatal::Decode { index: 0, source })?;
+        for part in &batch.parts {
+            let shard = self.shard_mut(part.place);
+            for record in part.records.iter().rev() {
+                shard.revert(record).map_err(Fatal::undecided)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the tail to a batch that follows it, or notes that the batch is void.
+    fn advance(&mut self, index: u64, tag: Tag, previous: Tag) -> Applied {
+        if previous != self.tail {
+            self.voids.push(index);
+            return Applied::Void;
+        }
+        self.tail = tag;
+        Applied::Effective
+    }
+
+    /// The actor for a shard's records, or `None` if this replica is a part that skips them.
+    fn actor_for(&mut self, shard: ShardIndex) -> Result<Option<&mut ShardActor>, ApplyError> {
+        if self.skips(shard) {
+            return Ok(None);
+        }
+        let position = shard.index() - self.first_shard();
+        match self.actors.get_mut(position) {
+            Some(actor) => Ok(Some(actor)),
+            None => Err(ApplyError::NoShard(shard)),
+        }
+    }
+
+    fn skips(&self, shard: ShardIndex) -> bool {
+        let part = self.part.as_ref();
+        part.is_some_and(|shards| !shards.contains(&shard.index()))
+    }
+
+    fn first_shard(&self) -> usize {
+        self.part.as_ref().map_or(0, |shards| shards.start)
+    }
+
+    /// Has every actor note the promotions that changed since it last did.
+    pub(crate) fn note_updates(&mut self, executor: &dyn Executor) {
+        let load = |actor: &ShardActor| actor.shard.touched_count();
+        let note = |actor: &mut ShardActor| {
+            actor.note_updates();
+            Ok::<(), Infallible>(())
+        };
+        let Ok(()) = for_each(
+            &mut self.actors,
+            executor,
+            load,
+            PROMOTIONS_PER_THREAD_MIN,
+            note,
+        );
+    }
+
+    /// Takes the updates that the actors have noted. Each must later be published or withdrawn.
+    pub(crate) fn take_updates(&mut self) -> Updates {
+        let actors = self
+            .actors
+            .iter_mut()
+            .filter(|actor| !actor.updates.is_empty());
+        actors
+            .map(|actor| (actor.index, std::mem::take(&mut actor.updates)))
+            .collect()
+    }
+
+    /// Drops the newest updates, because their batch was reverted. Readers never see them.
+    pub(crate) fn withdraw(&mut self, updates: Updates) {
+        for (shard, updates) in updates {
+            for update in updates.into_iter().rev() {
+                self.shard_mut(shard).withdraw(update);
+            }
+        }
+    }
+
+    /// Forgets which promotions have changed. For a replica that publishes nothing to readers.
+    pub fn forget_touched(&mut self) {
+        for actor in &mut self.actors {
+            actor.shard.forget_touched();
+        }
+    }
+}
+
+impl Clone for Replica {
+    /// Copies the state. The new actors have no work in progress.
+    fn clone(&self) -> Self {
+        let copy = |actor: &ShardActor| ShardActor::new(actor.index, actor.shard.clone());
+        Replica {
+            actors: self.actors.iter().map(|actor| copy(actor)).collect(),
+            part: self.part.clone(),
+            tail: self.tail,
+            voids: self.voids.clone(),
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Changes that the leader makes without a command: expiring unpaid orders, ending promotions and
+//! purging what is past its retention. The sequencer's thread decides them.
+//!
+//! Invariant: each turn does a bounded amount of this work, because the grabs in the same log entry
+//! wait for it.
+
+use smallvec::smallvec;
+
+use super::{Fatal, Sequencer};
+use crate::ids::{ShardIndex, UnixMs};
+use crate::limits::{END_BITE, EXPIRE_BITE, EXPIRE_BITE_IDLE, FORGET_BITE};
+use crate::record::Record;
+use crate::shard::{Records, Retention, ShardSet};
+
+/// A turn with fewer records than this has as large an expiry budget as an idle turn.
+const FEW_RECORDS: usize = 64;
+
+/// If a turn purges this many orders and promotions, more are likely to be due.
+const MANY_PURGED: usize = FORGET_BITE / 8;
+
+impl<R> Sequencer<R> {
+    /// Settles the orders that the former two-phase commit left in doubt. Returns whether all are
+    /// settled. Nothing else may be decided before that.
+    pub fn settle(&mut self) -> Result<bool, Fatal> {
+        while let Some(from) = self.unsettled_from
+            && self.period.is_some()
+            && !self.turn_full()
+        {
+            let next = self.shard_set().settle(from, self.turn.context.now);
+            self.unsettled_from = next.as_ref().map(|(from, _)| *from);
+            if let Some((_, records)) = next {
+                self.accept(&records)?;
+            }
+        }
+        Ok(self.unsettled_from.is_none())
+    }
+
+    /// Expires unpaid orders, up to a budget. An order expires only if its deadline has passed even
+    /// when the turn's clock is `clock_error_ms` ahead.
+    pub fn expire_orders(&mut self, clock_error_ms: u64) -> Result<(), Fatal> {
+        if self.period.is_none() || !self.settle()? {
+            return Ok(());
+        }
+        // Units come back as fast as they are sold: expiry gets as many records as commands did.
+        let mut budget = match self.turn.size.records {
+            ..FEW_RECORDS => EXPIRE_BITE_IDLE,
+            records => records.clamp(EXPIRE_BITE, EXPIRE_BITE_IDLE),
+        };
+        let now = self.turn.context.now;
+        let due_by = UnixMs(now.0.saturating_sub(clock_error_ms));
+        for shard in self.shards_round_robin() {
+            while budget > 0
+                && let Some(slot) = self.replica.shard(shard).first_due(due_by)
+            {
+                let records = self.shard_set().end_due(shard, slot, now);
+                let items = records.iter().map(|(_, record)| record.item_count());
+                budget = budget.saturating_sub(items.sum::<usize>().max(1));
+                self.accept(&records)?;
+            }
+        }
+        self.first_to_expire = (self.first_to_expire + 1) % self.replica.actors.len();
+        Ok(())
+    }
+
+    /// Ends promotions and purges old data, up to a budget. The host calls it within a turn, a few
+    /// times a second. Returns whether there is more to purge, so that the host calls it sooner.
+    pub fn run_maintenance(&mut self, retention: Retention) -> Result<bool, Fatal> {
+        if self.period.is_none() || !self.settle()? {
+            return Ok(false);
+        }
+        let now = self.turn.context.now;
+        let (mut orders, mut promotions) = (0, 0);
+        for shard in self.shards_round_robin() {
+            for record in self.replica.shard(shard).ended(now, END_BITE) {
+                self.accept(&smallvec![(shard, record)])?;
+            }
+            orders += self.purge_orders(shard, retention, FORGET_BITE.saturating_sub(orders))?;
+            promotions += self.purge_promotions(shard, retention)?;
+        }
+        Ok(orders + promotions >= MANY_PURGED)
+    }
+
+    /// Reopens promotions that a wrong clock has ended, while the turn has space for their terms.
+    ///
+    /// `latest` is the turn's time, or a later time that the host knows to have passed. It keeps a
+    /// clock that is far behind from reopening a sale that is over.
+    pub fn undo_early_ends(&mut self, latest: UnixMs) -> Result<(), Fatal> {
+        if self.period.is_none() || !self.settle()? {
+            return Ok(());
+        }
+        let now = self.turn.context.now;
+        for shard in (0..).map(ShardIndex).take(self.replica.actors.len()) {
+            while !self.turn_full()
+                && let Some(record) = self.replica.shard(shard).ended_early(now, latest.max(now))
+            {
+                let records: Records = smallvec![(shard, record)];
+                if !self.turn.context.allows(&records) {
+                    break;
+                }
+                self.accept(&records)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Purges up to about `orders_max` orders of a shard. Returns how many it purged.
+    fn purge_orders(
+        &mut self,
+        shard: ShardIndex,
+        retention: Retention,
+        orders_max: usize,
+    ) -> Result<usize, Fatal> {
+        let (cursor, now) = (
+            self.replica.actors[shard.index()].purge_cursor,
+            self.turn.context.now,
+        );
+        let (records, next) = self
+            .shard_set()
+            .forgettable(shard, cursor, now, retention, orders_max);
+        self.replica.actors[shard.index()].purge_cursor = next;
+        self.accept(&records)?;
+        let orders = records.iter().map(|(_, record)| match record {
+            Record::Forgotten { orders, .. } => orders.len(),
+            _ => 0,
+        });
+        Ok(orders.sum())
+    }
+
+    /// Purges promotions of a shard while the turn has space for their terms. Returns how many.
+    fn purge_promotions(
+        &mut self,
+        shard: ShardIndex,
+        retention: Retention,
+    ) -> Result<usize, Fatal> {
+        let now = self.turn.context.now;
+        let mut promotions = 0;
+        while !self.turn_full()
+            && let Some(record) = self
+                .replica
+                .shard(shard)
+                .forgettable_promotion(now, retention)
+        {
+            let records: Records = smallvec![(shard, record)];
+            if !self.turn.context.allows(&records) {
+                break;
+            }
+            self.accept(&records)?;
+            promotions += 1;
+        }
+        Ok(promotions)
+    }
+
+    /// All shards, starting with a different one in each turn. A shard with much to do then cannot
+    /// use up the budget every time.
+    fn shards_round_robin(&self) -> impl Iterator<Item = ShardIndex> + use<R> {
+        let (count, first) = (self.replica.actors.len(), self.first_to_expire);
+        (first..count).chain(0..first).map(ShardIndex::from_index)
+    }
+
+    fn shard_set(&self) -> ShardSet<'_> {
+        ShardSet::new(self.replica.shards())
+    }
+}

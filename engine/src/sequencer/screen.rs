@@ -1,0 +1,151 @@
+//! The first step of a run: finds the shards that each command requires.
+//!
+//! This step only reads, and does not depend on the order of the commands. So any number of
+//! threads share it, each taking a chunk of slices at a time.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+
+use crate::actor::{Actors, Task};
+use crate::command::CommandSlice;
+use crate::executor::{Executor, Job, Step};
+use crate::ids::ShardIndex;
+use crate::key_filter::{Key, KeyFilter};
+use crate::shard::{PREFETCH_MAX, Prefetcher, ShardMask, ShardSet};
+
+/// Commands that a thread screens in one step: enough for their cache misses to overlap.
+const CHUNK_COMMANDS: usize = 64;
+
+/// A command with the shards that it requires in the state before the run.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Screened {
+    pub(super) task: Task,
+    /// The hash of its order id, if it is about an order.
+    pub(super) order_key: Option<Key>,
+}
+
+/// The job that screens the slices of a run.
+pub(super) struct ScreenJob {
+    slices: Arc<Vec<CommandSlice>>,
+    /// The threads read all shards. The sequencer takes the actors back when the job is done.
+    actors: RwLock<Actors>,
+    order_filter: Arc<KeyFilter>,
+    chunks: Vec<Chunk>,
+    started: AtomicUsize,
+    finished: AtomicUsize,
+}
+
+struct Chunk {
+    slices: Range<usize>,
+    screened: OnceLock<Vec<Screened>>,
+}
+
+impl ScreenJob {
+    /// Screens the slices, with at most `extra_threads` besides the calling thread.
+    pub(super) fn run(
+        actors: &mut Actors,
+        slices: Arc<Vec<CommandSlice>>,
+        order_filter: Arc<KeyFilter>,
+        executor: &dyn Executor,
+        extra_threads: usize,
+    ) -> Arc<Self> {
+        let job = Arc::new(ScreenJob {
+            chunks: chunks_of(&slices),
+            slices,
+            actors: RwLock::new(std::mem::take(actors)),
+            order_filter,
+            started: AtomicUsize::new(0),
+            finished: AtomicUsize::new(0),
+        });
+        executor.run(job.clone(), extra_threads.min(job.chunks.len() / 2));
+        *actors = std::mem::take(&mut job.actors.write().unwrap_or_else(PoisonError::into_inner));
+        job
+    }
+
+    /// The screened commands, chunk by chunk, in the order of the run.
+    pub(super) fn chunks(&self) -> impl Iterator<Item = &[Screened]> {
+        let chunks = self.chunks.iter().map(|chunk| chunk.screened.get());
+        chunks.map(|screened| &screened.expect("an executor finishes its job")[..])
+    }
+
+    fn screen(&self, slices: Range<usize>) -> Vec<Screened> {
+        let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
+        let shards = ShardSet::new(actors.iter().map(|actor| &actor.shard));
+        let mut screened = Vec::with_capacity(CHUNK_COMMANDS);
+        for (position, slice) in slices.clone().zip(&self.slices[slices]) {
+            for (offset, command) in (0..).zip(slice.commands()) {
+                let (primary, required) = shards.named_shards(slice.shard(), command);
+                let task = Task {
+                    slice: u32::try_from(position).expect("a turn is bounded"),
+                    command: offset,
+                    primary,
+                    required,
+                    order_shards: ShardMask::NONE,
+                    rendezvous: 0,
+                };
+                let order_key = command.order_id().map(|id| self.order_filter.order(id));
+                screened.push(Screened { task, order_key });
+            }
+        }
+        self.locate_orders(&shards, &mut screened);
+        screened
+    }
+
+    /// Looks up the order ids that the filter may know. Nearly all ids of grabs are new, and the
+    /// filter proves that without a lookup on sixteen shards.
+    fn locate_orders(&self, shards: &ShardSet<'_>, screened: &mut [Screened]) {
+        let keys = screened.iter().map(|one| one.order_key.unwrap_or_default());
+        let may_be_known = self.order_filter.may_have_each(&keys.collect::<Vec<_>>());
+        let known = screened.iter_mut().zip(may_be_known);
+        let known = known.filter(|(_, may_be_known)| *may_be_known);
+        let known = known.filter_map(|(Screened { task, .. }, _)| {
+            let slice = &self.slices[task.slice as usize];
+            let command = &slice.commands()[usize::from(task.command)];
+            Some((task, command.order_id()?, command.lead()))
+        });
+        for known in known.collect::<Vec<_>>().chunks_mut(PREFETCH_MAX) {
+            let mut prefetcher = Prefetcher::default();
+            for (_, order_id, lead) in &*known {
+                shards.prefetch_order(order_id, *lead, &mut prefetcher);
+            }
+            prefetcher.fetch();
+            for (task, order_id, lead) in known {
+                task.order_shards = shards.shards_of_order(order_id, *lead);
+            }
+        }
+    }
+}
+
+impl Job for ScreenJob {
+    fn step(&self, _preferred: ShardIndex) -> Step {
+        let next = |started: usize| (started < self.chunks.len()).then_some(started + 1);
+        let Ok(number) = self
+            .started
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
+        else {
+            let is_done = self.finished.load(Ordering::Acquire) == self.chunks.len();
+            return if is_done { Step::Done } else { Step::Idle };
+        };
+        let Chunk { slices, screened } = &self.chunks[number];
+        screened.get_or_init(|| self.screen(slices.clone()));
+        self.finished.fetch_add(1, Ordering::Release);
+        Step::Ran(None)
+    }
+}
+
+fn chunks_of(slices: &[CommandSlice]) -> Vec<Chunk> {
+    let mut chunks = Vec::new();
+    let (mut first, mut commands) = (0, 0);
+    for (end, slice) in (1..).zip(slices) {
+        commands += slice.positions().len();
+        if commands >= CHUNK_COMMANDS || end == slices.len() {
+            chunks.push(Chunk {
+                slices: first..end,
+                screened: OnceLock::new(),
+            });
+            (first, commands) = (end, 0);
+        }
+    }
+    chunks
+}

@@ -1,0 +1,92 @@
+//! Finds the shards that a command requires, before it is decided.
+//!
+//! A command requires the shards that it names and the shards that hold its order.
+//!
+//! Invariant: deciding a command over its required shards gives the same result as deciding it
+//! over all shards. A rule that reads any other shard panics, so it cannot be silently wrong.
+
+use super::shard_set::ShardSet;
+use crate::command::Command;
+use crate::ids::{OrderId, PromotionId, ShardIndex};
+use crate::order::CartRole;
+use crate::shard::{Prefetcher, ShardMask};
+
+impl<'a> ShardSet<'a> {
+    /// The shard that a command was sent to, and the other shards that it names. A grab that was
+    /// sent to no particular shard belongs to the shard of its first item.
+    pub(crate) fn named_shards(
+        &self,
+        sent_to: Option<ShardIndex>,
+        command: &Command,
+    ) -> (ShardIndex, ShardMask) {
+        let named = match command {
+            Command::Grab(grab) => {
+                let mut shards = grab
+                    .items
+                    .iter()
+                    .map(|item| self.place_of(&item.promotion_id));
+                let first = shards.next().unwrap_or_default();
+                let primary = sent_to.unwrap_or(first);
+                return (primary, shards.chain([first, primary]).collect());
+            }
+            Command::Cancel {
+                promotion_ids,
+                lead,
+                ..
+            } => self.shards_of(promotion_ids.iter().chain(lead)),
+            Command::Confirm { .. } | Command::GetOrder { .. } | Command::ChangeOrder(_) => {
+                self.shards_of(command.lead())
+            }
+            Command::FindOrders(_) => self.places().collect(),
+            _ => ShardMask::of(sent_to.unwrap_or_default()),
+        };
+        (sent_to.unwrap_or_default(), named)
+    }
+
+    /// The shards that hold a command's order, and the shards that its parts refer to. `lead` is a
+    /// promotion that the command says the order has.
+    pub(crate) fn shards_of_order(
+        &self,
+        order_id: &OrderId,
+        lead: Option<&PromotionId>,
+    ) -> ShardMask {
+        // Once the lead has identified the order, no rule searches the other shards for its id.
+        if let Some(order) = lead.and_then(|lead| self.order_with(order_id, lead)) {
+            return self.shards_of_part(order.place, order.slot);
+        }
+        let parts = self.places().filter_map(|shard| {
+            let slot = self.shard(shard).order_slot(order_id)?;
+            Some(self.shards_of_part(shard, slot))
+        });
+        parts.fold(ShardMask::NONE, |all, shards| all | shards)
+    }
+
+    /// Adds the memory that [`ShardSet::shards_of_order`] will read.
+    pub(crate) fn prefetch_order(
+        &self,
+        order_id: &OrderId,
+        lead: Option<&PromotionId>,
+        prefetcher: &mut Prefetcher<'a>,
+    ) {
+        let shards = lead.map_or_else(|| self.places().collect(), |lead| self.shards_of([lead]));
+        for shard in shards.iter() {
+            prefetcher.order(self.shard(shard), order_id);
+        }
+    }
+
+    /// The shard of one part of an order, and the shards that this part refers to.
+    fn shards_of_part(&self, shard: ShardIndex, slot: u32) -> ShardMask {
+        let others = match self.shard(shard).cart(slot).map(|cart| &cart.role) {
+            Some(CartRole::Home { items, .. }) => {
+                self.shards_of(items.iter().map(|item| &item.promotion_id))
+            }
+            Some(CartRole::Guest { home }) => self.shards_of([home]),
+            None => ShardMask::NONE,
+        };
+        ShardMask::of(shard) | others
+    }
+
+    fn shards_of<'p>(&self, ids: impl IntoIterator<Item = &'p PromotionId>) -> ShardMask {
+        ids.into_iter().map(|id| self.place_of(id)).collect()
+    }
+}

@@ -1,0 +1,76 @@
+//! Passes the log's events to the sequencer, in order.
+
+use qiang_engine::Fatal;
+use qiang_engine::sequencer::Sequencer;
+use rand::RngExt;
+
+use super::{SequencerTask, new_sequencer};
+use crate::log::types::LogId;
+use crate::mailbox::LogEvent;
+use crate::mailbox::command_batch::ReplySender;
+use crate::runtime::Random;
+
+impl SequencerTask {
+    /// Handles the queued log events. Returns whether there were any.
+    pub(super) fn handle_log_events(
+        &mut self,
+        sequencer: &mut Sequencer<ReplySender>,
+    ) -> Result<bool, Fatal> {
+        let mut had_events = false;
+        // Consecutive batches are passed together, so that the actors get one large job.
+        let mut batches = Vec::new();
+        for _ in 0..self.events_max {
+            let Some(event) = self.group.mailbox.take_log() else {
+                break;
+            };
+            had_events = true;
+            self.group.record_event(&event);
+            if !matches!(event, LogEvent::Batch { .. }) {
+                sequencer.handle_batches(&std::mem::take(&mut batches))?;
+            }
+            match event {
+                LogEvent::Batch { index, bytes } => batches.push((index, bytes)),
+                LogEvent::Blank { index, leader } => {
+                    self.handle_blank_entry(sequencer, index, leader)?;
+                }
+                LogEvent::Other { index } => sequencer.handle_other(index),
+                LogEvent::Snapshot { index, replica } => {
+                    sequencer.handle_snapshot(index, *replica)?
+                }
+                LogEvent::Refused { tag } => sequencer.handle_refused(tag)?,
+                LogEvent::Unknown { tag } => sequencer.handle_unknown(tag),
+                LogEvent::Reset => self.reset(sequencer),
+            }
+        }
+        sequencer.handle_batches(&batches)?;
+        Ok(had_events)
+    }
+
+    /// A no-op entry of this node's own leadership starts a leader period. A further one in the
+    /// same term and period changes nothing, because the pending batches can still be committed.
+    pub(super) fn handle_blank_entry(
+        &mut self,
+        sequencer: &mut Sequencer<ReplySender>,
+        index: u64,
+        leader: Option<LogId>,
+    ) -> Result<(), Fatal> {
+        let known = self.leadership.map(|known| known.leader_id);
+        if sequencer.deciding() && leader.is_some() && leader.map(|blank| blank.leader_id) == known
+        {
+            sequencer.handle_other(index);
+            return Ok(());
+        }
+        self.leadership = leader;
+        sequencer.handle_blank(index, leader.map(|_| Random.random_range(1..=u64::MAX)))
+    }
+
+    /// The group was stopped on this node. Commands that wait for a commit get an unknown outcome,
+    /// and the sequencer restarts with an empty state.
+    pub(super) fn reset(&mut self, sequencer: &mut Sequencer<ReplySender>) {
+        let old = std::mem::replace(sequencer, new_sequencer(&self.group));
+        self.effects.extend(old.abandon());
+        self.leadership = None;
+        self.group.set_stopped(None);
+        self.context.read_view.clear();
+    }
+}

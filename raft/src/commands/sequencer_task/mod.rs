@@ -1,0 +1,336 @@
+//! The task that owns a node's sequencer. It sleeps while there is nothing to do.
+//!
+//! Each iteration has three steps:
+//!
+//! 1. Pass the log's events to the sequencer (`log_events`).
+//! 2. On the leader, run a turn for the commands in the mailbox (`turn`).
+//! 3. Perform the sequencer's effects: propose, publish and reply.
+
+mod log_events;
+#[cfg(test)]
+mod tests;
+mod turn;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use qiang_engine::routing::SHARDS;
+use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::{Fatal, Refusal, Replica};
+use tokio::time::Instant;
+
+use crate::clock::agreed_time::AgreedTime;
+use crate::clock::steady_time::SteadyTime;
+use crate::commands::proposal::propose;
+use crate::commands::read_view::ReadView;
+use crate::group::shard_group::ShardGroup;
+use crate::group::status::raft_status;
+use crate::lease::liveness::Lease;
+use crate::log::types::LogId;
+use crate::mailbox::LogEvent;
+use crate::mailbox::command_batch::ReplySender;
+use crate::options::PolicyCell;
+use crate::runtime::{InjectedDelays, capacity, is_simulated, random_u64, sleep_to_tick, spawn};
+
+/// Log events, and commands, that one iteration takes at most. The limit lets Raft and the peer
+/// connections run in between.
+const ITERATION_EVENTS_MAX: usize = 1024;
+
+/// The longest sleep of the task. Payment deadlines are checked this often, and they are promised
+/// to within a second.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a leader that is not in a leader period waits before it proposes another no-op entry.
+const BLANK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a leader without a quorum keeps commands queued before it refuses them. It is longer
+/// than a slow quorum takes to respond.
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The parts of the node that the sequencer's task uses, besides its group.
+#[derive(Clone)]
+pub struct SequencerContext {
+    pub read_view: ReadView,
+    pub policy: PolicyCell,
+    /// How long a quorum's acknowledgement is valid.
+    pub lease: Lease,
+    /// The clock for decisions.
+    pub clock: AgreedTime,
+    /// Whether the other nodes report their clocks, and have not done so yet.
+    pub waits_for_clocks: bool,
+    /// The clock for retention.
+    pub steady_time: SteadyTime,
+}
+
+/// The state of the sequencer's task.
+pub struct SequencerTask {
+    group: Arc<ShardGroup>,
+    context: SequencerContext,
+    /// `None` after an error has stopped the shards.
+    sequencer: Option<Sequencer<ReplySender>>,
+    /// The no-op entry that started this node's current leadership.
+    leadership: Option<LogId>,
+    effects: Vec<Effect<ReplySender>>,
+    /// [`ITERATION_EVENTS_MAX`], or less in a simulation.
+    events_max: usize,
+    next_maintenance_at: Instant,
+    /// Since when nothing was decided for lack of a quorum.
+    no_quorum_since: Option<Instant>,
+    next_blank_at: Instant,
+    /// When this node's first leader period started.
+    first_period_at: Option<Instant>,
+    /// Delays that a simulation injects. Outside a simulation, only `end_round` has an effect: it
+    /// yields, so that commands that arrive together are decided together.
+    injected_delays: InjectedDelays,
+}
+
+/// Why the shards are stopped on this node.
+#[derive(Debug, thiserror::Error)]
+enum StopReason {
+    /// The log or the state is damaged, or there is a bug.
+    #[error(transparent)]
+    Engine(#[from] Fatal),
+    /// Raft has stopped, for example because the store accepts no more writes.
+    #[error("Raft stopped: {0}")]
+    Raft(String),
+}
+
+/// Runs the sequencer until `stop` is set.
+pub async fn run_sequencer_task(mut task: SequencerTask, stop: Arc<AtomicBool>) {
+    // A simulation detects stalled shards by itself.
+    let _guard = (!is_simulated()).then_some(AbortOnPanic);
+    let mailbox = task.group.mailbox.clone();
+    while !stop.load(Ordering::Acquire) {
+        if !task.run_iteration().await {
+            mailbox.wakeup().await;
+        }
+        task.end_iteration().await;
+    }
+    task.shut_down();
+}
+
+/// Wakes the sequencer every [`POLL_INTERVAL`] until `stop` is set.
+pub async fn run_ticker(group: Arc<ShardGroup>, stop: Arc<AtomicBool>) {
+    while !stop.load(Ordering::Acquire) {
+        sleep_to_tick(POLL_INTERVAL).await;
+        group.mailbox.wake();
+    }
+}
+
+/// Aborts the process if the sequencer panics. A panic is a bug after which the shards cannot be
+/// trusted. A restart recovers them from the log.
+struct AbortOnPanic;
+
+impl Drop for AbortOnPanic {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            tracing::error!(
+                "the sequencer panicked, so the node stops; restart it to recover from the log"
+            );
+            std::process::abort();
+        }
+    }
+}
+
+impl SequencerTask {
+    pub fn new(group: Arc<ShardGroup>, context: SequencerContext) -> Self {
+        let now = Instant::now();
+        SequencerTask {
+            sequencer: Some(new_sequencer(&group)),
+            group,
+            context,
+            leadership: None,
+            effects: Vec::new(),
+            events_max: capacity(ITERATION_EVENTS_MAX),
+            next_maintenance_at: now,
+            no_quorum_since: None,
+            next_blank_at: now + BLANK_INTERVAL,
+            first_period_at: None,
+            injected_delays: InjectedDelays::new(),
+        }
+    }
+
+    /// Runs one iteration. Returns whether there was anything to do.
+    async fn run_iteration(&mut self) -> bool {
+        let Some(mut sequencer) = self.sequencer.take() else {
+            return self.wait_for_reset();
+        };
+        match self.run_sequencer(&mut sequencer).await {
+            Ok(was_busy) => {
+                self.sequencer = Some(sequencer);
+                was_busy
+            }
+            Err(reason) => {
+                self.stop(sequencer, &reason.to_string());
+                true
+            }
+        }
+    }
+
+    async fn run_sequencer(
+        &mut self,
+        sequencer: &mut Sequencer<ReplySender>,
+    ) -> Result<bool, StopReason> {
+        let had_events = self.handle_log_events(sequencer)?;
+        self.injected_delays.before_deciding().await;
+        if self.context.waits_for_clocks && sequencer.deciding() {
+            self.context.waits_for_clocks = self.lacks_clock_readings();
+        }
+        let had_commands = if self.should_run_turn(sequencer) {
+            self.no_quorum_since = None;
+            self.run_turn(sequencer)?
+        } else if !sequencer.deciding() {
+            self.seek_leader_period()?;
+            refuse_queued(&self.group)
+        } else {
+            // Without a quorum, these commands would be decided long after their callers left.
+            self.has_lost_quorum() && refuse_queued(&self.group)
+        };
+        sequencer.take_effects(&mut self.effects);
+        let had_effects = !self.effects.is_empty();
+        // Before any reply: a client that has its reply must find its flow.
+        self.group.publish(sequencer);
+        if had_effects {
+            self.injected_delays.before_acting().await;
+        }
+        self.apply_effects();
+        // After the effects: an early refusal must not use a read view from before this period.
+        let accepts_writes = sequencer.deciding() && !self.context.waits_for_clocks;
+        let leadership = self.leadership.filter(|_| accepts_writes);
+        self.group
+            .publish_leader_term(leadership.map(|leadership| leadership.leader_id.term));
+        sequencer.rebuild_filters();
+        let has_more = self.should_run_turn(sequencer) && !self.group.mailbox.idle();
+        Ok(had_events || had_commands || had_effects || has_more)
+    }
+
+    async fn end_iteration(&mut self) {
+        let (group, lease) = (&self.group, self.context.lease.get());
+        let leads_without_lease = || {
+            let status = group.with_metrics(|metrics| raft_status(metrics, lease));
+            status.is_some_and(|status| status.leads && !status.has_quorum)
+        };
+        self.injected_delays.end_round(leads_without_lease).await;
+    }
+
+    fn apply_effects(&mut self) {
+        for effect in self.effects.drain(..) {
+            match effect {
+                Effect::Reply { to, outcomes } => to.send(outcomes),
+                Effect::Propose { tag, bytes } => propose(&self.group, self.leadership, tag, bytes),
+                Effect::Publish(changes) => changes
+                    .into_iter()
+                    .for_each(|change| self.context.read_view.publish(change)),
+            }
+        }
+    }
+
+    /// Whether this leader has had no quorum for [`NO_QUORUM_TIMEOUT`] while it could not propose.
+    fn has_lost_quorum(&mut self) -> bool {
+        if self.group.paused.load(Ordering::Acquire) || self.has_lease() {
+            self.no_quorum_since = None;
+            return false;
+        }
+        let since = *self.no_quorum_since.get_or_insert_with(Instant::now);
+        since.elapsed() >= NO_QUORUM_TIMEOUT
+    }
+
+    /// On a Raft leader that is not in a leader period: proposes the no-op entry that starts one.
+    /// A refused or lost proposal ends the period, and no election need follow.
+    fn seek_leader_period(&mut self) -> Result<(), StopReason> {
+        let Some(raft) = self.group.raft() else {
+            return Ok(());
+        };
+        if let Some(fault) = raft.fault() {
+            return Err(StopReason::Raft(fault));
+        }
+        let now = Instant::now();
+        let leads = raft.is_leader();
+        if leads && now < self.next_blank_at {
+            return Ok(());
+        }
+        // A newly elected leader proposes a no-op entry anyway, so that one gets time to commit.
+        self.next_blank_at = now + BLANK_INTERVAL;
+        if !leads {
+            return Ok(());
+        }
+        spawn(async move {
+            if let Err(error) = raft.write_blank().await {
+                tracing::debug!(%error, "could not write a no-op entry");
+            }
+        });
+        Ok(())
+    }
+
+    /// Stops the shards on this node. Their state in memory cannot be trusted, but the log can.
+    fn stop(&mut self, sequencer: Sequencer<ReplySender>, why: &str) {
+        tracing::error!(
+            why,
+            "the shards stopped: restart the node to recover them from their flows"
+        );
+        self.group.set_stopped(Some(why.to_owned()));
+        self.effects = sequencer.abandon();
+        self.apply_effects();
+        self.group.deciding.store(false, Ordering::Relaxed);
+        self.group.publish_leader_term(None);
+        self.shut_down_raft();
+    }
+
+    /// While the shards are stopped: refuses commands and drops log events until the group is reset.
+    fn wait_for_reset(&mut self) -> bool {
+        let mut was_busy = refuse_queued(&self.group);
+        while let Some(event) = self.group.mailbox.take_log() {
+            was_busy = true;
+            if matches!(event, LogEvent::Reset) {
+                let mut sequencer = new_sequencer(&self.group);
+                self.reset(&mut sequencer);
+                self.sequencer = Some(sequencer);
+                return was_busy;
+            }
+        }
+        self.shut_down_raft();
+        was_busy
+    }
+
+    /// Stops this node's Raft instance, which could otherwise be elected and then decide nothing.
+    /// Raft is not running yet while the log is replayed at start-up, so this is called repeatedly.
+    fn shut_down_raft(&self) {
+        if self.group.is_alive()
+            && let Some(raft) = self.group.raft()
+        {
+            spawn(async move { raft.shutdown().await });
+        }
+    }
+
+    /// The node is shutting down: replies to every command that is still waiting.
+    fn shut_down(&mut self) {
+        if let Some(sequencer) = self.sequencer.take() {
+            self.effects = sequencer.abandon();
+            self.apply_effects();
+        }
+        refuse_queued(&self.group);
+        while self.group.mailbox.take_log().is_some() {}
+    }
+}
+
+fn new_sequencer(group: &ShardGroup) -> Sequencer<ReplySender> {
+    let replica = Replica::new(usize::from(SHARDS), random_u64());
+    Sequencer::new(
+        replica,
+        0,
+        group.known_keys.clone(),
+        group.threads.live.clone(),
+    )
+}
+
+/// Replies `unavailable` to every command in the mailbox. Returns whether there was any.
+fn refuse_queued(group: &ShardGroup) -> bool {
+    let mut any = false;
+    let mailbox = &group.mailbox;
+    while let Some((_, reply)) = mailbox.take_commands().or_else(|| mailbox.take_search()) {
+        reply.refuse(&Refusal::Unavailable);
+        any = true;
+    }
+    any
+}

@@ -1,0 +1,137 @@
+//! Runs one turn on the leader: commands from the mailbox, then expiry and maintenance.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use qiang_engine::limits::REPEATED_WITHIN_MS;
+use qiang_engine::sequencer::Sequencer;
+use qiang_engine::shard::{DecisionContext, Retention};
+use qiang_engine::{Fatal, UnixMs};
+use tokio::time::Instant;
+
+use super::SequencerTask;
+use crate::group::status::members;
+use crate::mailbox::command_batch::ReplySender;
+use crate::runtime::spawn;
+
+/// How often the leader checks for ended promotions and data past its retention.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The same interval while there is much to purge. Grabs still get most of the time.
+const MAINTENANCE_INTERVAL_BEHIND: Duration = Duration::from_millis(10);
+
+/// How long a node that leads right after its start waits for the other voters' clock readings.
+/// They have just elected it, so they normally respond within one heartbeat.
+const CLOCK_READINGS_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl SequencerTask {
+    /// Whether to run a turn now. If not, the task sleeps until a log event or a command arrives.
+    pub(super) fn should_run_turn(&self, sequencer: &Sequencer<ReplySender>) -> bool {
+        let is_paused = self.group.paused.load(Ordering::Acquire);
+        let must_wait = is_paused || self.context.waits_for_clocks;
+        sequencer.ready() && !must_wait && sequencer.should_propose(self.group.mailbox.depth())
+    }
+
+    /// Runs one turn. Returns whether it had any command.
+    pub(super) fn run_turn(
+        &mut self,
+        sequencer: &mut Sequencer<ReplySender>,
+    ) -> Result<bool, Fatal> {
+        let policy = self.context.policy.get();
+        let now = self.context.clock.now();
+        sequencer.begin_turn(DecisionContext {
+            now,
+            default_rate: policy.default_rate,
+            rate_percent: policy.rate_percent,
+            protocol: self.group.protocol(),
+        });
+        let had_commands = sequencer.settle()? && self.decide_queued(sequencer)?;
+        sequencer.expire_orders(self.context.clock.uncertainty_ms())?;
+        if self.next_maintenance_at <= Instant::now() {
+            self.run_maintenance(sequencer, now, policy.order_retention_ms)?;
+        }
+        // Check the lease last. A client that sent its command later may already have seen a newer
+        // leader's state.
+        sequencer.end_turn(self.has_lease());
+        Ok(had_commands)
+    }
+
+    /// Decides commands from the mailbox until it is empty or the turn is full. Commands that
+    /// arrive during one run join the same turn in the next run.
+    fn decide_queued(&self, sequencer: &mut Sequencer<ReplySender>) -> Result<bool, Fatal> {
+        let mut commands = 0;
+        loop {
+            let before = commands;
+            while commands < self.events_max
+                && !sequencer.turn_full()
+                && let Some((slice, reply)) = self.group.mailbox.take_commands()
+            {
+                commands += slice.positions().len();
+                sequencer.submit(slice, reply);
+            }
+            if commands == before {
+                break;
+            }
+            sequencer.decide()?;
+        }
+        // A search takes as long as many grabs, but adds no records that would fill the turn. So
+        // each turn has at most one.
+        if let Some((search, reply)) = self.group.mailbox.take_search() {
+            commands += 1;
+            sequencer.submit(search, reply);
+            sequencer.decide()?;
+        }
+        Ok(commands > 0)
+    }
+
+    fn run_maintenance(
+        &mut self,
+        sequencer: &mut Sequencer<ReplySender>,
+        now: UnixMs,
+        retention_ms: u64,
+    ) -> Result<(), Fatal> {
+        self.next_maintenance_at = Instant::now() + MAINTENANCE_INTERVAL;
+        sequencer.undo_early_ends(self.context.steady_time.now())?;
+        let ahead_ms = self.context.steady_time.ahead_ms(now);
+        let is_behind = sequencer.run_maintenance(Retention {
+            closed_ms: retention_ms.saturating_add(ahead_ms),
+            while_open_ms: retention_ms
+                .max(REPEATED_WITHIN_MS)
+                .saturating_add(ahead_ms),
+        })?;
+        if is_behind {
+            // Wake the task for it, because no command may arrive.
+            self.next_maintenance_at = Instant::now() + MAINTENANCE_INTERVAL_BEHIND;
+            let (at, mailbox) = (self.next_maintenance_at, self.group.mailbox.clone());
+            spawn(async move {
+                tokio::time::sleep_until(at).await;
+                mailbox.wake();
+            });
+        }
+        Ok(())
+    }
+
+    /// Whether a quorum confirms the leadership that started the current leader period. A lease for
+    /// a later term does not count: other nodes may have led in between, and their entries may not
+    /// have reached the sequencer yet.
+    pub(super) fn has_lease(&self) -> bool {
+        self.leadership.is_some_and(|leadership| {
+            let term = leadership.leader_id.term;
+            self.group
+                .is_confirmed_leader(term, self.context.lease.get())
+        })
+    }
+
+    /// Whether too few voters have reported their clocks to outvote this node's clock, which may
+    /// have been wrong since its machine booted.
+    pub(super) fn lacks_clock_readings(&mut self) -> bool {
+        let since = *self.first_period_at.get_or_insert_with(Instant::now);
+        let voters = self.group.with_metrics(|metrics| members(metrics).0);
+        let voters = voters.unwrap_or_default();
+        let has_reading = |voter: &&u64| self.context.clock.has_reading(**voter);
+        // It takes two clocks to outvote one.
+        let needed = (voters.len() / 2 + 1).max(3).min(voters.len());
+        voters.iter().filter(has_reading).count() < needed
+            && since.elapsed() < CLOCK_READINGS_TIMEOUT
+    }
+}
