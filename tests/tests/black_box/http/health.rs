@@ -163,3 +163,30 @@ fn metrics_count_granted_and_rejected_grabs() {
         );
     }
 }
+
+#[test]
+fn metrics_show_which_shard_is_hot() {
+    let node = Node::builder()
+        .env("QIANG_RUNTIME__SHARD_THREADS", "4")
+        .start();
+    let hot = id_on_shard("hot", 5);
+    node.promotion(&hot).quantity(100).create();
+    let before = samples(&node.get("/metrics").text);
+    for number in 0..20 {
+        let grab = node.grab(&format!("o-{number}"), "alice").of(&hot, 1);
+        assert_eq!(grab.response().status, 200);
+    }
+    let after = samples(&node.get("/metrics").text);
+    for shard in 0..SHARDS {
+        let growth = |metric: &str| {
+            let name = format!("qiang_shard_{metric}_total{{shard=\"{shard}\"}}");
+            after[&name] - before[&name]
+        };
+        let expected = if shard == 5 { 20.0 } else { 0.0 };
+        assert!(
+            (growth("decisions") - expected).abs() < 0.5,
+            "shard {shard}: {after:#?}"
+        );
+        assert_eq!(growth("busy_seconds") > 0.0, shard == 5, "shard {shard}");
+    }
+}
