@@ -1,5 +1,5 @@
-//! `qiang config`: the cluster-wide document that is in force on every node within a second, and
-//! checks of a node's own file before a start.
+//! `qiang config`: reads and changes the cluster configuration, which takes effect on every node
+//! within a second, and validates a node's configuration file.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use crate::program::terminal::{cell, pairs, print_stderr};
 use crate::serve;
 use crate::settings::node_config::{self, EffectiveConfig};
 
-/// What to do with configuration.
+/// The subcommands of `qiang config`.
 #[derive(Debug, Subcommand)]
 #[command(
     after_help = "Example:\n  qiang config get\n  qiang config set grab_concurrency=2000 degraded=true\n  \
@@ -27,13 +27,13 @@ pub(crate) enum ConfigCommand {
     /// Change the cluster's configuration
     #[command(after_help = "Example:\n  qiang config set degraded=true\n  \
         qiang config set rate.window_ms=1000 rate.attempts=60000\n  qiang config set --file config.json\n\n\
-        Values are JSON, and what is not JSON is a text. What is not named stays as it is. If someone else changed the\n\
-        configuration meanwhile, nothing is changed and the exit code is 1.")]
+        Values are parsed as JSON; anything else is a string. Other fields keep their values. If another client\n\
+        changed the configuration in the meantime, nothing is changed and the exit code is 1.")]
     Set(SetArgs),
     /// Show earlier versions
     #[command(after_help = "Example:\n  qiang config history")]
     History,
-    /// Go back to an earlier version
+    /// Roll back to an earlier version
     #[command(after_help = "Example:\n  qiang config rollback 3 --yes")]
     Rollback(RollbackArgs),
     /// Check a node's TOML file without starting anything
@@ -41,41 +41,41 @@ pub(crate) enum ConfigCommand {
     Check(CheckArgs),
 }
 
-/// What to set.
+/// Arguments of `qiang config set`.
 #[derive(Debug, Args)]
 pub(crate) struct SetArgs {
-    /// A member and its value; members of members are joined by a dot
+    /// A field and its value; write nested fields with a dot, as in rate.attempts
     #[arg(
         value_name = "MEMBER=VALUE",
         required_unless_present = "file",
         conflicts_with = "file"
     )]
     settings: Vec<SettingArg>,
-    /// The whole document as JSON; - for stdin
+    /// Read the complete configuration from this JSON file; - for stdin
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Only if the present version is this one
+    /// Apply the change only if this is the current version
     #[arg(long, value_name = "VERSION")]
     version: Option<u64>,
 }
 
-/// Where to go back to.
+/// Arguments of `qiang config rollback`.
 #[derive(Debug, Args)]
 pub(crate) struct RollbackArgs {
-    /// The version, as `qiang config history` tells it
+    /// The version, as listed by `qiang config history`
     #[arg(value_name = "VERSION")]
     version: u64,
 }
 
-/// What to check.
+/// Arguments of `qiang config check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// The file
+    /// The node's configuration file
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
 
-/// `member=value`.
+/// A `field=value` argument.
 #[derive(Debug, Clone, PartialEq)]
 struct SettingArg {
     path: Vec<String>,
@@ -92,8 +92,7 @@ impl std::str::FromStr for SettingArg {
         let path: Vec<String> = path.split('.').map(str::to_owned).collect();
         if path.iter().any(String::is_empty) {
             return Err(
-                "the member's name is missing: write MEMBER=VALUE, such as degraded=true"
-                    .to_owned(),
+                "the field name is missing: write MEMBER=VALUE, such as degraded=true".to_owned(),
             );
         }
         let value = serde_json::from_str(value).unwrap_or_else(|_| json!(value));
@@ -114,7 +113,7 @@ pub(crate) async fn run(
         ConfigCommand::History => history(&client.get("/v1/config/history").await?, out),
         ConfigCommand::Rollback(args) => {
             prompt.confirm(&format!(
-                "Put version {} of the configuration in force on every node?",
+                "Roll back to version {} of the configuration on every node?",
                 args.version
             ))?;
             let body = json!({"version": args.version});
@@ -124,7 +123,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Reads the document, changes what is named and puts it back if nobody else changed it meanwhile.
+/// Reads the configuration, changes the given fields, and writes it back with compare-and-set on
+/// its version.
 async fn set(args: SetArgs, client: &Client) -> Result<ClientResponse, Failure> {
     let mut document = match &args.file {
         Some(file) => read_json(file)?,
@@ -147,7 +147,7 @@ fn put(document: &mut Value, path: &[String], value: Value) -> Result<(), Failur
         }
         let Some(fields) = target.as_object_mut() else {
             return Err(Failure::Usage(format!(
-                "{}: {name} is a member of what has no members",
+                "{}: cannot set {name} because its parent is not an object",
                 path.join(".")
             )));
         };
@@ -185,7 +185,8 @@ fn history(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     out.table(&[">VERSION", "AT", "CONFIGURATION"], &rows)
 }
 
-/// Reads the file as a start would, without the environment: a file is right or wrong by itself.
+/// Validates the file as `qiang serve` would. Environment variables are ignored, so the result
+/// depends only on the file.
 fn check(args: &CheckArgs, out: &mut Output) -> Result<(), Failure> {
     let effective =
         EffectiveConfig::load(Some(&args.file), [], &[]).map_err(|error| unusable(&error))?;
@@ -200,7 +201,7 @@ fn check(args: &CheckArgs, out: &mut Output) -> Result<(), Failure> {
     out.text(&format!("{}: ok", args.file.display()))
 }
 
-/// Settings that cannot be used are wrong use, wherever they come from.
+/// Invalid settings are a usage error, whether they come from a file, a variable or a flag.
 pub(crate) fn unusable(error: &node_config::Error) -> Failure {
     Failure::Usage(error.to_string())
 }
@@ -214,19 +215,22 @@ mod tests {
     }
 
     #[test]
-    fn values_are_json_or_else_texts() {
+    fn values_are_json_or_else_strings() {
         assert_eq!(setting("degraded=true").value, json!(true));
         assert_eq!(setting("x=12").value, json!(12));
         assert_eq!(setting("x=abc=d").value, json!("abc=d"));
         assert_eq!(setting("x={\"a\":1}").value, json!({"a": 1}));
         assert_eq!(setting("rate.attempts=5").path, ["rate", "attempts"]);
         for wrong in ["", "x", "=1", "a..b=1"] {
-            assert!(wrong.parse::<SettingArg>().is_err(), "{wrong:?} was taken");
+            assert!(
+                wrong.parse::<SettingArg>().is_err(),
+                "{wrong:?} was accepted"
+            );
         }
     }
 
     #[test]
-    fn a_setting_changes_its_place_alone() {
+    fn a_setting_changes_only_its_own_field() {
         let mut document =
             json!({"version": 3, "rate": {"attempts": 1, "window_ms": 2}, "default": null});
         put(&mut document, &setting("rate.attempts=5").path, json!(5)).unwrap();

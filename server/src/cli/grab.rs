@@ -1,4 +1,4 @@
-//! `qiang grab`: one order, all its items or none.
+//! `qiang grab`: reserves all items of one order atomically.
 
 use std::net::IpAddr;
 
@@ -27,7 +27,7 @@ pub(crate) enum ChannelArg {
 }
 
 impl ChannelArg {
-    /// The channel as the contract writes it.
+    /// The channel's name in the API.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             ChannelArg::App => "app",
@@ -38,26 +38,26 @@ impl ChannelArg {
     }
 }
 
-/// What to grab, and for whom.
+/// Arguments of `qiang grab`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  qiang grab --order o-1 --pin alice --ip 203.0.113.9 A:1 B:2\n\n\
-    The same order id again gives the same answer and takes nothing twice: repeat the command when in doubt."
+    Grabs are idempotent: a retry with the same order id returns the original result and reserves nothing twice."
 )]
 pub(crate) struct GrabArgs {
-    /// The order; an order id grabs at most once
+    /// The order id, which is also the idempotency key
     #[arg(long, value_name = "ORDER_ID")]
     order: OrderId,
-    /// The buyer's account
+    /// The buyer's account id
     #[arg(long)]
     pin: Pin,
-    /// The buyer's address
+    /// The buyer's IP address
     #[arg(long)]
     ip: IpAddr,
-    /// Where the buyer came from
+    /// The sales channel
     #[arg(long, value_enum, default_value_t = ChannelArg::App)]
     channel: ChannelArg,
-    /// What is grabbed: PROMOTION:QUANTITY, such as A:2; PROMOTION alone is one unit
+    /// The items to reserve: PROMOTION:QUANTITY, such as A:2; PROMOTION alone is one unit
     #[arg(required = true, value_name = "ITEM")]
     items: Vec<ItemArg>,
 }
@@ -95,7 +95,7 @@ pub(crate) async fn run(args: GrabArgs, client: &Client, out: &mut Output) -> Re
     out.table(&columns, &rows)
 }
 
-/// What a unit of each item of an order costs, if any has a price.
+/// The unit price of each item of an order; `None` if no item has a price.
 pub(super) fn prices(order: &Value) -> Option<Vec<String>> {
     let items = order["items"].as_array()?;
     let has_any = items.iter().any(|item| item["price_cents"].is_u64());

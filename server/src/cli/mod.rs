@@ -1,9 +1,8 @@
-//! The command line. One file per family of commands; each asks a node over HTTP or reads
-//! a data directory, prints data on stdout and everything else on stderr, and ends with
-//! one of the contract's exit codes.
+//! The command line, with one module per command group. Commands query a node over HTTP or read a
+//! data directory. They print data on stdout and everything else on stderr.
 //!
-//! Invariant: the exit code follows from the kind of [`Failure`] alone, so that no command can end
-//! differently from another for the same reason.
+//! Invariant: the exit code depends only on the kind of [`Failure`], so the same cause gives the
+//! same exit code in every command.
 
 mod config;
 mod flows;
@@ -35,7 +34,7 @@ use crate::program::terminal::print_stderr;
 use crate::program::{Failure, failure};
 use crate::settings::tokens::TokenSource;
 
-/// The top of the command line.
+/// The top-level command.
 #[derive(Debug, Parser)]
 #[command(
     name = "qiang",
@@ -51,11 +50,11 @@ struct Cli {
     command: Command,
 }
 
-/// What every command takes.
+/// Options that every command accepts.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Common options")]
 struct GlobalArgs {
-    /// The node to ask, host:port or https://host:port; any node answers for all
+    /// The node to connect to, host:port or https://host:port; any node of the cluster works
     #[arg(
         long,
         global = true,
@@ -65,8 +64,8 @@ struct GlobalArgs {
         default_value = "127.0.0.1:7400"
     )]
     server: ServerAddress,
-    /// Token to show where a node asks for one; @FILE for the first in a file, which other
-    /// users of this machine do not see
+    /// Access token, if the node requires one; @FILE uses the first token in a file, which hides it
+    /// from other users of this machine
     #[arg(
         long,
         global = true,
@@ -75,8 +74,7 @@ struct GlobalArgs {
         value_name = "TOKEN"
     )]
     token: Option<TokenSource>,
-    /// Certificates of the authorities to trust over https, a PEM file; without it
-    /// those that this machine trusts
+    /// PEM file with the CA certificates to trust for https; defaults to the system's trust store
     #[arg(
         long,
         global = true,
@@ -85,7 +83,7 @@ struct GlobalArgs {
         value_name = "FILE"
     )]
     ca: Option<PathBuf>,
-    /// How data is printed
+    /// Output format
     #[arg(
         short = 'o',
         long,
@@ -95,7 +93,7 @@ struct GlobalArgs {
         default_value_t = Format::Table
     )]
     output: Format,
-    /// Do not ask before what cannot be taken back, or looks like a mistake
+    /// Skip confirmation prompts for irreversible actions and likely mistakes
     #[arg(long, global = true)]
     yes: bool,
 }
@@ -103,35 +101,35 @@ struct GlobalArgs {
 #[derive(Debug, Subcommand)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "there is one, for as long as the program runs"
+    reason = "only one value exists per process"
 )]
 enum Command {
     /// Run one node
     Serve(serve::ServeArgs),
-    /// Run a cluster with sample promotions, to try things
+    /// Run a local demo cluster with sample promotions
     Demo(demo::DemoArgs),
-    /// Promotions: create, look at, change, stop
+    /// Promotions: create, show, change, stop
     #[command(subcommand)]
     Promo(promo::PromoCommand),
-    /// Grab units of promotions for an order
+    /// Reserve (grab) units of promotions for an order
     Grab(grab::GrabArgs),
-    /// Orders: look at, confirm, cancel
+    /// Orders: show, list, confirm, change, cancel
     #[command(subcommand)]
     Order(order::OrderCommand),
-    /// How a sale went: when it sold out, who came too late, what was never paid
+    /// Show a sale over time: when it sold out, refused grabs, unpaid orders
     Timeline(timeline::TimelineArgs),
-    /// The cluster's configuration, and checks of a node's file
+    /// Show or change the cluster configuration, or check a node's configuration file
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Flows: follow, export, verify, rebuild
+    /// Flows (the change feed): follow, export, verify, rebuild
     #[command(subcommand)]
     Flows(flows::FlowsCommand),
-    /// Bring every flow to a database or a web service
+    /// Deliver every flow to a database, a webhook or Kafka
     Sink(sink::SinkArgs),
     /// The cluster: nodes, leaders, recovery
     #[command(subcommand)]
     Raft(raft::RaftCommand),
-    /// Ask whether a node should get traffic: for health checks
+    /// Check whether a node is ready for traffic
     Health(health::HealthArgs),
     /// Print a completion script for a shell
     Completions(completions::CompletionsArgs),
@@ -139,14 +137,13 @@ enum Command {
     ManPages(man_pages::ManPagesArgs),
 }
 
-/// Runs the command line `arguments`, the program's name first, and
-/// says how the process should end.
+/// Parses and runs `arguments`, whose first element is the program name. Returns the exit code.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version go to stdout with code 0, wrong use to stderr
-            // with code 2: clap knows which.
+            // clap prints help and version to stdout with code 0, and usage errors to stderr with
+            // code 2.
             let code = u8::try_from(error.exit_code()).unwrap_or(failure::USAGE);
             return match error.print().map_err(Failure::from) {
                 Ok(()) | Err(Failure::ReaderGone) => ExitCode::from(code),
@@ -199,7 +196,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     }
 }
 
-/// Drives a command to its end on this thread: a client needs no more than one.
+/// Runs a command to completion on a single-threaded runtime, which is enough for a client.
 fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,4 +1,4 @@
-//! `qiang order`: what became of an order, its changes, and the two ways to end it.
+//! `qiang order`: shows, lists, changes, confirms and cancels orders.
 
 use clap::{Args, Subcommand};
 use qiang_engine::{OrderId, Pin, PromotionId};
@@ -12,116 +12,117 @@ use crate::program::Failure;
 use crate::program::terminal::cell;
 use crate::sheets::write::Table;
 
-/// What to do with an order.
+/// The subcommands of `qiang order`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Example:\n  qiang order get o-1\n  qiang order confirm o-1")]
 pub(crate) enum OrderCommand {
     /// Show an order
     #[command(after_help = "Example:\n  qiang order get o-1")]
     Get(OrderArgs),
-    /// List orders: those that are held first, by the end of their time to pay
+    /// List orders; held (reserved, unpaid) orders come first, sorted by payment deadline
     #[command(after_help = "Example:\n  qiang order list --pin alice\n  \
         qiang order list --promotion A -o csv > orders.csv\n  \
         qiang order list --promotion A --state held --pay-before +5m\n\n\
-        Without --state, orders that are paid or given back follow in no particular sequence.")]
+        Without --state, confirmed and returned orders follow, unsorted.")]
     List(ListOrdersArgs),
-    /// Say that an order was paid
+    /// Confirm that an order was paid
     #[command(after_help = "Example:\n  qiang order confirm o-1")]
     Confirm(OrderArgs),
-    /// Change an order: give a part of it back, have it held longer, hand it on
+    /// Change an order: release some units, extend the reservation, or transfer it to another buyer
     #[command(
         after_help = "Example:\n  qiang order update o-1 --keep case:0 --refund\n  \
         qiang order update o-1 --pay-by +10m\n  qiang order update o-1 --pin bob\n\n\
-        All that is named is done at once, or nothing."
+        All changes are applied atomically."
     )]
     Update(UpdateOrderArgs),
-    /// Give an order's units back
+    /// Cancel an order and release its units
     #[command(
         after_help = "Example:\n  qiang order cancel o-1\n  qiang order cancel o-1 --refund --reason stock\n\n\
-        A cancel that comes before its grab wins if the promotions are named with --promotions."
+        A cancellation that arrives before its grab blocks that grab, if you list the promotions with --promotions."
     )]
     Cancel(CancelArgs),
 }
 
-/// Which order.
+/// Identifies an order.
 #[derive(Debug, Args)]
 pub(crate) struct OrderArgs {
     /// The order
     #[arg(value_name = "ORDER_ID")]
     order: OrderId,
-    /// A promotion of the order: tells apart two orders of one id, which old data may have
+    /// A promotion of the order; distinguishes two orders with the same id, which old data may
+    /// contain
     #[arg(long, value_name = "PROMOTION_ID")]
     promotion: Option<PromotionId>,
 }
 
-/// Which orders.
+/// Arguments of `qiang order list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOrdersArgs {
     /// Only orders with units of this promotion
     #[arg(long, value_name = "PROMOTION_ID")]
     promotion: Option<PromotionId>,
-    /// Only orders of this account
+    /// Only orders of this buyer account id
     #[arg(long)]
     pin: Option<Pin>,
     /// Only orders in this state
     #[arg(long, value_parser = ["held", "confirmed", "returned"])]
     state: Option<String>,
-    /// Only held orders whose time to pay ends before this: RFC 3339, or +10m from now
+    /// Only held orders whose payment deadline is before this time: RFC 3339, or +10m from now
     #[arg(long, value_name = "TIME")]
     pay_before: Option<TimeArg>,
-    /// At most so many; without it, all
+    /// List at most this many orders; all by default
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
 }
 
-/// Which order, and how it is to be.
+/// Arguments of `qiang order update`.
 #[derive(Debug, Args)]
 #[group(id = "change", multiple = true, required = true, args = ["keep", "pay_by", "pin"])]
 pub(crate) struct UpdateOrderArgs {
     #[command(flatten)]
     order: OrderArgs,
-    /// Units that the order keeps of a promotion; the others are given back
+    /// Units that the order keeps of a promotion; the rest are released
     #[arg(long, value_name = "PROMOTION_ID:UNITS")]
     keep: Vec<KeptArg>,
-    /// Give units back also if they were paid
+    /// Release units even if they were paid
     #[arg(long, requires = "keep")]
     refund: bool,
-    /// Do not sell again what is given back
+    /// Do not return the released units to stock
     #[arg(long, requires = "keep")]
     no_restock: bool,
-    /// Until when it is held: RFC 3339, or +10m from now
+    /// The new payment deadline (reservation expiry): RFC 3339, or +10m from now
     #[arg(long, value_name = "TIME")]
     pay_by: Option<TimeArg>,
-    /// Who has it
+    /// Transfer the order to this buyer account id
     #[arg(long)]
     pin: Option<Pin>,
 }
 
-/// Which order, and why.
+/// Arguments of `qiang order cancel`.
 #[derive(Debug, Args)]
 pub(crate) struct CancelArgs {
     #[command(flatten)]
     order: OrderArgs,
-    /// Why
+    /// The reason for the cancellation
     #[arg(long, value_enum, default_value_t = ReasonArg::User)]
     reason: ReasonArg,
-    /// Also if it was paid already
+    /// Cancel the order even if it was paid
     #[arg(long)]
     refund: bool,
-    /// The order's promotions, for a cancel that may come before its grab
+    /// The order's promotions, for a cancellation that may arrive before its grab
     #[arg(long, value_name = "PROMOTION_ID", value_delimiter = ',')]
     promotions: Vec<PromotionId>,
-    /// One more of them, whose id may have a comma in it
+    /// Like --promotions, for a single id that may contain a comma
     #[arg(long, value_name = "PROMOTION_ID")]
     of: Vec<PromotionId>,
 }
 
-/// Why units are given back.
+/// The reason for a cancellation.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum ReasonArg {
     /// The buyer changed their mind
     User,
-    /// The warehouse had none
+    /// The warehouse is out of stock
     Stock,
     /// A later step of the order failed
     Downstream,
@@ -161,10 +162,10 @@ pub(crate) async fn run(
     print(&response, out)
 }
 
-/// Orders in one page of a list, at most.
+/// The maximum page size of the order list.
 const PAGE_MAX: usize = 1000;
 
-/// Page by page, into one list.
+/// Fetches all pages and prints them as one list.
 async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
     let limit = args.limit.map_or(usize::MAX, |limit| limit as usize);
     let time = args.pay_before.map(TimeArg::to_json);
@@ -257,7 +258,7 @@ fn print(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     }
     let order = response.json()?;
     let mut shown = order.clone();
-    // Items as they are typed: A:1,B:2.
+    // Show items in command-line syntax: A:1,B:2.
     if let Some(items) = order["items"].as_array() {
         let items = items.iter().map(|item| {
             format!(

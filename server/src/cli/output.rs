@@ -1,7 +1,7 @@
-//! Data on stdout: the server's JSON, or tables without borders.
+//! Prints data on stdout, as the server's JSON or as borderless tables.
 //!
-//! Invariant: nothing a stranger chose reaches a terminal as a control character, and a reader that
-//! leaves is no error: it ends the command, unless that has more to do than to print.
+//! Invariant: control characters from untrusted input never reach a terminal. A closed stdout pipe
+//! is not an error: it ends the command, unless the command has more to do than print.
 
 use std::io::{self, ErrorKind, IsTerminal, StdoutLock, Write};
 
@@ -13,11 +13,11 @@ use crate::program::Failure;
 use crate::program::terminal::{cell, printable};
 use crate::sheets::write;
 
-/// How data is printed: columns for people; the server's JSON, indented on a terminal; or, of the
-/// lists of promotions and orders, CSV for spreadsheets.
+/// The output format: a table; the server's JSON, indented on a terminal; or CSV, for lists of
+/// promotions and orders only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    // Plain comments: clap would spread documentation over every command's help.
+    // No doc comments on the variants: clap would repeat them in every command's help.
     Table,
     Json,
     Csv,
@@ -26,7 +26,7 @@ pub(crate) enum Format {
 /// Spaces between columns.
 const GAP: u16 = 3;
 
-/// Where a command's data goes.
+/// A command's data output.
 pub(crate) struct Output {
     format: Format,
     indent: bool,
@@ -35,7 +35,7 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Data for stdout.
+    /// Creates an output that writes to stdout.
     pub(crate) fn stdout(format: Format) -> Self {
         let stdout = io::stdout();
         Self {
@@ -46,18 +46,18 @@ impl Output {
         }
     }
 
-    /// Lets the command go on when the reader of stdout leaves: for one that does more than
-    /// print, or whose exit code tells what it found.
+    /// Lets the command continue when the stdout pipe is closed. For commands that do more than
+    /// print, or whose exit code carries a result.
     pub(crate) fn outlive_reader(&mut self) {
         self.outlives_reader = true;
     }
 
-    /// Whether JSON was asked for.
+    /// Whether JSON output was requested.
     pub(crate) fn is_json(&self) -> bool {
         self.format == Format::Json
     }
 
-    /// Whether CSV was asked for.
+    /// Whether CSV output was requested.
     pub(crate) fn is_csv(&self) -> bool {
         self.format == Format::Csv
     }
@@ -74,7 +74,7 @@ impl Output {
             .try_for_each(|line| self.text(&printable(line)))
     }
 
-    /// Prints JSON as it came; indented where a person reads it.
+    /// Prints JSON unchanged, or indented on a terminal.
     pub(crate) fn json(&mut self, text: &str) -> Result<(), Failure> {
         let text = text.trim_end();
         if self.indent {
@@ -84,12 +84,12 @@ impl Output {
         }
     }
 
-    /// Prints one line of JSON on a line, also on a terminal: a stream stays a stream.
+    /// Prints one NDJSON line, never indented.
     pub(crate) fn json_line(&mut self, text: &str) -> Result<(), Failure> {
         self.text(text)
     }
 
-    /// Prints a text and ends the line.
+    /// Prints a string and a newline.
     pub(crate) fn text(&mut self, text: &str) -> Result<(), Failure> {
         let written = writeln!(self.out, "{text}").and_then(|()| self.out.flush());
         self.outcome(written)
@@ -113,7 +113,7 @@ impl Output {
         self.text(&table(columns, rows))
     }
 
-    /// Prints an object, one member a line: those named `first` in that order, then the rest.
+    /// Prints an object, one field per line: the fields in `first` in that order, then the rest.
     pub(crate) fn members(&mut self, object: &Value, first: &[&str]) -> Result<(), Failure> {
         let mut rows = Vec::new();
         for name in first {
@@ -130,8 +130,7 @@ impl Output {
     }
 }
 
-/// One row for every member that is not itself an object; those of inner
-/// objects are named `outer.inner`.
+/// Adds one row per leaf field. Nested fields are named `outer.inner`.
 fn flatten(name: &str, value: &Value, rows: &mut Vec<Vec<String>>) {
     match value {
         Value::Object(fields) if !fields.is_empty() => {
@@ -175,7 +174,7 @@ fn grid(header: Option<Vec<String>>, right: &[bool], rows: &[Vec<String>]) -> St
     lines.join("\n")
 }
 
-/// Valid JSON with line breaks and two spaces a level, its members in the order they came.
+/// Indents valid JSON by two spaces per level, preserving the order of fields.
 fn indented(json: &str) -> String {
     let mut out = String::with_capacity(json.len() * 2);
     let mut depth = 0_usize;

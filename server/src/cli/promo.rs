@@ -1,4 +1,4 @@
-//! `qiang promo`: the life of a promotion, from its creation to its deletion.
+//! `qiang promo`: manages promotions, from creation to deletion.
 
 mod import;
 mod lines;
@@ -18,7 +18,7 @@ use crate::client::url::url_encode as in_url;
 use crate::client::{Client, ClientResponse as Answer};
 use crate::program::Failure;
 
-/// What to do with promotions.
+/// The subcommands of `qiang promo`.
 #[derive(Debug, Subcommand)]
 #[command(
     after_help = "Example:\n  qiang promo create A --quantity 100 --per-pin 2\n  qiang promo list"
@@ -29,7 +29,7 @@ pub(crate) enum PromoCommand {
         qiang promo create B --quantity 500 --per-pin 2 --per-ip 10 --starts-at +10m\n  \
         qiang promo create C --like B --starts-at +24h --price 39.90 --original-price 59\n  \
         qiang promo create --file promotion.json\n\n\
-        Creating the same again is no error; another promotion of the same id is.")]
+        Creation is idempotent: repeating it succeeds, but different terms under the same id are an error.")]
     Create(Box<CreateArgs>),
     /// Show one promotion
     #[command(after_help = "Example:\n  qiang promo get A")]
@@ -43,12 +43,12 @@ pub(crate) enum PromoCommand {
     /// Change a promotion
     #[command(after_help = "Example:\n  qiang promo update A --add-quantity 50\n  \
         qiang promo update A --per-pin 3 --per-ip none --ends-at +2h\n\n\
-        What is not named stays as it is. A promotion that has ended goes on with a later end.")]
+        Other terms keep their values. Setting a later end reopens a promotion that has ended.")]
     Update(Box<UpdateArgs>),
-    /// Refuse further grabs of a promotion, for now
+    /// Pause a promotion: refuse grabs until it is resumed
     #[command(after_help = "Example:\n  qiang promo stop A")]
     Stop(PromotionArg),
-    /// Go on with a stopped promotion
+    /// Resume a stopped promotion
     #[command(after_help = "Example:\n  qiang promo resume A")]
     Resume(PromotionArg),
     /// End a promotion and give its held orders back
@@ -65,12 +65,12 @@ pub(crate) enum PromoCommand {
         is 1 then. Importing a file again is harmless: what is there already stays as it is."
     )]
     Import(import::ImportArgs),
-    /// Close a promotion for good; its held orders live on until paid or expired
+    /// Close a promotion permanently; its held orders remain until they are paid or expire
     #[command(after_help = "Example:\n  qiang promo delete A --yes")]
     Delete(PromotionArg),
 }
 
-/// Which promotion.
+/// Identifies a promotion.
 #[derive(Debug, Args)]
 pub(crate) struct PromotionArg {
     /// The promotion
@@ -115,7 +115,7 @@ pub(crate) async fn run(
                 .await?
         }
         PromoCommand::Delete(arg) => {
-            ask.confirm(&format!("Delete promotion {} for good?", arg.promotion))?;
+            ask.confirm(&format!("Delete promotion {} permanently?", arg.promotion))?;
             client.delete(&arg.path("")).await?
         }
     };

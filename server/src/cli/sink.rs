@@ -19,9 +19,10 @@ use crate::sink::{
 const EXAMPLE: &str = "Example:\n  export QIANG_DATABASE_PASSWORD=…\n  \
     qiang sink mysql://qiang@127.0.0.1/qiang --create-tables\n  \
     qiang sink postgres://qiang@127.0.0.1/qiang --print-schema\n\n\
-    Every flow takes effect once, whatever is killed: the tables know how far they are. SIGTERM and Ctrl-C end it.";
+    Every flow is applied exactly once, even after a crash: the position is stored with the tables.\n\
+        SIGTERM or Ctrl-C stops the sink.";
 
-/// Where flows go, and which.
+/// Arguments of `qiang sink`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLE, args_conflicts_with_subcommands = true)]
 pub(crate) struct SinkArgs {
@@ -31,48 +32,48 @@ pub(crate) struct SinkArgs {
     database: DatabaseArgs,
 }
 
-/// Where flows go that go to no database.
+/// Destinations other than a database.
 #[derive(Debug, Subcommand)]
 enum SinkCommand {
-    /// Post every flow to a web service, signed as Standard Webhooks says
+    /// POST every flow to a URL, signed according to Standard Webhooks
     Webhook(WebhookArgs),
-    /// Send every flow to a topic of Kafka, or of what speaks its protocol
+    /// Send every flow to a topic of Kafka or a Kafka-compatible broker
     Kafka(KafkaArgs),
 }
 
-/// A database, and what it is to have.
+/// Arguments of the database sink.
 #[derive(Debug, Args)]
 struct DatabaseArgs {
     /// The database, without a password: mysql://USER@HOST/DATABASE or
     /// postgres://USER@HOST/DATABASE
     #[arg(value_name = "DATABASE")]
     address: Option<DatabaseUrl>,
-    /// Make the tables that are not there
+    /// Create missing tables
     #[arg(long)]
     create_tables: bool,
-    /// Print the statements that make the tables, and end
+    /// Print the statements that create the tables, then exit
     #[arg(long)]
     print_schema: bool,
-    /// Correct tables that followed another history, or lack flows that nobody has any more, and go
-    /// on. Flows that the cluster does not have are put into this file
+    /// Repair tables that followed another history or that lack purged flows, then continue. Flows
+    /// that the cluster does not have are saved to this file
     #[arg(long, value_name = "FILE")]
     reconcile: Option<PathBuf>,
-    /// The file that the database's password is in, unless it is in `QIANG_DATABASE_PASSWORD`
+    /// Read the database password from this file instead of `QIANG_DATABASE_PASSWORD`
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     #[command(flatten)]
     flows: FlowArgs,
 }
 
-/// Which flows.
+/// Arguments common to all sinks.
 #[derive(Debug, Args)]
 struct FlowArgs {
-    /// Where to begin the first time: with the oldest flow, the next one, or the log entry of a
-    /// cursor
+    /// Where to start on the first run: at the oldest flow, at the next new flow, or at the log
+    /// entry of a cursor
     #[arg(long, value_name = "start|now|CURSOR", default_value = "start")]
     from: StartPosition,
-    /// Only flows of these types. Orders and promotions have tables of their own, which all flows
-    /// keep up to date
+    /// Only flows of these types. The tables of orders and promotions are still updated from all
+    /// flows
     #[arg(long, value_name = "TYPE,…", value_delimiter = ',')]
     types: Vec<String>,
     /// Only flows about this promotion
@@ -83,38 +84,37 @@ struct FlowArgs {
     metrics: Option<SocketAddr>,
 }
 
-/// Where flows are sent.
+/// Arguments of `qiang sink webhook`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  export QIANG_WEBHOOK_SECRET=whsec_$(openssl rand -base64 32)\n  \
     qiang sink webhook https://shop.example/flows --state webhook.json"
 )]
 struct WebhookArgs {
-    /// The address that every flow is posted to
+    /// The URL that every flow is posted to
     #[arg(value_name = "URL")]
     url: Uri,
-    /// The file that says how far it is
+    /// The checkpoint file, which stores the delivery position
     #[arg(long, value_name = "FILE")]
     state: PathBuf,
-    /// The file that secrets are in, one a line, unless one is in `QIANG_WEBHOOK_SECRET`. With two
-    /// of them a request has both signatures, so that a secret can be changed without a pause
+    /// Read secrets from this file, one per line, instead of `QIANG_WEBHOOK_SECRET`. With two
+    /// secrets each request has both signatures, so you can rotate a secret without downtime
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// The file for flows that were refused for as long as --give-up-after
+    /// The dead-letter file, for flows that still fail after --give-up-after
     #[arg(long, value_name = "FILE", default_value = "undelivered.ndjson")]
     dead_letters: PathBuf,
-    /// After how many minutes a flow is given up, and the next one is sent
+    /// Stop retrying a flow after this many minutes, and send the next one
     #[arg(long, value_name = "MINUTES", default_value_t = 24 * 60)]
     give_up_after: u64,
-    /// Certificates of the authorities to trust at that address, a PEM file; without it those that
-    /// this machine trusts
+    /// PEM file with the CA certificates to trust for the URL; defaults to the system's trust store
     #[arg(long, value_name = "FILE")]
     webhook_ca: Option<PathBuf>,
     #[command(flatten)]
     flows: FlowArgs,
 }
 
-/// Where flows are sent.
+/// Arguments of `qiang sink kafka`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
     qiang sink kafka flows --brokers kafka-1:9092,kafka-2:9092 --state kafka.json\n\n\
@@ -122,14 +122,13 @@ struct WebhookArgs {
 struct KafkaArgs {
     /// The topic
     topic: String,
-    /// The brokers to ask first
+    /// The bootstrap brokers
     #[arg(long, value_name = "HOST:PORT,…")]
     brokers: String,
-    /// The file that says how far it is
+    /// The checkpoint file, which stores the delivery position
     #[arg(long, value_name = "FILE")]
     state: PathBuf,
-    /// Settings of librdkafka, such as those of TLS and of users: a file with NAME=VALUE on each
-    /// line
+    /// A file of librdkafka settings, such as TLS and authentication, with one NAME=VALUE per line
     #[arg(long, value_name = "FILE")]
     settings: Option<PathBuf>,
     #[command(flatten)]

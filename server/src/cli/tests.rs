@@ -1,4 +1,4 @@
-//! The command line as a whole: it is well formed, and every command has its example.
+//! Tests of the whole command line: it is well formed, and every command has a valid example.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use clap::CommandFactory;
 
 use super::*;
 
-/// Every command with the words that lead to it.
+/// Collects every command with its full name, such as `qiang raft status`.
 fn commands(command: &clap::Command, words: &str, found: &mut Vec<(String, clap::Command)>) {
     found.push((words.to_owned(), command.clone()));
     for inner in command
@@ -46,7 +46,7 @@ fn every_command_has_an_example_of_itself() {
 }
 
 #[test]
-fn every_example_is_understood() {
+fn every_example_parses() {
     for (words, mut command) in all() {
         let help = command.render_long_help().to_string();
         let example = help.split("Example:").nth(1).unwrap_or_default();
@@ -69,7 +69,7 @@ fn every_example_is_understood() {
     }
 }
 
-/// Texts with these endings below a folder, each with its file.
+/// Collects the path and contents of every file below `folder` that has one of these extensions.
 fn texts(folder: &Path, endings: &[&str], found: &mut Vec<(PathBuf, String)>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -85,8 +85,7 @@ fn texts(folder: &Path, endings: &[&str], found: &mut Vec<(PathBuf, String)>) {
     }
 }
 
-/// What a message or a page tells people to run: what stands between backticks, and lines of a
-/// page's examples.
+/// Extracts the commands that a message or page mentions, in backticks or in code blocks.
 fn commands_in(text: &str) -> Vec<String> {
     let quoted = text.split("`qiang ").skip(1);
     let quoted = quoted.filter_map(|rest| rest.split_once('`').map(|(command, _)| command));
@@ -113,7 +112,7 @@ fn has_flag(command: &clap::Command, flag: &str) -> bool {
 }
 
 #[test]
-fn what_messages_and_pages_tell_people_to_run_exists() {
+fn commands_mentioned_in_messages_and_docs_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut found = vec![(
         root.join("README.md"),
@@ -123,7 +122,7 @@ fn what_messages_and_pages_tell_people_to_run_exists() {
     for part in ["engine", "storage", "raft", "server"] {
         texts(&root.join(part).join("src"), &["rs"], &mut found);
     }
-    // This file says how commands are found, and names none.
+    // Skip this file: it contains the search patterns, not real commands.
     found.retain(|(path, _)| !path.ends_with("server/src/cli/tests.rs"));
     let known = all();
     let mut count = 0;
@@ -134,7 +133,7 @@ fn what_messages_and_pages_tell_people_to_run_exists() {
             while let Some(inner) = words.peek().and_then(|word| command.find_subcommand(word)) {
                 (command, _) = (inner, words.next());
             }
-            // Some do something without a further word, too.
+            // Some commands take a positional argument in place of a subcommand.
             let takes_words = command.get_positionals().next().is_some();
             let is_whole = !command.has_subcommands()
                 || takes_words
@@ -151,7 +150,7 @@ fn what_messages_and_pages_tell_people_to_run_exists() {
         }
     }
     assert!(count > 100, "{count} commands found");
-    // Errors of these crates name flags by themselves.
+    // Error messages of the other crates mention flags without a command.
     let errors = found.iter().filter(|(path, _)| {
         !path.starts_with(root.join("docs")) && !path.starts_with(root.join("server"))
     });
@@ -184,7 +183,7 @@ fn every_command_takes_the_common_flags() {
 }
 
 #[test]
-fn wrong_use_is_told_by_clap_with_code_2() {
+fn usage_errors_exit_with_code_2() {
     for line in [
         "qiang grab --order o-1",
         "qiang nothing",

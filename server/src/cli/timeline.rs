@@ -1,4 +1,4 @@
-//! `qiang timeline`: how a sale went, in sum and step by step, in this machine's time zone.
+//! `qiang timeline`: a sale's totals and time series, in the local time zone.
 
 use clap::Args;
 use jiff::tz::TimeZone;
@@ -13,7 +13,7 @@ use crate::client::url::with_query;
 use crate::program::Failure;
 use crate::program::terminal::{cell, print_stderr};
 
-/// What is counted beside refusals, in the order in which it is shown.
+/// The counters other than refusals, in display order.
 const COUNTS: [&str; 6] = [
     "orders",
     "granted",
@@ -23,22 +23,22 @@ const COUNTS: [&str; 6] = [
     "refunded",
 ];
 
-/// Which sale, and which time of it.
+/// Arguments of `qiang timeline`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  qiang timeline phone\n  \
     qiang timeline --from 2026-11-11T00:00:00+08:00 --to 2026-11-11T00:01:00+08:00 --steps 60\n\n\
-    Orders and refusals count grabs, all else units. Expired units were never paid.")]
+    Orders and refusals count grabs; all other columns count units. Expired units were never paid.")]
 pub(crate) struct TimelineArgs {
-    /// The promotion; without it, all together
+    /// The promotion; by default, the sum of all promotions
     #[arg(value_name = "PROMOTION_ID")]
     promotion: Option<PromotionId>,
-    /// From when, RFC 3339; without it, from the first grab
+    /// Start time, RFC 3339; defaults to the first grab
     #[arg(long, value_name = "TIME")]
     from: Option<TimeArg>,
-    /// Until when; without it, until the last thing that happened
+    /// End time; defaults to the last event
     #[arg(long, value_name = "TIME")]
     to: Option<TimeArg>,
-    /// At most so many steps
+    /// The maximum number of time steps (rows)
     #[arg(long, value_name = "COUNT", default_value_t = 30, value_parser = clap::value_parser!(u32).range(2..=3600))]
     steps: u32,
 }
@@ -59,7 +59,7 @@ pub(crate) async fn run(
     let timeline = response.json()?;
     for node in timeline["missing_nodes"].as_array().into_iter().flatten() {
         print_stderr(format_args!(
-            "node {node} did not answer: the refusals that it gave are not counted"
+            "node {node} did not respond: its refusals are not counted"
         ));
     }
     if out.is_json() {

@@ -1,7 +1,7 @@
-//! Values of flags that are more than a number or a text: items, times, yes or no.
+//! Parsers for structured argument values (items, times, limits), and the confirmation prompt.
 //!
-//! Invariant: what the node would refuse for its form is refused here
-//! already, with the same words for ids.
+//! Invariant: a value whose syntax the node would reject is rejected here first. Invalid ids get
+//! the same message as on the node.
 
 use std::io::{BufRead, IsTerminal, Read, Write};
 use std::str::FromStr;
@@ -16,7 +16,8 @@ use crate::program::Failure;
 use crate::sheets::cell::time::{moment, written};
 use crate::sheets::file::decode;
 
-/// Units of a promotion, written `A:2`, or `A` for one. Ids may have colons: the last one counts.
+/// Units of a promotion, written `A:2`, or `A` for one unit. Ids may contain colons, so the last
+/// colon is the separator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ItemArg {
     promotion_id: PromotionId,
@@ -24,7 +25,7 @@ pub(crate) struct ItemArg {
 }
 
 impl ItemArg {
-    /// The item as the contract writes it.
+    /// The item in the API's JSON format.
     pub(crate) fn to_json(&self) -> Value {
         json!({"promotion_id": self.promotion_id.as_str(), "quantity": self.quantity})
     }
@@ -37,7 +38,7 @@ impl FromStr for ItemArg {
         let (id, quantity) = match text.rsplit_once(':') {
             Some((id, quantity)) => {
                 let quantity = quantity.parse().map_err(|_| {
-                    format!("{quantity:?} is no quantity: write PROMOTION:QUANTITY, such as A:2")
+                    format!("{quantity:?} is not a valid quantity: write PROMOTION:QUANTITY, such as A:2")
                 })?;
                 (id, quantity)
             }
@@ -76,7 +77,7 @@ impl FromStr for KeptArg {
 pub(crate) struct TimeArg(Timestamp);
 
 impl TimeArg {
-    /// The time as the contract writes it.
+    /// The time in the API's JSON format.
     pub(crate) fn to_json(self) -> Value {
         Value::String(format!("{:.3}", self.0))
     }
@@ -93,7 +94,7 @@ impl TimeArg {
                 .and_then(|later: SignedDuration| now.checked_add(later)),
             None => text.parse(),
         };
-        // jiff takes offsets of up to 26 hours.
+        // jiff accepts offsets of up to 26 hours, so check the range here.
         let pieces = Pieces::parse(text).ok();
         let offset = pieces.and_then(|pieces| pieces.to_numeric_offset());
         let exists = offset.is_none_or(|offset| offset.seconds().abs() < 24 * 3600);
@@ -101,7 +102,7 @@ impl TimeArg {
         parsed.map(Self).ok_or_else(|| Self::advice(text))
     }
 
-    /// What to write instead, with the offset that this machine has at that time.
+    /// The error message for an invalid time. It suggests a valid one with the local UTC offset.
     fn advice(text: &str) -> String {
         let zone = TimeZone::system();
         let Ok(Some(meant)) = moment(text, Some(&zone)) else {
@@ -110,7 +111,7 @@ impl TimeArg {
         };
         let meant = written(meant, &zone);
         format!(
-            "a time needs the offset of its time zone, as in RFC 3339: for this machine's write {meant}"
+            "a time needs the offset of its time zone, as in RFC 3339: for the local time zone, write {meant}"
         )
     }
 }
@@ -123,7 +124,7 @@ impl FromStr for TimeArg {
     }
 }
 
-/// A limit that can be lifted: a number, or `none`.
+/// An optional limit: a number, or `none`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LimitArg(Option<u32>);
 
@@ -141,7 +142,7 @@ impl FromStr for LimitArg {
         match text {
             "none" => Ok(Self(None)),
             number => match number.parse() {
-                Ok(0) => Err("a limit is at least 1; `none` lifts it".to_owned()),
+                Ok(0) => Err("a limit is at least 1; `none` removes it".to_owned()),
                 Ok(units) => Ok(Self(Some(units))),
                 Err(_) => Err(format!(
                     "{number:?} is neither a number of units nor `none`"
@@ -151,16 +152,16 @@ impl FromStr for LimitArg {
     }
 }
 
-/// Whether to ask before something that cannot be taken back.
+/// Asks for confirmation before irreversible actions.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Prompt {
-    /// `--yes`: the answer is given already.
+    /// `--yes`: skip all prompts.
     pub yes: bool,
 }
 
 impl Prompt {
-    /// Whether somebody sits at a terminal and has not said `--yes`. A script reads or writes
-    /// elsewhere.
+    /// Whether the session is interactive: stdin, stdout and stderr are terminals, and `--yes` was
+    /// not given.
     pub(crate) fn has_person(self) -> bool {
         !self.yes
             && std::io::stdin().is_terminal()
@@ -168,18 +169,18 @@ impl Prompt {
             && std::io::stderr().is_terminal()
     }
 
-    /// Asks, unless the answer is given already. Without a terminal nobody can be asked.
+    /// Asks for confirmation unless `--yes` was given. Fails if stdin is not a terminal.
     pub(crate) fn confirm(self, question: &str) -> Result<(), Failure> {
         if self.yes {
             return Ok(());
         }
         if !std::io::stdin().is_terminal() {
             return Err(Failure::Usage(format!(
-                "{question} There is no terminal to ask on: add --yes to go ahead"
+                "{question} Cannot prompt without a terminal: add --yes to confirm"
             )));
         }
         let mut stderr = std::io::stderr();
-        // Nobody may read stderr; then the answer is what is typed, or no.
+        // Ignore write errors on stderr; the answer is still read from stdin and defaults to no.
         let _ = write!(stderr, "{question} [y/N] ");
         let _ = stderr.flush();
         let mut response = String::new();
@@ -203,8 +204,8 @@ pub(crate) fn read_json(path: &std::path::Path) -> Result<Value, Failure> {
         (path.display().to_string(), std::fs::read(path))
     };
     let bytes = bytes.map_err(|error| Failure::Usage(format!("cannot read {name}: {error}")))?;
-    let text =
-        decode(&bytes).map_err(|_| Failure::Usage(format!("{name} is not JSON, nor any text")))?;
+    let text = decode(&bytes)
+        .map_err(|_| Failure::Usage(format!("{name} is not JSON: it is not a text file")))?;
     serde_json::from_str(&text)
         .map_err(|error| Failure::Usage(format!("{name} is not JSON: {error}")))
 }
@@ -223,7 +224,7 @@ mod tests {
             Ok(json!({"promotion_id": "shop:A", "quantity": 3}))
         );
         for wrong in ["", ":1", "A:", "A:x", "A:-1", "A:0", " A:1", "A:1.5"] {
-            assert!(item(wrong).is_err(), "{wrong:?} was taken");
+            assert!(item(wrong).is_err(), "{wrong:?} was accepted");
         }
     }
 
@@ -235,7 +236,7 @@ mod tests {
         };
         assert_eq!(kept("shop:A:0"), Ok(("shop:A".to_owned(), 0)));
         for wrong in ["A", "A:", ":0", "A:-1", "A:all"] {
-            assert!(kept(wrong).is_err(), "{wrong:?} was taken");
+            assert!(kept(wrong).is_err(), "{wrong:?} was accepted");
         }
     }
 
@@ -258,7 +259,7 @@ mod tests {
             "2026-13-01T00:00:00Z",
             "2026-06-18T00:00:00+25:00",
         ] {
-            assert!(time(wrong).is_err(), "{wrong:?} was taken");
+            assert!(time(wrong).is_err(), "{wrong:?} was accepted");
         }
     }
 
@@ -267,7 +268,7 @@ mod tests {
         assert_eq!("2".parse(), Ok(LimitArg(Some(2))));
         assert_eq!("none".parse(), Ok(LimitArg(None)));
         for wrong in ["", "0", "-1", "all"] {
-            assert!(wrong.parse::<LimitArg>().is_err(), "{wrong:?} was taken");
+            assert!(wrong.parse::<LimitArg>().is_err(), "{wrong:?} was accepted");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! A file until it is whole: it has its name only once every byte of it is on the disk.
+//! An output file that gets its final name only after it is complete and synced to disk.
 //!
-//! Invariant: no command touches what another is writing, though both are to have the same name.
+//! Invariant: two commands with the same target never write to the same temporary file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -9,17 +9,17 @@ use std::path::{Path, PathBuf};
 
 use super::Failure;
 
-/// What is written has accounts and addresses of buyers in it.
+/// Owner-only access, because the files contain buyers' account ids and IP addresses.
 const FILE_MODE: u32 = 0o600;
 
-/// Under a name of its own, and removed if it never gets the other.
+/// A file under a unique temporary name. It is removed on drop unless it was published.
 pub(crate) struct AtomicFile {
     path: PathBuf,
     file: File,
 }
 
 impl AtomicFile {
-    /// Begins a file that is to be `target`, which must not exist yet.
+    /// Creates the temporary file for `target`, which must not exist yet.
     pub(crate) fn begin(target: &Path) -> Result<Self, Failure> {
         if target.exists() {
             let shown = target.display();
@@ -28,7 +28,7 @@ impl AtomicFile {
         Self::create(target)
     }
 
-    /// Begins a file that is to be `target`.
+    /// Creates the temporary file for `target`.
     pub(crate) fn create(target: &Path) -> Result<Self, Failure> {
         let mut name = target.as_os_str().to_owned();
         name.push(format!(".{:08x}.part", rand::random::<u32>()));
@@ -44,25 +44,25 @@ impl AtomicFile {
         Ok(AtomicFile { path, file })
     }
 
-    /// Where it is written to.
+    /// The open temporary file.
     pub(crate) fn file(&self) -> &File {
         &self.file
     }
 
-    /// Its name until then.
+    /// The temporary path.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Gives the file its name, for good; whatever had it is gone.
+    /// Publishes the file durably as `target`, replacing any existing file.
     pub(crate) fn replace(self, target: &Path) -> Result<(), Failure> {
         self.publish(target, || fs::rename(&self.path, target))
     }
 
-    /// Gives the file its name, for good, unless anything has it.
+    /// Publishes the file durably as `target`. Fails if `target` exists.
     pub(crate) fn finish(self, target: &Path) -> Result<(), Failure> {
         self.publish(target, || match fs::hard_link(&self.path, target) {
-            // Not every file system has links.
+            // Fall back to a rename on file systems without hard links.
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists && !target.exists() => {
                 fs::rename(&self.path, target)
             }
@@ -90,8 +90,7 @@ impl AtomicFile {
 
 impl Drop for AtomicFile {
     fn drop(&mut self) {
-        // It is gone already if it was renamed; otherwise there is
-        // nothing better to do than to try.
+        // Best effort. The temporary name no longer exists if the file was renamed.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -103,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_that_are_to_have_one_name_keep_out_of_each_others_way() {
+    fn writers_with_the_same_target_do_not_interfere() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("backup");
         let [mut first, mut second, third] = [(); 3].map(|()| AtomicFile::create(&target).unwrap());

@@ -1,27 +1,26 @@
-//! How a command can fail, which is also how the process ends. Invariant: each kind has
-//! the exit code of the contract.
+//! The ways a command can fail. Invariant: each kind has one documented exit code.
 
 use serde_json::Value;
 
 use super::terminal::{cell, printable};
 
-/// Exit code of wrong use.
+/// Exit code of a usage error.
 pub(crate) const USAGE: u8 = 2;
 
-/// Exit code of an error of the server, or of this machine.
+/// Exit code of a server error or a local error.
 pub(crate) const SERVER: u8 = 5;
 
-/// What to do where a change may have been made.
-const UNKNOWN_OUTCOME_ADVICE: &str = "; repeat the same command to learn it, but look at `added` with \
+/// Advice for a request whose outcome is unknown.
+const UNKNOWN_OUTCOME_ADVICE: &str = "; repeat the same command to find out, but check `added` with \
     `promo get` before a second `promo update --add-quantity`, which counts twice";
 
-/// Why a command did not do what it was asked.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// A business rule refused: exit code 1.
+    /// A business rule refused the request: exit code 1.
     #[error("{0}")]
     Refused(String),
-    /// Wrong use, or values that cannot be: exit code 2.
+    /// A usage error or an invalid value: exit code 2.
     #[error("{0}")]
     Usage(String),
     /// No connection: exit code 3.
@@ -36,8 +35,8 @@ pub enum Failure {
     /// Unhealthy, or a check found something: exit code 6.
     #[error("{0}")]
     Check(String),
-    /// Whoever read stdout has left (`qiang … | head`): not an error, exit code 0.
-    #[error("nobody reads the output")]
+    /// The stdout pipe was closed (`qiang … | head`). Not an error: exit code 0.
+    #[error("the output pipe was closed")]
     ReaderGone,
 }
 
@@ -55,7 +54,7 @@ impl Failure {
         }
     }
 
-    /// The same of a change that was sent and not answered.
+    /// Adds the unknown-outcome advice, for a write request that was sent but got no response.
     pub(crate) fn maybe_applied(self) -> Self {
         match self {
             Failure::Server(reason) => Failure::Server(format!(
@@ -65,8 +64,7 @@ impl Failure {
         }
     }
 
-    /// What an answer that is no success means: the `detail` for people
-    /// with the stable `code` behind it.
+    /// Converts an error response. The message is its `detail`, followed by its stable `code`.
     pub(crate) fn from_problem(status: u16, body: &[u8]) -> Self {
         let problem: Option<Value> = serde_json::from_slice(body).ok();
         let text = |field: &str| {
@@ -85,19 +83,20 @@ impl Failure {
             message.push_str("; give one with --token or QIANG_TOKEN");
         }
         match status {
-            // A promotion's own window is a rule of the shop; `overloaded` is the server's state.
+            // A promotion's rate limit is a business rule, whereas `overloaded` is a server error.
             429 if code == "rate_limited" => Failure::Refused(message),
             400 | 405 | 413..=415 | 431 => Failure::Usage(message),
             401 | 403 => Failure::Unauthorised(message),
             408 | 429 | 500.. => Failure::Server(message),
-            // A rule has its code: this is a gateway, another service, or an older node.
+            // Business rules have specific codes, so this comes from a gateway, another service, or
+            // an older node.
             _ if code == "not_found" || text("code").is_none() => Failure::Server(message),
             _ => Failure::Refused(message),
         }
     }
 }
 
-/// The orders that a refusal rests on, as the rest of a sentence.
+/// A message suffix that names the orders which caused a refusal.
 fn orders_in(problem: &Value) -> Option<String> {
     if let Some(orders) = problem["orders"].as_array().filter(|ids| !ids.is_empty()) {
         let orders: Vec<String> = orders.iter().map(cell).collect();
@@ -116,7 +115,7 @@ fn orders_in(problem: &Value) -> Option<String> {
     Some(format!("; it is {items} for {pin}"))
 }
 
-/// Writing data can fail in two ways: the reader left, or the disk behind stdout did.
+/// A write to stdout fails either because the pipe was closed or because of an I/O error.
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
         if error.kind() == std::io::ErrorKind::BrokenPipe {
@@ -137,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn every_answer_has_the_exit_code_of_the_contract() {
+    fn every_error_response_has_its_documented_exit_code() {
         assert_eq!(code_of(409, "sold_out"), 1);
         assert_eq!(code_of(404, "promotion_not_found"), 1);
         assert_eq!(code_of(422, "order_mismatch"), 1);
@@ -154,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_is_told_with_its_detail_and_code() {
+    fn a_problem_is_printed_with_its_detail_and_code() {
         let body = br#"{"code":"sold_out","detail":"0 of A remain, 2 asked"}"#;
         let failure = Failure::from_problem(409, body);
         assert_eq!(failure.to_string(), "0 of A remain, 2 asked (sold_out)");
@@ -166,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_orders_that_it_rests_on() {
+    fn a_refusal_names_the_orders_that_caused_it() {
         let reason = |body: &str| Failure::from_problem(409, body.as_bytes()).to_string();
         assert_eq!(
             reason(r#"{"code":"pin_limit","detail":"no","orders":["o-1","o-2"]}"#),
@@ -180,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_left_is_no_error() {
+    fn a_closed_pipe_is_not_an_error() {
         let broken = std::io::Error::from(std::io::ErrorKind::BrokenPipe);
         assert_eq!(Failure::from(broken).exit_code(), 0);
         let full = std::io::Error::from(std::io::ErrorKind::StorageFull);

@@ -1,4 +1,4 @@
-//! The ways in which people and systems tell a program to end.
+//! The signals that stop a process: SIGINT, SIGTERM and SIGHUP.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -7,12 +7,12 @@ use super::Failure;
 pub(crate) struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
-    /// `None` under `nohup`, which is to outlive its terminal.
+    /// `None` under `nohup`, so that the process outlives its terminal.
     hang_up: Option<Signal>,
 }
 
 impl StopSignals {
-    /// Begins to listen; from now on no signal ends the process by itself.
+    /// Installs the handlers. From then on these signals no longer terminate the process directly.
     pub(crate) fn listen() -> Result<Self, Failure> {
         let listen = |kind| {
             signal(kind)
@@ -29,7 +29,7 @@ impl StopSignals {
         })
     }
 
-    /// Ends with the first of them.
+    /// Waits for the first stop signal.
     pub(crate) async fn received(&mut self) {
         let hang_up = async {
             match &mut self.hang_up {
@@ -45,8 +45,8 @@ impl StopSignals {
     }
 }
 
-/// Whether whoever started this process had it ignore SIGHUP, the first bit of
-/// `SigIgn` in `proc_pid_status(5)`.
+/// Whether this process was started with SIGHUP ignored. That is the lowest bit of `SigIgn` in
+/// `proc_pid_status(5)`.
 fn hang_up_is_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

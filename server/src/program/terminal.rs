@@ -5,16 +5,16 @@ use std::io::{self, Write};
 
 use serde_json::Value;
 
-/// What stands for an absent value.
+/// The placeholder for an absent value.
 const NONE: &str = "-";
 
-/// Says something on stderr. Where nobody reads that any more, as behind `2>&1 | head`, `eprintln!`
-/// would panic, and the exit code would be that of the panic.
+/// Prints a line on stderr, ignoring errors. `eprintln!` would panic on a closed pipe, as with
+/// `2>&1 | head`, and change the exit code.
 pub(crate) fn print_stderr(text: impl Display) {
     let _ = writeln!(io::stderr(), "{text}");
 }
 
-/// A value in a table: texts without quotes, nothing as a dash, lists with commas.
+/// Formats a table cell: strings without quotes, empty values as a dash, lists with commas.
 pub(crate) fn cell(value: &Value) -> String {
     match value {
         Value::Null => NONE.to_owned(),
@@ -27,15 +27,15 @@ pub(crate) fn cell(value: &Value) -> String {
     }
 }
 
-/// The members of an object on one line: `name=value`, with spaces between.
+/// Formats an object's fields on one line, as space-separated `name=value` pairs.
 pub(crate) fn pairs(object: &Value) -> String {
     let fields = object.as_object().into_iter().flatten();
     let fields = fields.map(|(name, value)| format!("{}={}", printable(name), cell(value)));
     fields.collect::<Vec<_>>().join(" ")
 }
 
-/// A text with every control character replaced: titles and ids come from others, and a
-/// terminal obeys such characters.
+/// Replaces every control character. Titles and ids are untrusted input and could contain terminal
+/// escape sequences.
 pub(crate) fn printable(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() { '\u{fffd}' } else { c })
@@ -48,13 +48,13 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn nothing_that_a_terminal_obeys_is_printed() {
+    fn control_characters_are_replaced() {
         assert_eq!(cell(&json!("a\u{1b}[2Jb\nc")), "a\u{fffd}[2Jb\u{fffd}c");
         assert_eq!(cell(&json!("剩余数 ok")), "剩余数 ok");
     }
 
     #[test]
-    fn cells_tell_absent_values_and_lists() {
+    fn cells_format_absent_values_and_lists() {
         assert_eq!(cell(&json!(null)), "-");
         assert_eq!(cell(&json!([])), "-");
         assert_eq!(cell(&json!(["app", "web"])), "app,web");

@@ -1,5 +1,5 @@
-//! `qiang flows export`: all flows as NDJSON, one shard after the other, the same lines from a
-//! node and from a data directory.
+//! `qiang flows export`: writes all flows as NDJSON, shard by shard. A running node and a data
+//! directory produce the same lines.
 
 use std::io::Write;
 use std::path::Path;
@@ -20,10 +20,10 @@ use crate::program::{AtomicFile, Failure};
 use crate::verify::offline;
 use crate::verify::online::has_all_flows;
 
-/// Bytes gathered before they are written.
+/// Size of the write buffer.
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// Writes the flows asked for.
+/// Writes the requested flows.
 pub(crate) async fn run(
     args: &ExportArgs,
     client: &Client,
@@ -49,24 +49,25 @@ pub(crate) async fn run(
     gaps.report()
 }
 
-/// What an export is without.
+/// What is missing from an export.
 #[derive(Default)]
 struct Gaps {
-    /// Whether earlier flows are gone.
+    /// Whether the oldest flows of any shard have been deleted.
     begins_late: bool,
-    /// The latest time at which what is left of a shard's flows begins.
+    /// The time from which the export is complete: the latest start time of any truncated shard.
     complete_from: Option<String>,
     missing: Vec<Missing>,
-    /// The last flow written of each shard, where the end of the log is lost.
+    /// The shard and cursor of the last exported flow, for shards whose log has lost its end.
     ends: Vec<(u16, u64)>,
     is_damaged: bool,
 }
 
 impl Gaps {
-    /// The first flows of a shard, whose others begin at this time, are gone.
+    /// Records that a shard's oldest flows are deleted and that the remaining ones start at
+    /// `begins_at`.
     fn note_truncated_start(&mut self, begins_at: Option<String>) {
         self.begins_late = true;
-        // Times in UTC are in the order of their texts.
+        // UTC timestamps sort chronologically as strings.
         self.complete_from = self.complete_from.take().max(begins_at);
     }
 
@@ -74,21 +75,21 @@ impl Gaps {
         if self.begins_late {
             let from = self.complete_from.map_or_else(
                 || "none are left".to_owned(),
-                |from| format!("the export is whole from {from} on"),
+                |from| format!("the export is complete from {from} on"),
             );
             print_stderr(format_args!(
-                "earlier flows are not there any more, as after `flow_retention_ms` or a restore: {from}"
+                "earlier flows are no longer available, for example after `flow_retention_ms` or a restore: {from}"
             ));
         }
         report_missing(self.missing.iter());
         for (shard, cursor) in &self.ends {
             print_stderr(format_args!(
-                "shard {shard}: the last flow that is left has cursor {cursor}"
+                "shard {shard}: the last remaining flow has cursor {cursor}"
             ));
         }
         if self.is_damaged || !self.missing.is_empty() {
             return Err(Failure::Server(
-                "the data is damaged: what is whole was written".to_owned(),
+                "the data is damaged: only the intact flows were written".to_owned(),
             ));
         }
         Ok(())
@@ -147,7 +148,7 @@ fn from_directory(
                 std::io::Error::other("the output cannot be written")
             })
         });
-        // What stopped the reading is told rather than that it was stopped.
+        // Report the write error itself, not the aborted read that it caused.
         if let Some(failure) = failure {
             return Err(failure);
         }
@@ -168,11 +169,11 @@ struct ExportWriter<'a> {
     to: &'a mut Output,
     file: Option<AtomicFile>,
     lines: u64,
-    /// When the first flow came of the shard that is written.
+    /// The time of the first flow of the current shard.
     begins_at: Option<String>,
 }
 
-/// When a flow came, as its line tells it.
+/// The timestamp field of a flow's line.
 #[derive(Deserialize)]
 struct FlowTime {
     at: String,
@@ -188,12 +189,12 @@ impl ExportWriter<'_> {
 
     fn flow(&mut self, flow: &Flow) -> Result<(), Failure> {
         let begins = self.buffer.len();
-        // The same line, with its end, that a node sends.
+        // The same line that a node sends, including the newline.
         crate::api::reply::flow_lines::write_flow(flow, &mut self.buffer);
         self.counted(begins)
     }
 
-    /// Counts the line that begins there in the buffer.
+    /// Counts the line that starts at offset `begins`, and flushes the buffer if it is full.
     fn counted(&mut self, begins: usize) -> Result<(), Failure> {
         self.lines += 1;
         if self.begins_at.is_none() {
@@ -216,7 +217,7 @@ impl ExportWriter<'_> {
         Ok(())
     }
 
-    /// Writes what is left, and says how many lines there were.
+    /// Flushes the buffer. Returns the number of lines and the output file.
     fn finish(mut self) -> Result<(u64, Option<AtomicFile>), Failure> {
         self.write()?;
         Ok((self.lines, self.file))

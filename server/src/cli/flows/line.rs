@@ -1,16 +1,16 @@
-//! One flow as one line of a table. The columns have fixed widths, because a follower prints a
-//! line before it knows the next.
+//! Formats a flow as a table row. Columns have fixed widths, because `--follow` prints each row
+//! before the next is known.
 
 use serde_json::Value;
 
 use crate::program::terminal::cell;
 
-/// The column heads.
+/// The header row.
 pub(crate) fn head() -> String {
     columns(["CURSOR", "SHARD", "AT", "TYPE", "ORDER", "WHAT"].map(str::to_owned))
 }
 
-/// The flow `json` as a line.
+/// The row for `flow`.
 pub(crate) fn line(flow: &Value, shard: u16) -> String {
     columns([
         cell(&flow["cursor"]),
@@ -28,7 +28,7 @@ fn columns([cursor, shard, at, kind, order, details]: [String; 6]) -> String {
     line.trim_end().to_owned()
 }
 
-/// What moved: items, quantities, buyer and reason, as far as the flow has them.
+/// The flow's items, quantities, buyer and reason, where present.
 fn details(flow: &Value) -> String {
     let mut parts = Vec::new();
     if let Some(promotion) = flow["promotion_id"].as_str() {
@@ -71,7 +71,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_grant_tells_who_took_what() {
+    fn a_grant_shows_buyer_and_items() {
         let flow = json!({
             "cursor": "00000000000000000012", "at": "2026-06-18T00:00:00.000Z", "type": "granted", "order_id": "o-1",
             "pin": "alice", "ip": "203.0.113.9", "channel": "app", "items": [{"promotion_id": "A", "quantity": 2}]

@@ -15,7 +15,7 @@ use crate::verify::drift::{Drift, verdict};
 use crate::verify::offline::{drift_between, open_damaged, rebuild_part, unreadable};
 use crate::verify::states;
 
-/// What rebuilding one shard yielded, beside what the others of its part did.
+/// The result of rebuilding one shard. `part` is the replayed log, which other shards may share.
 struct RebuiltShard<'a> {
     shard: &'a Rebuilt,
     part: &'a Replayed,
@@ -23,7 +23,7 @@ struct RebuiltShard<'a> {
 }
 
 impl RebuiltShard<'_> {
-    /// The counters agree, and something else of the state does not.
+    /// Whether the counters match the snapshot but the rest of the state does not.
     fn differs(&self) -> bool {
         self.drift.is_empty() && self.shard.counted.is_some()
     }
@@ -33,8 +33,8 @@ impl RebuiltShard<'_> {
     }
 }
 
-/// Rebuilds every counter from the flows alone, and compares it with what the newest snapshot leads
-/// to. Of damaged data, from whichever of the two leads further.
+/// Rebuilds every counter from the flows alone and compares it with the state derived from the
+/// newest snapshot. For damaged data, uses whichever of the two reaches the later log entry.
 pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let fail = |error: OfflineError| unreadable(dir, &error);
@@ -70,7 +70,7 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     verdict(&drift)?;
     if let Some(row) = rows.iter().find(|row| row.differs()) {
         return Err(Failure::Check(format!(
-            "the orders of shard {} that its snapshot leads to differ from those of its flows; its counters agree",
+            "the orders of shard {} differ between its snapshot and its flows; its counters agree",
             row.shard.id
         )));
     }
@@ -81,13 +81,13 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     if is_damaged || parts.iter().any(|part| !part.missing.is_empty()) {
         let dir = dir.display();
         return Err(Failure::Server(format!(
-            "data directory {dir} is damaged: the counters above are of what is whole"
+            "data directory {dir} is damaged: the counters above cover only the intact data"
         )));
     }
     Ok(())
 }
 
-/// Says how far the counters of a part go of which something is missing.
+/// Reports which log entry the counters of a log with missing entries reflect.
 fn report_reached(part: &Replayed) {
     let mut report = format!("their counters are as of log entry {}", part.last_index);
     if let Some(snapshot) = part.snapshot_index.filter(|_| !part.is_whole) {
@@ -97,13 +97,13 @@ fn report_reached(part: &Replayed) {
         let behind = part.left_out;
         let _ = write!(
             report,
-            ": {behind} entries behind what is missing are whole and were not counted"
+            ": {behind} entries after the gap are intact but were not counted"
         );
     }
     print_stderr(report);
 }
 
-/// Says what is missing, each once.
+/// Reports each missing range once.
 pub(crate) fn report_missing<'a>(missing: impl Iterator<Item = &'a Missing>) {
     let mut report: Vec<&Missing> = Vec::new();
     for missing in missing {
@@ -114,7 +114,7 @@ pub(crate) fn report_missing<'a>(missing: impl Iterator<Item = &'a Missing>) {
     }
 }
 
-/// The counters that are told, in the order of the columns.
+/// The reported counters, in column order.
 fn counters_of(promotion: &Promotion) -> [(&'static str, i64); 7] {
     let counters = &promotion.counters;
     let units = |units: u64| i64::try_from(units).unwrap_or(i64::MAX);

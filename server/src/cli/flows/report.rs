@@ -7,7 +7,7 @@ use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 use crate::verify::drift::{Drift, ShardReport, verdict};
 
-/// Prints what `verify` found and turns drift into its failure.
+/// Prints the result of `verify`. Fails if there is drift or nothing was compared.
 pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Failure> {
     let drift: Vec<&Drift> = shards.iter().flat_map(|shard| &shard.drift).collect();
     let sum = |count: fn(&ShardReport) -> u64| shards.iter().map(count).sum::<u64>();
@@ -41,7 +41,7 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
     if !too_old.is_empty() {
         let names: Vec<&str> = too_old.iter().map(|name| name.as_str()).collect();
         print_stderr(format_args!(
-            "not compared, because their first flows are not there any more, as after `flow_retention_ms` or a restore: {}",
+            "not compared, because their first flows are no longer available, for example after `flow_retention_ms` or a restore: {}",
             names.join(", ")
         ));
     }

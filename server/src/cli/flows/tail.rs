@@ -1,4 +1,4 @@
-//! `qiang flows tail`: flows as they were committed, and as they come.
+//! `qiang flows tail`: prints committed flows, and with `--follow` new ones as they arrive.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use crate::client::flow_reader::{FlowPage, FlowReader, committed_indexes};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
-/// How long a node may hold back a page for flows to come. Longer saves requests; the node answers
-/// at once when there is something.
+/// The long-poll timeout. A longer one saves requests and adds no latency, because the node
+/// responds as soon as it has flows.
 const FOLLOW_WAIT: Duration = Duration::from_secs(10);
 
-/// Pause before asking again a node that did not answer a follower.
+/// Delay before `--follow` retries a failed request.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Prints the flows asked for.
+/// Prints the requested flows.
 pub(crate) async fn run(args: &TailArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
     let shard = args
         .promotion
@@ -63,8 +63,7 @@ pub(crate) async fn run(args: &TailArgs, client: &Client, out: &mut Output) -> R
     }
 }
 
-/// Waits on all shards at once. A node that goes away is asked again:
-/// the readers keep their cursors.
+/// Long-polls all shards concurrently. Failed requests are retried from the same cursor.
 async fn follow(readers: Vec<FlowReader>, printer: &mut Printer<'_>) -> Result<(), Failure> {
     let mut waiting: FuturesUnordered<_> = readers.into_iter().map(next).collect();
     let mut silent = BTreeSet::new();
@@ -78,9 +77,9 @@ async fn follow(readers: Vec<FlowReader>, printer: &mut Printer<'_>) -> Result<(
                 printer.print(&page, reader.shard())?;
             }
             Err(failure @ (Failure::Connect(_) | Failure::Server(_))) => {
-                // They mostly fail together.
+                // Shards usually fail together, so report only the first failure.
                 if silent.insert(reader.shard()) && silent.len() == 1 {
-                    print_stderr(format_args!("{failure}; asking again until it answers"));
+                    print_stderr(format_args!("{failure}; retrying until the node responds"));
                 }
             }
             Err(failure) => return Err(failure),
@@ -112,7 +111,7 @@ impl Printer<'_> {
         }
     }
 
-    /// Prints a page as far as the limit allows, and says whether that was the end.
+    /// Prints a page, up to the limit. Returns whether the limit is reached.
     fn print(&mut self, page: &FlowPage, shard: u16) -> Result<bool, Failure> {
         for text in page.lines() {
             if self.left == 0 {

@@ -1,5 +1,4 @@
-//! `qiang completions`: the script that teaches a shell this command line. It is
-//! generated, so it cannot be out of date.
+//! `qiang completions`: generates a shell completion script from the command definitions.
 
 use clap::Args;
 use clap_complete::Shell;
@@ -7,14 +6,14 @@ use clap_complete::Shell;
 use crate::cli::output::Output;
 use crate::program::Failure;
 
-/// The shell.
+/// Arguments of `qiang completions`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  qiang completions bash > /etc/bash_completion.d/qiang\n  \
     qiang completions zsh > \"${fpath[1]}/_qiang\"\n  qiang completions fish > ~/.config/fish/completions/qiang.fish"
 )]
 pub(crate) struct CompletionsArgs {
-    /// Which shell
+    /// The shell to generate the script for
     #[arg(value_parser = clap::builder::EnumValueParser::<Shell>::new())]
     shell: Shell,
 }

@@ -1,5 +1,4 @@
-//! `qiang man-pages`: the manual of this command line, a page a command. It is generated from what
-//! `--help` prints, so it cannot be out of date.
+//! `qiang man-pages`: generates one man page per command from the `--help` texts.
 
 use std::path::PathBuf;
 
@@ -7,11 +6,11 @@ use clap::Args;
 
 use crate::program::Failure;
 
-/// Where to.
+/// Arguments of `qiang man-pages`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  qiang man-pages ~/.local/share/man/man1")]
 pub(crate) struct ManPagesArgs {
-    /// The folder to write them into; it is made if it is not there
+    /// The output directory; created if it does not exist
     #[arg(value_name = "DIRECTORY")]
     directory: PathBuf,
 }

@@ -8,24 +8,24 @@ use crate::cli::output::Output;
 use crate::demo::{self, DemoOptions, Ready};
 use crate::program::Failure;
 
-/// What to start, and where.
+/// Arguments of `qiang demo`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  qiang demo\n  qiang demo --nodes 1\n  qiang demo --base-port 8400 --data-dir demo-data -o json\n\n\
-    The first half of the nodes stands in data centre a, the rest in b. A node that dies, killed or not, does not end \
-    the demo as long as others are left. Ctrl-C stops everything. Without --data-dir the data is temporary and removed \
+    The first half of the nodes is in data centre a, the rest in b. If a node exits or is killed, the demo keeps \
+        running while other nodes remain. Ctrl-C stops everything. Without --data-dir the data is temporary and removed \
     at the end.\n\n\
     Node 1 also serves Redis clients, on a free port of 127.0.0.1 that the system chooses at each start, whatever \
     --base-port is. The demo prints it in a redis-cli command, and with -o json as the node's \"redis\"."
 )]
 pub(crate) struct DemoArgs {
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, value_name = "COUNT", default_value_t = 4)]
     nodes: u16,
-    /// Keep the data here and use it again next time; otherwise it is temporary
+    /// Keep the data in this directory and reuse it on the next start; by default it is temporary
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
-    /// HTTP port of the first node, the others' follow; peer ports are 100 above
+    /// HTTP port of the first node; further nodes use the next ports, and peer ports are 100 higher
     #[arg(long, value_name = "PORT", default_value_t = 7400)]
     base_port: u16,
 }

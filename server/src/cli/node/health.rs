@@ -1,5 +1,5 @@
-//! `qiang health`: whether a node should get traffic, as an exit code, for whatever watches it and
-//! does not speak HTTP itself.
+//! `qiang health`: reports a node's readiness as an exit code, for supervisors that cannot make
+//! HTTP requests.
 
 use clap::Args;
 
@@ -7,17 +7,17 @@ use crate::cli::output::Output;
 use crate::client::Client;
 use crate::program::Failure;
 
-/// What to ask the node.
+/// Arguments of `qiang health`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  qiang health\n  qiang health --live\n\n\
-    Exit code 0: yes. 6: no, and the message says why. 3: nobody listens there.")]
+    Exit code 0: healthy. 6: unhealthy, and the message says why. 3: cannot connect.")]
 pub(crate) struct HealthArgs {
-    /// Ask only whether the process answers
+    /// Check only liveness: whether the process responds
     #[arg(long)]
     live: bool,
 }
 
-/// Asks the node.
+/// Runs the health check.
 pub(crate) async fn run(
     args: &HealthArgs,
     client: &Client,
@@ -31,7 +31,7 @@ pub(crate) async fn run(
     match client.get(path).await {
         Ok(_) if out.is_json() => out.json(&serde_json::json!({ "state": good }).to_string()),
         Ok(_) => out.text(good),
-        // The node answered, or should have: both are what was asked.
+        // An error response or a timeout means that the check failed.
         Err(Failure::Server(why)) => Err(Failure::Check(why)),
         Err(failure) => Err(failure),
     }

@@ -1,4 +1,5 @@
-//! `qiang serve`: settings together, log on, threads up, then the node until it is told to stop.
+//! `qiang serve`: loads the settings, starts logging and the runtimes, and runs the node until it
+//! receives a stop signal.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -15,58 +16,58 @@ use crate::program::Failure;
 use crate::serve;
 use crate::settings::node_config::{EffectiveConfig, FlagSetting, LogFormat, NodeConfig};
 
-/// How a node is started.
+/// Arguments of `qiang serve`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  qiang serve --data-dir /var/lib/qiang --bootstrap\n  qiang serve --config node.toml\n  \
     QIANG_HTTP__LISTEN=127.0.0.1:7401 qiang serve --config node.toml --print-config\n\n\
-    A flag wins over an environment variable (QIANG_SECTION__KEY), that over the file, that over the default."
+    Precedence, highest first: flags, environment variables (QIANG_SECTION__KEY), the file, defaults."
 )]
 pub(crate) struct ServeArgs {
     /// The node's settings, a TOML file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Number of this node in its cluster, from 1; left out: that of its data directory, or with
-    /// --join a free one
+    /// This node's id in its cluster, from 1; defaults to the id in the data directory, or with
+    /// --join to a free id
     #[arg(long, value_name = "NUMBER")]
     node_id: Option<u64>,
-    /// The data centre this node stands in
+    /// This node's data centre
     #[arg(long, value_name = "NAME")]
     dc: Option<String>,
-    /// Where this node keeps its data
+    /// This node's data directory
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
     /// Address of the public HTTP interface
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<String>,
-    /// Address for Redis clients; without it they are not served
+    /// Address for Redis clients; without it the Redis protocol is disabled
     #[arg(long, value_name = "ADDRESS")]
     redis_listen: Option<String>,
     /// Address for the other nodes of the cluster
     #[arg(long, value_name = "ADDRESS")]
     peer_listen: Option<String>,
-    /// Begin a new one-node cluster if the data directory is empty;
-    /// harmless if it is this node's already
+    /// Create a new one-node cluster if the data directory is empty; has no effect if the directory
+    /// already belongs to this node
     #[arg(long, conflicts_with = "join")]
     bootstrap: bool,
     /// Join the cluster of the node at this peer address, if the data directory is empty; then
     /// add it with `qiang raft add-node`
     #[arg(long, value_name = "PEER_ADDRESS")]
     join: Option<String>,
-    /// Print the settings in force and where they come from, and do nothing else
+    /// Print the effective settings and their sources, then exit
     #[arg(long)]
     print_config: bool,
-    /// End when the process of this number, which started this one, ends
+    /// Exit when the parent process with this id exits
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<u32>,
 }
 
-/// Runs the node until it is told to stop.
+/// Runs the node until it receives a stop signal.
 pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(parent) = args.parent {
         exit_with_parent(parent)?;
     }
-    // Variables that are not text cannot be settings: theirs have plain names and values.
+    // Skip variables whose names are not UTF-8; they cannot be settings.
     let environment = std::env::vars_os().filter_map(|(name, value)| {
         Some((
             name.into_string().ok()?,
@@ -110,7 +111,7 @@ fn runtime(name: &str, threads: usize) -> Result<Runtime, Failure> {
 }
 
 impl ServeArgs {
-    /// What an empty data directory becomes.
+    /// How to initialise an empty data directory.
     fn begin(&self) -> StartMode {
         match &self.join {
             Some(address) => StartMode::Join(address.clone()),
@@ -119,7 +120,7 @@ impl ServeArgs {
         }
     }
 
-    /// The flags that are settings.
+    /// The flags that override settings.
     fn flags(&self) -> Result<Vec<FlagSetting>, Failure> {
         let data_dir = match &self.data_dir {
             Some(path) => Some(path.to_str().ok_or_else(|| {
@@ -157,7 +158,7 @@ fn print(effective: &EffectiveConfig, out: &mut Output) -> Result<(), Failure> {
     out.bytes(effective.to_toml().as_bytes())
 }
 
-/// The log for people, on stderr.
+/// Sets up logging to stderr.
 fn init_logging(config: &NodeConfig) {
     let filter = config
         .log
@@ -174,16 +175,16 @@ fn init_logging(config: &NodeConfig) {
     }
 }
 
-/// <https://no-color.org>: present and not empty.
+/// Whether `NO_COLOR` is set and not empty; see <https://no-color.org>.
 fn no_colour() -> bool {
     std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
 }
 
-/// Files that a node has open beside its clients' connections: peers', tables, logs, snapshots.
+/// File descriptors reserved for peer connections, tables, logs and snapshots.
 const RESERVED_FILE_DESCRIPTORS: u64 = 2_048;
 
-/// Lets this process open as many files as it may, and serves no more connections than leave room
-/// for its own: a node that cannot open its next log file stops.
+/// Raises the open-file limit to its maximum, and lowers `http.connections_max` if needed to keep
+/// the reserve free. A node that cannot open its next log file stops.
 fn raise_file_limit(config: &mut NodeConfig) {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
@@ -191,7 +192,7 @@ fn raise_file_limit(config: &mut NodeConfig) {
         ..limit
     };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
-        tracing::debug!(%error, "the limit of open files stays as it is");
+        tracing::debug!(%error, "cannot raise the open-file limit");
     }
     let Some(files) = getrlimit(Resource::Nofile).current else {
         return;
@@ -202,47 +203,43 @@ fn raise_file_limit(config: &mut NodeConfig) {
         tracing::warn!(
             files,
             connections = room,
-            "this process may open few files, and serves fewer connections than http.connections_max: raise its limit (ulimit -n, LimitNOFILE=)"
+            "the open-file limit is low, so this node accepts fewer connections than http.connections_max: raise the limit (ulimit -n, LimitNOFILE=)"
         );
         config.http.connections_max = room;
     }
 }
 
-/// Has the system back this process with pages of 4 KiB only: the allocator asks for huge ones, and
-/// whole megabytes are then resident of which little is used. Before there are other threads, so
-/// that it holds for all of them.
+/// Disables transparent huge pages. The allocator requests them, which keeps megabytes of mostly
+/// unused memory resident. Call this before starting threads, so that it applies to all of them.
 #[cfg(target_os = "linux")]
 fn disable_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::debug!(%error, "huge pages stay allowed; more memory is used");
+        tracing::debug!(%error, "cannot disable transparent huge pages; memory use will be higher");
     }
 }
 
-/// Elsewhere the allocator is left to itself.
+/// Does nothing on other platforms.
 #[cfg(not(target_os = "linux"))]
 fn disable_huge_pages() {}
 
-/// Has the system stop this process as soon as `parent` is gone, however it goes.
+/// Asks the kernel to send this process SIGTERM when `parent` exits for any reason.
 #[cfg(target_os = "linux")]
 fn exit_with_parent(parent: u32) -> Result<(), Failure> {
     use rustix::process::{Signal, getppid, set_parent_process_death_signal};
-    set_parent_process_death_signal(Some(Signal::TERM)).map_err(|error| {
-        Failure::Server(format!(
-            "cannot watch the process that started this one: {error}"
-        ))
-    })?;
-    // It may have ended before the system was asked.
+    set_parent_process_death_signal(Some(Signal::TERM))
+        .map_err(|error| Failure::Server(format!("cannot watch the parent process: {error}")))?;
+    // The parent may have exited before the signal was registered.
     let present = getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
     if present == Some(parent) {
         Ok(())
     } else {
         Err(Failure::Server(format!(
-            "process {parent}, which started this one, is gone"
+            "parent process {parent} has exited"
         )))
     }
 }
 
-/// Elsewhere the parent stops its children itself, whenever it ends in order.
+/// On other platforms the parent stops its children during a graceful shutdown.
 #[cfg(not(target_os = "linux"))]
 fn exit_with_parent(_parent: u32) -> Result<(), Failure> {
     Ok(())

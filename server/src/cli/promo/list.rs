@@ -1,6 +1,6 @@
 //! `qiang promo list`: all promotions or one day's, as a table, JSON or CSV.
 //!
-//! Invariant: `--limit` counts what is printed, after choosing and sorting.
+//! Invariant: `--limit` applies after filtering and sorting.
 
 use clap::{Args, ValueEnum};
 use jiff::civil::Date;
@@ -18,25 +18,25 @@ use crate::program::terminal::cell;
 use crate::sheets::cell::time::time_of;
 use crate::sheets::write::Table;
 
-/// Promotions in one page of a list, at most.
+/// The maximum page size of the promotion list.
 const PAGE_MAX: usize = 1000;
 
-/// What to list.
+/// Arguments of `qiang promo list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
     /// Only promotions in this state
     #[arg(long, value_parser = ["scheduled", "active", "sold_out", "stopped", "ended", "deleted"])]
     state: Option<String>,
-    /// Only promotions that run on this day here, by their start: today, tomorrow or 2027-11-11
+    /// Only promotions that run on this local day, sorted by start: today, tomorrow or 2027-11-11
     #[arg(long, value_parser = parse_day)]
     day: Option<Date>,
-    /// Their order; without it by id
+    /// Sort order; by id by default
     #[arg(long, value_enum, value_name = "BY")]
     sort: Option<Sort>,
-    /// Only promotions after this one, in the order of their ids
+    /// Only promotions whose id sorts after this id
     #[arg(long, value_name = "PROMOTION_ID")]
     after: Option<PromotionId>,
-    /// At most so many; without it, all
+    /// List at most this many promotions; all by default
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
 }
@@ -98,7 +98,7 @@ pub(super) async fn run(args: &ListArgs, client: &Client, out: &mut Output) -> R
     out.table(&columns, &rows)
 }
 
-/// Page by page, into one list; and where that would go on.
+/// Fetches pages up to `limit`. Returns the promotions and the cursor of the next page.
 async fn fetch(
     args: &ListArgs,
     limit: usize,
@@ -127,7 +127,7 @@ async fn fetch(
     }
 }
 
-/// One without a start began when it was created.
+/// The start time, or the creation time if the promotion has no `starts_at`.
 fn start_of(promotion: &Value) -> Option<Timestamp> {
     time_of(&promotion["starts_at"]).or_else(|| time_of(&promotion["created_at"]))
 }
@@ -136,7 +136,7 @@ fn runs_on(promotion: &Value, day: Date, zone: &TimeZone) -> bool {
     let first_day = start_of(promotion).map(|start| zone.to_datetime(start).date());
     let goes_on = match time_of(&promotion["ends_at"]) {
         Some(end) => zone.to_datetime(end) > day.at(0, 0, 0, 0),
-        // One that was called off does not say when.
+        // A promotion that was called off has no recorded end time.
         None => promotion["state"] != "ended" || first_day == Some(day),
     };
     promotion["state"] != "deleted" && first_day.is_none_or(|first| first <= day) && goes_on

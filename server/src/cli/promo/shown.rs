@@ -1,7 +1,7 @@
-//! A promotion for people: prices as money, times in their own zone with how far away they are, and
-//! the question before a likely mistake.
+//! Human-readable output of a promotion: formatted prices, local and relative times, and the
+//! confirmation prompt for likely mistakes.
 //!
-//! Invariant: nothing here changes what `-o json` prints, and no script is asked.
+//! Invariant: nothing here changes what `-o json` prints, and scripts are never prompted.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -15,7 +15,7 @@ use crate::sheets::cell::money::amount;
 use crate::sheets::cell::time::{time_of, written};
 use crate::sheets::warnings::Warning;
 
-/// The members of a promotion in the order they are read.
+/// The fields of a promotion in display order.
 const MEMBERS: [&str; 26] = [
     "promotion_id",
     "title",
@@ -45,7 +45,7 @@ const MEMBERS: [&str; 26] = [
     "version",
 ];
 
-/// Prints a promotion, one member a line.
+/// Prints a promotion, one field per line.
 pub(super) fn print(mut promotion: Value, out: &mut Output) -> Result<(), Failure> {
     let zone = TimeZone::system();
     let price = promotion["price"].clone();
@@ -69,20 +69,21 @@ pub(super) fn print(mut promotion: Value, out: &mut Output) -> Result<(), Failur
     out.members(&promotion, &MEMBERS)
 }
 
-/// `4999.00 CNY` of minor units in the currency of `price`.
+/// Formats minor units in the currency of `price`, such as `4999.00 CNY`.
 pub(in crate::cli) fn money(cents: &Value, price: &Value) -> String {
     let currency = cell(&price["currency"]);
     let shown = |cents| format!("{} {currency}", amount(cents, &currency));
     cents.as_u64().map_or_else(|| cell(cents), shown)
 }
 
-/// `2027-11-11T00:00:00+08:00 (in 3 d 4 h)`.
+/// Formats a time, such as `2027-11-11T00:00:00+08:00 (in 3 d 4 h)`.
 pub(super) fn when(time: &Value, zone: &TimeZone) -> String {
     let shown = |at| format!("{} ({})", written(at, zone), how_far(at));
     time_of(time).map_or_else(|| cell(time), shown)
 }
 
-/// `2027-11-11 20:00 (in 3 d 4 h)` and `22:00`: a start and an end for a row that has much else.
+/// The start and end in short form for a table row, such as `2027-11-11 20:00 (in 3 d 4 h)` and
+/// `22:00`.
 pub(super) fn start_and_end(promotion: &Value, zone: &TimeZone) -> [String; 2] {
     let [start, end] = ["starts_at", "ends_at"].map(|member| time_of(&promotion[member]));
     let day = |at| zone.to_datetime(at).date();
@@ -117,7 +118,8 @@ fn distance(seconds: i64) -> String {
     }
 }
 
-/// Asks a person about what looks wrong with a promotion, unless that was so `before` a change.
+/// Asks an interactive user to confirm likely mistakes in a promotion. Skips warnings that already
+/// applied `before` the change.
 pub(super) fn ask_about(
     promotion: &Value,
     before: Option<&Value>,
@@ -128,7 +130,7 @@ pub(super) fn ask_about(
     let mut is_dearer = false;
     if let Some(before) = before {
         let known = Warning::all_of(before, now);
-        // A change that ends a sale has a question of its own.
+        // A change that ends a sale has its own prompt.
         warnings.retain(|warning| !known.contains(warning) && *warning != Warning::AlreadyOver);
         let cents = |of: &Value| of["price"]["promotion_cents"].as_u64();
         is_dearer = cents(before).is_some() && cents(promotion) > cents(before);
@@ -152,7 +154,7 @@ pub(super) fn ask_about(
     ))
 }
 
-/// `4499.00 CNY, else 4999.00 CNY`.
+/// Formats the sale price and the regular price, such as `4499.00 CNY, else 4999.00 CNY`.
 fn prices(price: &Value) -> String {
     if price.is_null() {
         return cell(price);

@@ -1,6 +1,6 @@
-//! The flags of `qiang promo create` and `update`, and the bodies that they come to.
+//! The flags of `qiang promo create` and `update`, and the request bodies built from them.
 //!
-//! Invariant: only what was given is sent, or, with `--like`, what the other promotion has.
+//! Invariant: a body contains only the given flags, plus the terms copied by `--like`.
 
 use std::path::PathBuf;
 
@@ -21,22 +21,22 @@ use crate::sheets::cell::{COMMAS, money, sku_ids};
 #[command(group = ArgGroup::new("prices").multiple(true)
     .args(["price", "original_price", "promotion_cents"]))]
 pub(super) struct TermsArgs {
-    /// What people call it
+    /// Display name
     #[arg(long)]
     title: Option<String>,
     /// Grabs are refused from this time on: RFC 3339, or +2h from now
     #[arg(long, value_name = "TIME")]
     pub(super) ends_at: Option<TimeArg>,
-    /// Attempts taken in one window
+    /// Rate limit: grab attempts accepted per window
     #[arg(long, value_name = "COUNT", requires = "rate_window_ms")]
     rate_attempts: Option<u64>,
-    /// Length of the window in milliseconds
+    /// Length of the rate limit window, in milliseconds
     #[arg(long, value_name = "MS", requires = "rate_attempts")]
     rate_window_ms: Option<u64>,
     /// How long an order is held for payment, in milliseconds
     #[arg(long, value_name = "MS")]
     payment_timeout_ms: Option<u64>,
-    /// Where it is sold
+    /// The sales channels that may sell it
     #[arg(long, value_enum, value_delimiter = ',')]
     channels: Vec<ChannelArg>,
     /// Price while the promotion is active, such as 39.90
@@ -58,13 +58,13 @@ pub(super) struct TermsArgs {
     #[arg(long, value_name = "CENTS", requires_all = ["original_cents", "currency"])]
     #[arg(value_parser = clap::value_parser!(u64).range(..=money::CENTS_MAX))]
     promotion_cents: Option<u64>,
-    /// ISO 4217 code of the prices; without it the promotion's own, or CNY
+    /// ISO 4217 currency code; defaults to the promotion's current currency, or CNY
     #[arg(long, value_name = "CODE", requires = "prices")]
     currency: Option<String>,
 }
 
-/// What `--file` says itself: every other argument of `promo create`. (`exclusive` would refuse
-/// the common options as well, even those from the environment.)
+/// The arguments that conflict with `--file`: all others of `promo create`. clap's `exclusive`
+/// would also reject the common options, even those from the environment.
 const IN_THE_FILE: [&str; 23] = [
     "promotion",
     "quantity",
@@ -100,31 +100,32 @@ pub(crate) struct CreateArgs {
     /// Units offered
     #[arg(long, value_name = "UNITS", required_unless_present_any = ["file", "like"])]
     quantity: Option<u64>,
-    /// Duplicate this promotion, but for what other flags say; its end moves with its start
+    /// Copy this promotion's terms, except where other flags override them; the end moves with the
+    /// start
     #[arg(long, value_name = "PROMOTION_ID")]
     pub(super) like: Option<PromotionId>,
-    /// Units in one order; without it, not limited by it
+    /// Maximum units per order; unlimited by default
     #[arg(long, value_name = "UNITS")]
     per_order: Option<u32>,
-    /// Units over all live orders of one pin
+    /// Maximum units per pin (buyer account id), over all its held and confirmed orders
     #[arg(long, value_name = "UNITS")]
     per_pin: Option<u32>,
-    /// Units over all live orders from one ip
+    /// Maximum units per IP address, over all its held and confirmed orders
     #[arg(long, value_name = "UNITS")]
     per_ip: Option<u32>,
-    /// Orders that one pin may let run out unpaid before it gets no more
+    /// Refuse a pin (buyer account id) once this many of its orders have expired unpaid
     #[arg(long, value_name = "ORDERS")]
     unpaid_per_pin: Option<u32>,
-    /// Leading bits that IPv6 addresses of one household have in common, 1 to 128; 64 is usual
+    /// Count IPv6 addresses that share this many leading bits as one address, 1 to 128; 64 is usual
     #[arg(long, value_name = "BITS")]
     ipv6_prefix: Option<u32>,
-    /// The shop's own kind number
+    /// The shop's own number for the kind of promotion
     #[arg(long)]
     kind: Option<u32>,
-    /// What is sold
+    /// A SKU that the promotion sells
     #[arg(long = "sku", value_name = "SKU_ID")]
     skus: Vec<String>,
-    /// The same for several, with commas of any kind between them
+    /// Several SKUs, separated by ASCII or Chinese commas
     #[arg(long = "skus", value_name = "SKU_IDS", conflicts_with = "skus")]
     sku_list: Option<String>,
     /// Grabs are refused before this time: RFC 3339, or +10m from now
@@ -132,7 +133,7 @@ pub(crate) struct CreateArgs {
     starts_at: Option<TimeArg>,
     #[command(flatten)]
     terms: TermsArgs,
-    /// The whole promotion as JSON, as `POST /v1/promotions` takes it; - for stdin
+    /// Read the promotion from this JSON file, in the format of `POST /v1/promotions`; - for stdin
     #[arg(long, value_name = "FILE", conflicts_with_all = IN_THE_FILE)]
     file: Option<PathBuf>,
 }
@@ -143,31 +144,31 @@ pub(crate) struct UpdateArgs {
     /// The promotion
     #[arg(value_name = "PROMOTION_ID")]
     pub(super) promotion: PromotionId,
-    /// Units added; negative to take units away, at most what remains
+    /// Units to add; a negative number removes units, at most those that remain
     #[arg(long, value_name = "UNITS", allow_negative_numbers = true)]
     add_quantity: Option<i64>,
-    /// Units in one order, or none
+    /// Maximum units per order, or none
     #[arg(long, value_name = "UNITS")]
     per_order: Option<LimitArg>,
-    /// Units over all live orders of one pin, or none
+    /// Maximum units per pin (buyer account id), over all its held and confirmed orders, or none
     #[arg(long, value_name = "UNITS")]
     per_pin: Option<LimitArg>,
-    /// Units over all live orders from one ip, or none
+    /// Maximum units per IP address, over all its held and confirmed orders, or none
     #[arg(long, value_name = "UNITS")]
     per_ip: Option<LimitArg>,
-    /// Orders that one pin may let run out unpaid before it gets no more, or none
+    /// Refuse a pin (buyer account id) once this many of its orders have expired unpaid, or none
     #[arg(long, value_name = "ORDERS")]
     unpaid_per_pin: Option<LimitArg>,
-    /// Leading bits that IPv6 addresses of one household have in common, or none
+    /// Count IPv6 addresses that share this many leading bits as one address, or none
     #[arg(long, value_name = "BITS")]
     ipv6_prefix: Option<LimitArg>,
-    /// When it starts, as long as it has not: RFC 3339, or +10m from now
+    /// The new start time, if it has not started yet: RFC 3339, or +10m from now
     #[arg(long, value_name = "TIME")]
     starts_at: Option<TimeArg>,
-    /// It goes on without an end
+    /// Remove the end time
     #[arg(long, conflicts_with = "ends_at")]
     no_end: bool,
-    /// Change it only if this is its version: made again, the change is refused
+    /// Apply the change only if the promotion has this version, so a retry cannot apply it twice
     #[arg(long, value_name = "VERSION")]
     expected_version: Option<u64>,
     #[command(flatten)]
@@ -175,12 +176,13 @@ pub(crate) struct UpdateArgs {
 }
 
 impl TermsArgs {
-    /// Whether a price is given as money, whose currency may be that of the promotion.
+    /// Whether a price is given as a decimal amount, which may need the promotion's currency.
     pub(super) fn has_amounts(&self) -> bool {
         self.price.is_some() || self.original_price.is_some()
     }
 
-    /// What is given of the price. Half of it is enough where a promotion has one `before`.
+    /// The price fields from the flags. One of the two prices is enough if the promotion had a
+    /// price `before`.
     fn price(&self, before: &Value) -> Result<Option<Value>, Failure> {
         if !self.has_amounts() {
             let both = self.original_cents.zip(self.promotion_cents);
@@ -237,7 +239,7 @@ impl TermsArgs {
 }
 
 impl CreateArgs {
-    /// `model` is the promotion of `--like`, or null.
+    /// Builds the request body. `model` is the promotion named by `--like`, or null.
     pub(super) fn body(&self, model: &Value) -> Result<Value, Failure> {
         if let Some(file) = &self.file {
             return read_json(file);
@@ -286,7 +288,8 @@ impl CreateArgs {
     }
 }
 
-/// The terms of `model`, with which it lasts as long from a new `start`.
+/// Copies the terms of `model`. With a new `start`, the end moves so that the duration stays the
+/// same.
 fn duplicate(model: &Value, start: &Value) -> Value {
     const TERMS: [&str; 11] = [
         "quantity",
@@ -315,7 +318,7 @@ fn duplicate(model: &Value, start: &Value) -> Value {
     copy
 }
 
-/// `base` with what `change` names, member by member.
+/// Merges the fields of `change` into `base`, recursively.
 pub(super) fn merged(mut base: Value, change: &Value) -> Value {
     let (true, Some(members)) = (base.is_object(), change.as_object()) else {
         return change.clone();
@@ -335,7 +338,7 @@ fn limits<T: Serialize>(given: [(&str, Option<T>); 5]) -> Map<String, Value> {
 }
 
 impl UpdateArgs {
-    /// What is named. The node merges it, so that the other limits stay.
+    /// Builds a merge patch with only the given fields, so that the other limits keep their values.
     pub(super) fn body(&self, before: &Value) -> Result<Value, Failure> {
         let mut body = Map::new();
         self.terms.put(&mut body, before)?;

@@ -1,4 +1,4 @@
-//! Flags come to the bodies that the API takes.
+//! Tests of the request bodies built from flags.
 
 use super::*;
 use crate::cli::promo::PromoCommand;
@@ -59,7 +59,7 @@ fn only_what_was_given_is_sent() {
 }
 
 #[test]
-fn a_file_says_all_that_the_other_arguments_could() {
+fn file_conflicts_with_every_other_argument() {
     let mut line = CommandLine::command();
     line.build();
     let create = line.find_subcommand("create").unwrap();
@@ -73,7 +73,7 @@ fn a_file_says_all_that_the_other_arguments_could() {
 }
 
 #[test]
-fn half_a_rate_or_half_a_price_is_wrong_use() {
+fn incomplete_rate_or_price_is_a_usage_error() {
     for half in [
         &["--rate-attempts", "5"][..],
         &["--original-cents", "2"],

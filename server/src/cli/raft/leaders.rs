@@ -1,5 +1,4 @@
-//! `qiang raft transfer-leader`, `move-leaders` and `rebalance`: who
-//! leads what, and where replicas are.
+//! `qiang raft transfer-leader`, `move-leaders` and `rebalance`: placement of leaders and replicas.
 
 use clap::Args;
 use qiang_engine::routing::SHARDS;
@@ -13,20 +12,20 @@ use crate::client::{Client, ClusterView, GroupView};
 use crate::program::Failure;
 use crate::program::terminal::{cell, print_stderr, printable};
 
-/// Who is to lead the shards.
+/// Arguments of `qiang raft transfer-leader`.
 #[derive(Debug, Args)]
 pub(crate) struct TransferArgs {
     /// Any shard, 0 to 15: all sixteen move together
     #[arg(value_name = "SHARD", value_parser = clap::value_parser!(u16).range(0..i64::from(SHARDS)))]
     shard: u16,
-    /// The node that is to lead them; it must vote
+    /// The new leader; it must be a voter
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     node: u64,
     #[command(flatten)]
     waiting: WaitArgs,
 }
 
-/// Where leaders are to be.
+/// Arguments of `qiang raft move-leaders`.
 #[derive(Debug, Args)]
 pub(crate) struct MoveArgs {
     /// The data centre
@@ -36,7 +35,7 @@ pub(crate) struct MoveArgs {
     waiting: WaitArgs,
 }
 
-/// Whether to do it.
+/// Arguments of `qiang raft rebalance`.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct RebalanceArgs {
     /// Only show what would be moved
@@ -55,9 +54,9 @@ pub(super) async fn transfer(
     let path = format!("/v1/cluster/shards/{shard}/leader");
     let response = client.post(&path, Some(&json!({"node_id": node}))).await?;
     let revision = revision(&response)?;
-    let title = format!("the shards go to node {node}");
+    let title = format!("moving leadership to node {node}");
     if args.waiting.no_wait {
-        // The change is made, whatever becomes of this look.
+        // The change is already committed, so a failure of this request is ignored.
         let view = ClusterView::fetch(client, false).await.ok();
         if let Some(absence) = view.and_then(|view| view.absence_of_leader(node)) {
             print_stderr(absence);
@@ -74,14 +73,14 @@ pub(super) async fn transfer(
     done(out, revision, &format!("node {node} leads {led} shards"))
 }
 
-/// How many of its shards `node` leads, while the plan is still that it leads `shard`. These are
-/// all shards, but in an older cluster with several logs.
+/// Counts how many of its planned shards `node` leads. These are all shards, except in an older
+/// cluster with several logs. Fails if `node` is no longer the planned leader of `shard`.
 pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<Stage, Failure> {
     let group = view.shards.get(usize::from(shard));
     let group = group.ok_or_else(|| Failure::Server(format!("the node shows no shard {shard}")))?;
     if group.planned_leader != Some(node) {
         return Err(Failure::Refused(
-            "somebody else has changed the leader of the shards meanwhile".to_owned(),
+            "another client changed the leader of the shards in the meantime".to_owned(),
         ));
     }
     let shards = view.shards.iter();
@@ -100,7 +99,7 @@ pub(super) async fn move_all(
 ) -> Result<(), Failure> {
     let dc = &args.dc;
     let before = ClusterView::fetch(client, false).await?;
-    // Asked for a second time, there is nothing to change, but perhaps still to wait for.
+    // A repeated command has nothing to change, but may still have to wait.
     let revision = if is_move_planned(&before, dc) {
         before.revision
     } else {
@@ -110,21 +109,25 @@ pub(super) async fn move_all(
         revision(&response)?
     };
     if args.waiting.no_wait {
-        return done(out, revision, &format!("leaders go to data centre {dc}"));
+        return done(
+            out,
+            revision,
+            &format!("moving leaders to data centre {dc}"),
+        );
     }
-    let progress = Progress::new(format!("leaders go to data centre {dc}"), "shards");
+    let progress = Progress::new(format!("moving leaders to data centre {dc}"), "shards");
     wait(client, revision, progress, |view| Ok(moved(view))).await?;
     done(out, revision, &format!("data centre {dc} leads all shards"))
 }
 
-/// Whether the document has all leaders in `dc` already.
+/// Whether the desired state already places all leaders in `dc`.
 pub(super) fn is_move_planned(view: &ClusterView, dc: &str) -> bool {
     let in_dc = |id: u64| view.node(id).is_some_and(|node| node.dc == dc);
     let planned = |group: &GroupView| group.planned_leader.is_some_and(in_dc);
     view.preferred_dc == dc && view.shards.iter().all(planned)
 }
 
-/// How many shards are led as they should be.
+/// Counts the shards that have their planned leader.
 pub(super) fn moved(view: &ClusterView) -> Stage {
     let moved = view.shards.iter().filter(|shard| shard.is_led_as_planned());
     Stage {
@@ -133,7 +136,7 @@ pub(super) fn moved(view: &ClusterView) -> Stage {
     }
 }
 
-/// Says so if the node that is to lead the shards is away.
+/// A notice if the planned leader of the shards is unavailable.
 fn absent_leader(view: &ClusterView) -> Option<String> {
     view.absence_of_leader(view.shards.first()?.planned_leader?)
 }
@@ -158,7 +161,7 @@ pub(super) async fn rebalance(
     if args.waiting.no_wait {
         return done(out, revision, "replicas and leaders are being moved");
     }
-    let progress = Progress::new("replicas and leaders move".to_owned(), "groups");
+    let progress = Progress::new("moving replicas and leaders".to_owned(), "groups");
     wait(client, revision, progress, |view| {
         Ok(Stage {
             blocked_by: absent_leader(view),
@@ -173,8 +176,8 @@ pub(super) async fn rebalance(
     )
 }
 
-/// What would be moved, and what is amiss besides. Moves follow from the cluster's document alone,
-/// which does not know who answers or leads.
+/// Describes the planned moves and any current problems. Moves are computed from the desired state
+/// alone, which does not record which nodes are reachable or currently lead.
 pub(super) fn describe_plan(moves: &[Value], view: &ClusterView) -> String {
     let away = view.nodes.iter().filter(|node| node.is_absent());
     let away = away.map(|node| format!("node {} is {}", node.id, printable(&node.state)));
@@ -201,13 +204,13 @@ pub(super) fn describe_plan(moves: &[Value], view: &ClusterView) -> String {
         _ => plan(moves),
     };
     format!(
-        "{planned}\nnot as it should be, as node {} sees it:\n  {}",
+        "{planned}\nproblems, as seen by node {}:\n  {}",
         view.told_by,
         amiss.join("\n  ")
     )
 }
 
-/// What would be moved, as a table.
+/// Formats the planned moves as a table.
 fn plan(moves: &[Value]) -> String {
     let leader = |lead: &Value| match (&lead["from"], &lead["to"]) {
         (_, Value::Null) => "-".to_owned(),
@@ -222,8 +225,8 @@ fn plan(moves: &[Value]) -> String {
         ]
     };
     let mut rows: Vec<_> = moves.iter().map(row).collect();
-    // A node tells the move of the shards' one log once for each shard. An older one may have
-    // several logs, which move apart.
+    // A node reports a move of the shared log once per shard. An older cluster may have several
+    // logs, which move independently.
     let shards = usize::from(SHARDS);
     let alike = |rows: &[Vec<String>]| rows.iter().all(|row| row[1..] == rows[0][1..]);
     if rows.get(..shards).is_some_and(alike) {

@@ -1,9 +1,9 @@
-//! `qiang raft`: the cluster's nodes, who leads what, and recovery.
+//! `qiang raft`: cluster membership, leadership and recovery.
 //!
-//! Most commands change the cluster's document and then wait until the nodes have brought it about;
-//! `--no-wait` leaves that to the cluster, which goes on by itself either way.
+//! Most commands change the cluster's desired state and then wait until the cluster has reached it.
+//! `--no-wait` returns at once; the cluster carries out the change in either case.
 //!
-//! Invariant: a command that ends with 0 has done what it says, unless it was told not to wait.
+//! Invariant: exit code 0 means that the change is complete, unless `--no-wait` was given.
 
 mod leaders;
 mod nodes;
@@ -23,72 +23,75 @@ use super::values::Prompt;
 use crate::client::{Client, ClientResponse};
 use crate::program::Failure;
 
-/// What to do with the cluster.
+/// The subcommands of `qiang raft`.
 #[derive(Debug, Subcommand)]
 #[command(
     after_help = "Example:\n  qiang raft status\n  qiang raft add-node 5 --address 10.0.0.5:7500 --dc a\n  \
     qiang raft move-leaders --dc b"
 )]
 pub(crate) enum RaftCommand {
-    /// Show nodes and groups; exit code 6 if a group has no quorum
+    /// Show nodes and Raft groups; exit code 6 if a group has no quorum or there is a split brain
     #[command(
         after_help = "Example:\n  qiang raft status\n  qiang raft status --stale --server 127.0.0.1:7402\n  \
         qiang raft status -o json\n\n\
-        COMMIT and LAG are summed over the groups that a node holds: entries it knows to be committed, and entries\n\
-        committed that it has not applied yet. ADDRESS is where the node serves HTTP. JSON also shows every shard.\n\
-        There are two groups: sales, the one log of all shards, and meta, the cluster's own state."
+        COMMIT is the number of entries that a node knows to be committed; LAG is how many of those it has not applied\n\
+        yet. Both are summed over the node's groups. ADDRESS is the node's HTTP address. JSON also shows every shard.\n\
+        There are two Raft groups: sales, the log shared by all shards, and meta, the cluster's metadata."
     )]
     Status(status::StatusArgs),
     /// Add a node that was started with `qiang serve --join`
     #[command(
         after_help = "Example:\n  qiang raft add-node 5 --address 10.0.0.5:7500 --dc a\n  \
         qiang raft add-node 6 --address 10.0.0.6:7500 --dc b --learner\n\n\
-        Waits until the node has joined, and votes if it should. A learner only listens; the same command without\n\
-        --learner makes it serve."
+        Waits until the node has joined and, if planned, has become a voter. A learner only receives the cluster's\n\
+        metadata; run the same command without --learner to promote it."
     )]
     AddNode(nodes::AddArgs),
-    /// Remove a node for good: it comes back only with an empty data directory
+    /// Remove a node permanently; it can rejoin only with an empty data directory
     #[command(
         after_help = "Example:\n  qiang raft remove-node 5\n  qiang raft remove-node 5 --force --yes\n\n\
-        Waits until other nodes have taken over what it holds."
+        Waits until other nodes have taken over its replicas."
     )]
     RemoveNode(nodes::RemoveArgs),
-    /// Let a node lead nothing, before maintenance
+    /// Move all leadership off a node, before maintenance
     #[command(after_help = "Example:\n  qiang raft drain 2\n  qiang raft drain 2 --undo")]
     Drain(nodes::DrainArgs),
-    /// Have all shards, which are led together, led by a node that votes
+    /// Transfer the leadership of all shards, which share one leader, to a voter
     #[command(after_help = "Example:\n  qiang raft transfer-leader 3 2")]
     TransferLeader(leaders::TransferArgs),
-    /// Have all shards led in one data centre
+    /// Move the leadership of all shards to one data centre
     #[command(after_help = "Example:\n  qiang raft move-leaders --dc b")]
     MoveLeaders(leaders::MoveArgs),
-    /// Give votes that are free, and the leadership, to the nodes that should have them
+    /// Assign vacant voter seats and the leadership to the nodes that should have them
     #[command(after_help = "Example:\n  qiang raft rebalance --dry-run\n  qiang raft rebalance")]
     Rebalance(leaders::RebalanceArgs),
-    /// Go on in one data centre after the other is lost for good
+    /// Disaster recovery: continue in one data centre after the other is permanently lost
     #[command(
         after_help = "Example:\n  qiang raft recover --dc b --server 127.0.0.1:7402\n\n\
-        Ask any node of the data centre that is left. Refused while a group still has a quorum, while a node of the lost data\n\
-        centre answers or is heard, while a node of the one that is left does not answer (unless --lost-node names it), or where\n\
-        none of the lost votes in any group; and where acknowledged grabs would be lost, unless --force: the lost are a\n\
-        majority of a group, as with a witness among them, or one that is left has heard that the cluster goes on elsewhere,\n\
-        and that is lost, too."
+        Send it to any node of the surviving data centre. Recovery is refused if:\n\
+        - a group still has a quorum;\n\
+        - a node of the lost data centre responds or still sends messages;\n\
+        - a node of the surviving data centre does not respond, unless --lost-node names it;\n\
+        - no lost node is a voter in any group.\n\
+        Without --force it is also refused if acknowledged grabs would be lost. That is the case if the lost nodes are a\n\
+        majority of a group (for example, with a witness among them), or if a survivor knows that the cluster continued\n\
+        elsewhere and that side is lost too."
     )]
     Recover(recovery::RecoverArgs),
-    /// Backups: take one, check one, begin a new cluster from one
+    /// Backups: save one, verify one, or restore a new cluster from one
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
 }
 
-/// Whether to wait until the nodes have done what the document says.
+/// Whether to wait until the cluster has reached the desired state.
 #[derive(Debug, Clone, Copy, Args)]
 struct WaitArgs {
-    /// Do not wait until it is brought about
+    /// Do not wait for the change to complete
     #[arg(long)]
     no_wait: bool,
 }
 
-/// Makes the data directory of a new node, with the settings of a first one, from a backup.
+/// Restores a backup into a new data directory, with the default node settings.
 pub(crate) fn restore(
     file: &std::path::Path,
     data_dir: &std::path::Path,
@@ -117,17 +120,17 @@ pub(crate) async fn run(
     }
 }
 
-/// The document's revision that made a change.
+/// The revision of the desired state that contains the change.
 fn revision(response: &ClientResponse) -> Result<u64, Failure> {
     let response = response.json()?;
     response["revision"].as_u64().ok_or_else(|| {
         Failure::Server(format!(
-            "the node's answer has no revision, so it is not known what was done: {response}"
+            "the node's response has no revision, so the outcome is unknown: {response}"
         ))
     })
 }
 
-/// Says what was done: for people in words, for programs the revision.
+/// Prints the result: `message`, or the revision with `-o json`.
 fn done(out: &mut Output, revision: u64, message: &str) -> Result<(), Failure> {
     if out.is_json() {
         let response: Value = json!({"revision": revision});
@@ -136,7 +139,7 @@ fn done(out: &mut Output, revision: u64, message: &str) -> Result<(), Failure> {
     out.text(message)
 }
 
-/// Numbers as they are read: `1, 2 and 5`.
+/// Formats numbers as `1, 2 and 5`.
 fn listed(numbers: &[u64]) -> String {
     let texts: Vec<String> = numbers.iter().map(u64::to_string).collect();
     match texts.split_last() {

@@ -1,5 +1,4 @@
-//! `qiang raft add-node`, `remove-node` and `drain`: which nodes there
-//! are and what they are used for.
+//! `qiang raft add-node`, `remove-node` and `drain`: cluster membership and node roles.
 
 use clap::Args;
 use serde_json::json;
@@ -16,16 +15,17 @@ use crate::program::Failure;
 /// The node to add.
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
-    /// The number it was started with
+    /// The node id it was started with
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     node: u64,
-    /// Where it listens for its peers
+    /// Its peer address
     #[arg(long, value_name = "HOST:PORT")]
     address: String,
     /// The data centre it was started with
     #[arg(long, value_name = "NAME")]
     dc: String,
-    /// Only to hear of the cluster, until it is added without this
+    /// Add it as a learner, which receives only cluster metadata until it is added without this
+    /// flag
     #[arg(long)]
     learner: bool,
     #[command(flatten)]
@@ -38,20 +38,20 @@ pub(crate) struct RemoveArgs {
     /// The node
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     node: u64,
-    /// Also if groups would be left without a quorum
+    /// Remove it even if groups would lose their quorum
     #[arg(long)]
     force: bool,
     #[command(flatten)]
     waiting: WaitArgs,
 }
 
-/// The node that is to lead nothing.
+/// The node to drain.
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {
     /// The node
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     node: u64,
-    /// Let it lead again
+    /// Allow the node to lead again
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
@@ -76,20 +76,22 @@ pub(super) async fn add(args: &AddArgs, client: &Client, out: &mut Output) -> Re
     .await?;
     let votes = view.node(node).is_some_and(|node| node.voter);
     let message = if args.learner {
-        format!("node {node} listens; add it again without --learner to let it serve")
+        format!("node {node} is a learner; add it again without --learner to promote it")
     } else if votes {
         format!("node {node} serves and votes")
     } else {
-        format!("node {node} serves: it follows, and votes when another is gone")
+        format!(
+            "node {node} serves as a non-voting replica, and becomes a voter when another voter is gone"
+        )
     };
     done(out, revision, &message)
 }
 
-/// In how many of the groups that it should be in a node is what it should be.
+/// Counts the groups in which the node has reached its planned role.
 pub(super) fn joined(view: &ClusterView, node: u64, learner: bool) -> Result<Stage, Failure> {
     if view.node(node).is_none() {
         return Err(Failure::Refused(format!(
-            "node {node} was removed again by somebody else"
+            "node {node} was removed by another client in the meantime"
         )));
     }
     let votes_there = |group: &&GroupView| group.planned_voters.contains(&node);
@@ -103,7 +105,7 @@ pub(super) fn joined(view: &ClusterView, node: u64, learner: bool) -> Result<Sta
     };
     let is_in = |group: &GroupView| replica(group).is_some() && group.voters.contains(&node);
     let in_own = own.iter().filter(|group| is_in(group)).count();
-    // Where it does not vote in the meta group, it hears of it.
+    // A node that is not a voter of the meta group must be a learner of it.
     let hears_too = !own.iter().any(|group| group.is_meta());
     let hears = view.meta.learners.contains(&node) && replica(&view.meta).is_some();
     let applied = view.groups().filter_map(replica);
@@ -124,12 +126,12 @@ pub(super) async fn remove(
     let before = ClusterView::fetch(client, true).await?;
     if before.told_by == node {
         return Err(Failure::Usage(format!(
-            "{} is node {node} itself, which will not hear of its end: ask another with --server",
+            "{} is node {node} itself, which cannot observe its own removal: choose another node with --server",
             client.server()
         )));
     }
     prompt.confirm(&format!(
-        "Remove node {node} from the cluster? It comes back only with an empty data directory."
+        "Remove node {node} from the cluster? It can rejoin only with an empty data directory."
     ))?;
     let path = with_query(
         &format!("/v1/cluster/nodes/{}", url_encode(&node.to_string())),
@@ -148,14 +150,15 @@ pub(super) async fn remove(
     )
 }
 
-/// How many groups a node has left; all of them only when the cluster's document has forgotten it.
+/// Counts the groups that a node has left. The count is complete only once the desired state no
+/// longer lists the node.
 pub(super) fn left(view: &ClusterView, node: u64) -> Stage {
     let holds = |group: &&GroupView| group.voters.contains(&node) || group.learners.contains(&node);
     let total = view.groups_count();
     let free = total - view.groups().filter(holds).count();
-    // Having left all groups is not yet having left.
+    // A node may have left all groups and still be a member of the cluster.
     let is_known = view.node(node).is_some();
-    // It stays in a group until those who stay have its flows.
+    // The node stays in a group until the remaining replicas have copied its flows.
     let replicas = view.groups().flat_map(|group| &group.replicas);
     let lacking: u64 = replicas.map(|replica| replica.lacking_entries).sum();
     Stage {
@@ -179,7 +182,7 @@ pub(super) async fn drain(
     if args.waiting.no_wait {
         return done(out, revision, &format!("node {node} is being drained"));
     }
-    let progress = Progress::new(format!("node {node} is drained"), "groups led by others");
+    let progress = Progress::new(format!("draining node {node}"), "groups led by others");
     wait(client, revision, progress, |view| drained(view, node)).await?;
     done(
         out,
@@ -188,7 +191,7 @@ pub(super) async fn drain(
     )
 }
 
-/// How many groups a node does not lead.
+/// Counts the groups that a node does not lead.
 pub(super) fn drained(view: &ClusterView, node: u64) -> Result<Stage, Failure> {
     let stays = |group: &&GroupView| group.planned_leader == Some(node);
     let stays: Vec<String> = view
@@ -198,7 +201,7 @@ pub(super) fn drained(view: &ClusterView, node: u64) -> Result<Stage, Failure> {
         .collect();
     if !stays.is_empty() {
         return Err(Failure::Check(format!(
-            "no other node can lead these groups, which node {node} goes on leading: {}",
+            "no other node can lead these groups, so node {node} still leads them: {}",
             stays.join(", ")
         )));
     }

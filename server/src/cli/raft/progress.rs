@@ -1,5 +1,5 @@
-//! How far a change of the cluster is, on stderr: a bar where a person watches,
-//! a line for each step otherwise.
+//! Shows the progress of a cluster change on stderr: a bar on a terminal, otherwise one line per
+//! step.
 
 use std::io::IsTerminal;
 
@@ -7,21 +7,22 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::program::terminal::print_stderr;
 
-/// How far something is.
+/// The progress of a change at one point in time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Stage {
     /// Steps that are done.
     pub(super) done: usize,
-    /// All steps; as many done means the end.
+    /// The total number of steps.
     pub(super) total: usize,
-    /// Changes while a step is under way; for telling slow from stuck.
+    /// A counter that changes while a step makes progress. Distinguishes a slow step from a stalled
+    /// one.
     pub(super) moved: u64,
-    /// Why it does not go on, where that is known.
+    /// Why the change is blocked, if known.
     pub(super) blocked_by: Option<String>,
 }
 
 impl Stage {
-    /// So many of so many steps, none of which has parts.
+    /// A stage with `done` of `total` steps and no finer progress.
     pub(super) fn of(done: usize, total: usize) -> Self {
         Stage {
             done,
@@ -36,11 +37,11 @@ impl Stage {
     }
 }
 
-/// Shows stages of one change.
+/// Displays the stages of one change.
 pub(super) struct Progress {
-    /// What is under way, such as `node 5 joins`.
+    /// Describes the change, such as `node 5 joins`.
     title: String,
-    /// What the steps are.
+    /// The unit of the steps, such as `groups`.
     steps: &'static str,
     bar: Option<ProgressBar>,
     shown: Option<String>,
@@ -69,14 +70,14 @@ impl Progress {
         }
     }
 
-    /// What there is to say of a stage that has not been said.
+    /// The line for a stage, or `None` if it equals the previous line.
     fn line(&mut self, stage: &Stage) -> Option<String> {
         let text = self.text(stage);
         let before = self.shown.replace(text.clone());
         (before != self.shown).then_some(text)
     }
 
-    /// The stage in words.
+    /// Formats the stage as text.
     pub(super) fn text(&self, stage: &Stage) -> String {
         format!(
             "{}: {} of {} {}",
@@ -87,7 +88,7 @@ impl Progress {
         )
     }
 
-    /// What the steps are, and what holds them up.
+    /// The unit of the steps, followed by the reason if the change is blocked.
     fn steps_of(&self, stage: &Stage) -> String {
         match &stage.blocked_by {
             Some(why) => format!("{} ({why})", self.steps),
@@ -95,7 +96,7 @@ impl Progress {
         }
     }
 
-    /// Takes the bar away.
+    /// Clears the progress bar.
     pub(super) fn end(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_is_told_once() {
+    fn a_step_is_printed_once() {
         let mut progress = Progress {
             title: "node 5 joins".to_owned(),
             steps: "groups",

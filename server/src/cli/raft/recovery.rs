@@ -1,4 +1,4 @@
-//! `qiang raft recover`: going on in one data centre after the other is lost.
+//! `qiang raft recover`: continues in one data centre after the other is lost.
 
 use std::time::Duration;
 
@@ -13,20 +13,20 @@ use crate::cli::values::Prompt;
 use crate::client::{Client, ClusterView, NodeView};
 use crate::program::Failure;
 
-/// How long recovery may take beyond any other answer: every step of it on every survivor.
+/// Time allowed in addition to the usual request timeout, for all recovery steps on all survivors.
 const RECOVERY_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// What is left.
+/// Arguments of `qiang raft recover`.
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// The data centre that is left
+    /// The surviving data centre
     #[arg(long, value_name = "NAME")]
     pub(super) dc: String,
-    /// A node of this data centre that is lost for good, too
+    /// A node of the surviving data centre that is also permanently lost
     #[arg(long = "lost-node", value_name = "ID")]
     pub(super) lost_nodes: Vec<u64>,
-    /// Also where acknowledged grabs are lost: those of a majority that is lost, or of a later life
-    /// of the cluster that is lost, too
+    /// Recover even if acknowledged grabs are lost: those held by a lost majority, or by a later
+    /// incarnation (epoch) of the cluster that is also lost
     #[arg(long)]
     pub(super) force: bool,
 }
@@ -58,7 +58,7 @@ pub(super) async fn run(
     out.text(&summary(&recovered))
 }
 
-/// What is asked before: who is out, how they come back, and what may be lost with them.
+/// The confirmation prompt: which nodes are excluded, how they can rejoin, and what may be lost.
 pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> String {
     let RecoverArgs {
         dc,
@@ -69,26 +69,26 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
     let lost = view.nodes.iter().filter(is_lost);
     let lost: Vec<u64> = lost.map(|node| node.id).collect();
     let risk = if *force {
-        " With --force grabs may be lost that were acknowledged."
+        " With --force acknowledged grabs may be lost."
     } else {
         ""
     };
     let outside = view.outsider_warning();
-    let outside = outside.map_or_else(String::new, |outside| format!("Mind that {outside}. "));
+    let outside = outside.map_or_else(String::new, |outside| format!("Note that {outside}. "));
     format!(
-        "{outside}Go on with data centre {dc} alone? What is not left (nodes {}) is out of the cluster for good: should such a \
-         node return, it is fenced, and it can only be wiped and added anew.{risk}",
+        "{outside}Continue with data centre {dc} alone? The lost nodes (nodes {}) are removed permanently. If one \
+         of them returns, it is fenced, and must be wiped before it can be added again.{risk}",
         listed(&lost)
     )
 }
 
-/// How many groups decide again.
+/// Counts the groups that have a quorum again.
 pub(super) fn writable_groups(view: &ClusterView) -> Stage {
     let decide = view.groups().filter(|group| group.has_quorum == Some(true));
     Stage::of(decide.count(), view.groups_count())
 }
 
-/// What recovery came to.
+/// Describes the result of the recovery.
 pub(super) fn summary(recovered: &Value) -> String {
     let numbers = |field: &str| {
         let items = recovered[field].as_array();
@@ -100,7 +100,7 @@ pub(super) fn summary(recovered: &Value) -> String {
         listed(&numbers)
     };
     format!(
-        "the cluster goes on with nodes {}; nodes {} are out of the cluster. This is incarnation {}",
+        "the cluster continues with nodes {}; nodes {} are out of the cluster. This is incarnation {}",
         numbers("survivors"),
         numbers("abandoned"),
         recovered["incarnation"]

@@ -1,8 +1,8 @@
-//! `qiang raft snapshot save`, `status` and `restore`: the whole cluster in one
-//! file, and a new cluster from it.
+//! `qiang raft snapshot save`, `status` and `restore`: backs up the cluster to one file, and
+//! creates a new cluster from that file.
 //!
-//! Invariant: a file has its name only once every byte of it was verified and is on the disk;
-//! whatever fails before leaves nothing behind.
+//! Invariant: a backup gets its final name only after it is fully verified and synced to disk. A
+//! failure before that leaves no file behind.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
@@ -32,18 +32,18 @@ use crate::program::terminal::printable;
 use crate::program::{AtomicFile, Failure};
 use crate::settings::node_config::NodeConfig;
 
-/// How long the node may take, beyond any other answer, to choose where to cut and to
-/// verify the snapshots it begins with.
+/// Time allowed in addition to the usual request timeout, for the node to choose the backup's log
+/// position and verify the snapshots it starts from.
 const BEGIN_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// After so long without a byte the node counts as gone. It may fold a
-/// large shard before the next byte.
+/// The download fails after this long without data. The node may have to replay a large shard
+/// before it sends the next byte.
 const READ_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Blocks between the connection and the disk.
+/// The maximum number of blocks queued between the connection and the disk.
 const BLOCKS_MAX: usize = 16;
 
-/// What to do with backups.
+/// The subcommands of `qiang raft snapshot`.
 #[derive(Debug, Subcommand)]
 #[command(
     after_help = "Example:\n  qiang raft snapshot save backup.qiang\n  qiang raft snapshot status backup.qiang\n  \
@@ -53,57 +53,56 @@ pub(crate) enum SnapshotCommand {
     /// Save the state of the whole cluster to a file
     #[command(
         after_help = "Example:\n  qiang raft snapshot save backup.qiang\n  qiang raft snapshot save backup.qiang --yes --server 127.0.0.1:7402\n\n\
-        The cluster goes on meanwhile; whatever was acknowledged before is in the file. Flows are not in it: it holds what\n\
-        they add up to. A file that exists is replaced only with --yes."
+        The cluster keeps serving. The backup contains every change that was acknowledged before it started. It holds\n\
+        the state, not the flows. An existing file is replaced only after confirmation or with --yes."
     )]
     Save(SaveArgs),
-    /// Verify a file to its last byte and show what is in it; exit code
-    /// 6 if it is damaged or cut short
+    /// Verify a backup file and show its contents; exit code 6 if it is damaged or truncated
     #[command(after_help = "Example:\n  qiang raft snapshot status backup.qiang\n\n\
-        Offline: no node is asked. BYTES is the size of a group's state; the file has a header and checksums besides.\n\
+        Offline: no node is contacted. BYTES is the size of a group's state; the file also has a header and checksums.\n\
         An order with items on several shards counts on each.")]
     Status(SnapshotStatusArgs),
-    /// Make the data directory of a new one-node cluster from a file
+    /// Create the data directory of a new one-node cluster from a backup file
     #[command(
         after_help = "Example:\n  qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new\n  \
         qiang serve --data-dir /var/lib/qiang-new\n\n\
-        Offline. The new cluster has an id of its own and never mixes with the old one, which must not go on serving beside\n\
-        it: both would sell the same units. Start it without --bootstrap, and add nodes with add-node. Orders and\n\
+        Offline. The new cluster has its own id and never connects to the old one. Stop the old cluster first, or both\n\
+        will sell the same units. Start the new node without --bootstrap, and add nodes with add-node. Orders and\n\
         counters are as they were when the file was saved; GET /v1/flows begins after it. Orders whose payment time has\n\
         passed meanwhile are returned at once."
     )]
     Restore(RestoreArgs),
 }
 
-/// Where to save to.
+/// Arguments of `qiang raft snapshot save`.
 #[derive(Debug, Args)]
 pub(crate) struct SaveArgs {
-    /// The file
+    /// The backup file to write
     file: PathBuf,
 }
 
-/// What to look at.
+/// Arguments of `qiang raft snapshot status`.
 #[derive(Debug, Args)]
 pub(crate) struct SnapshotStatusArgs {
-    /// The file
+    /// The backup file
     file: PathBuf,
 }
 
-/// What to make from which file.
+/// Arguments of `qiang raft snapshot restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// The file
+    /// The backup file
     file: PathBuf,
     /// The new node's data directory, absent or empty
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: PathBuf,
-    /// Number of the new node, as its settings will say
+    /// The new node's id; must match its settings
     #[arg(long, value_name = "NUMBER", default_value_t = NodeConfig::default().node.id, value_parser = clap::value_parser!(u64).range(1..))]
     node_id: u64,
-    /// The data centre it stands in
+    /// The new node's data centre
     #[arg(long, value_name = "NAME", default_value_t = NodeConfig::default().node.dc)]
     dc: String,
-    /// Where it will listen for its peers
+    /// The new node's peer address
     #[arg(long, value_name = "ADDRESS", default_value_t = NodeConfig::default().peer_address())]
     peer: String,
 }
@@ -170,7 +169,7 @@ async fn save(
     ))
 }
 
-/// Writes what the node sends, and verifies it on the way. Its header and the bytes of the file.
+/// Writes the response body to the file while verifying it. Returns the header and the file size.
 async fn receive(
     mut body: Incoming,
     atomic_file: &AtomicFile,
@@ -185,7 +184,7 @@ async fn receive(
         bytes: 0,
     };
     let written = tokio::task::spawn_blocking(move || {
-        let mut progress = Progress::new("the cluster is saved".to_owned(), "groups");
+        let mut progress = Progress::new("saving the cluster".to_owned(), "groups");
         let mut done = 0;
         let verified = verify(&mut copy, |_, groups| {
             done += 1;
@@ -201,19 +200,19 @@ async fn receive(
     let written = written
         .await
         .map_err(|error| Failure::Server(format!("writing the file failed: {error}")))?;
-    // A connection that broke off is told rather than that the file is cut short.
+    // Report a broken connection first, because it also makes the file look truncated.
     sent?;
     written.map_err(|error| {
         Failure::Server(match error {
             BackupError::Io(error) => {
                 format!("cannot write {}: {error}", atomic_file.path().display())
             }
-            error => format!("what {} sent cannot be used: {error}", client.server()),
+            error => format!("{} sent an invalid backup: {error}", client.server()),
         })
     })
 }
 
-/// Hands on what comes until it ends or nobody takes it.
+/// Forwards the body's blocks until the body ends or the receiver is dropped.
 async fn forward_body(
     body: &mut Incoming,
     blocks: &mpsc::Sender<Bytes>,
@@ -233,13 +232,13 @@ async fn forward_body(
         if let Ok(block) = frame.into_data()
             && blocks.send(block).await.is_err()
         {
-            // The other side has failed and says why.
+            // The writer task has failed and returns its own error.
             return Ok(());
         }
     }
 }
 
-/// Reads what comes, and writes it to the file.
+/// A reader over the received blocks that also writes them to the file.
 struct TeeReader {
     incoming: mpsc::Receiver<Bytes>,
     block: Bytes,
@@ -284,8 +283,8 @@ fn status(file: &Path, out: &mut Output) -> Result<(), Failure> {
     out.table(&columns, &shards.collect::<Vec<_>>())
 }
 
-/// Every log once, by its name, with the first of those who share it: their cut and bytes are the
-/// log's. The shards of an old backup may have several logs, which go by their numbers.
+/// Lists each log once, with its name and the first group that uses it. That group's position and
+/// size are those of the log. An old backup may have several shard logs, which are named by number.
 fn logs(contents: &Contents) -> impl Iterator<Item = (String, &GroupContents)> {
     let cuts = &contents.header.cuts;
     cuts.iter().filter_map(|cut| {
@@ -299,7 +298,8 @@ fn logs(contents: &Contents) -> impl Iterator<Item = (String, &GroupContents)> {
     })
 }
 
-/// What a file is no use for is a failed check; that it cannot be read is this machine's error.
+/// An invalid backup is a failed check (exit code 6); an I/O error is a local failure (exit code
+/// 5).
 fn unusable(file: &Path, error: &BackupError) -> Failure {
     let summary = format!("{}: {error}", file.display());
     match error {
@@ -357,7 +357,7 @@ fn make(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     ))
 }
 
-/// The backup in words.
+/// A one-line description of the backup.
 fn describe_backup(header: &Header) -> String {
     format!(
         "backup of cluster {}, incarnation {}, taken {} from node {}",
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_told_in_utc() {
+    fn times_are_printed_in_utc() {
         assert_eq!(time(UnixMs(1_500)), "1970-01-01T00:00:01.500Z");
     }
 }

@@ -1,4 +1,4 @@
-//! `qiang raft status`: every node of the cluster on a line, whether it answers or not.
+//! `qiang raft status`: prints one row per node, including unreachable nodes.
 
 use clap::Args;
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
@@ -9,10 +9,10 @@ use crate::client::{Client, ClusterView};
 use crate::program::Failure;
 use crate::program::terminal::{print_stderr, printable};
 
-/// Whom to ask.
+/// Arguments of `qiang raft status`.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct StatusArgs {
-    /// Only what the node asked knows itself, which may be old; no other node is asked
+    /// Show only the local view of the queried node, which may be stale; contact no other node
     #[arg(long)]
     stale: bool,
 }
@@ -52,7 +52,7 @@ pub(super) async fn run(
         }
         if args.stale {
             print_stderr(format_args!(
-                "this is what node {} knows by itself",
+                "this is the local view of node {}",
                 view.told_by
             ));
             if let Some(outside) = view.outsider_warning() {
@@ -60,24 +60,24 @@ pub(super) async fn run(
             }
         }
     }
-    // A side that fences itself when it meets the other has no quorum either, for that reason.
+    // Check for split brain first: a side that fenced itself because of it also has no quorum.
     check_split_brain(&view)?;
     check_quorum(&view)
 }
 
-/// Whether the cluster lives but once, as far as the node asked has seen.
+/// Fails if the queried node has detected a split brain.
 pub(super) fn check_split_brain(view: &ClusterView) -> Result<(), Failure> {
     let Some(other) = &view.second_life else {
         return Ok(());
     };
     Err(Failure::Check(format!(
-        "this cluster lives twice: it was recovered without node {}, which sells the same units at {}. Stop one side",
+        "split brain: this cluster was recovered without node {}, which sells the same units at {}. Stop one side",
         other.node_id,
         printable(&other.peer_address)
     )))
 }
 
-/// The table.
+/// Formats the table of nodes.
 pub(super) fn rows(view: &ClusterView) -> String {
     let number =
         |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
@@ -103,7 +103,7 @@ pub(super) fn rows(view: &ClusterView) -> String {
     table(&COLUMNS, &rows)
 }
 
-/// Why nodes are faulted or fenced, and whose clocks are off, a line for each.
+/// One line for each faulted or fenced node, and for each node with too much clock skew.
 pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
     let reasons = view.nodes.iter().filter_map(|node| {
         let why = node.fenced.as_ref().or(node.fault.as_ref())?;
@@ -113,7 +113,7 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
         let is_off = |ms: &i64| ms.unsigned_abs() > CLOCK_TOLERANCE_MS;
         let ms = node.clock_offset_ms.filter(is_off)?;
         Some(format!(
-            "node {}: its clock is {:.1} s {} the time that node {} decides by",
+            "node {}: its clock is {:.1} s {} the cluster time of node {}",
             node.id,
             ms.unsigned_abs() as f64 / 1e3,
             if ms > 0 { "ahead of" } else { "behind" },
@@ -123,7 +123,7 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
     reasons.chain(clocks).collect()
 }
 
-/// Whether every group decides, as far as the nodes asked can tell.
+/// Fails if any group is known to have no leader with a quorum.
 pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
     let lost = view
         .groups()
@@ -136,8 +136,8 @@ pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
         return Err(Failure::Check(outside));
     }
     Err(Failure::Check(format!(
-        "{} of {} groups have no leader with a quorum: {}. Bring the nodes back that do not \
-         answer; if a data centre is lost for good, see `qiang raft recover --help`",
+        "{} of {} groups have no leader with a quorum: {}. Restore the unreachable \
+         nodes; if a data centre is permanently lost, see `qiang raft recover --help`",
         lost.len(),
         view.groups_count(),
         lost.join(", ")

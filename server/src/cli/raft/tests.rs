@@ -1,4 +1,4 @@
-//! What is shown of a cluster, and what is waited for, from answers as nodes give them.
+//! Tests of the status output and the wait conditions, using sample node responses.
 
 use clap::Parser;
 use serde_json::{Value, json};
@@ -56,7 +56,7 @@ fn view(cluster: &Value) -> ClusterView {
 }
 
 #[test]
-fn status_shows_every_node_also_one_that_does_not_answer() {
+fn status_includes_unreachable_nodes() {
     let mut cluster = cluster();
     cluster["nodes"][2] = node(3, "b", "unreachable", 0);
     for unknown in ["commit_index", "lag", "version", "started_at"] {
@@ -74,7 +74,7 @@ ID   NAME     DC   ADDRESS          STATE         VOTER     SHARDS-LED   COMMIT 
 }
 
 #[test]
-fn a_name_cannot_speak_to_the_terminal() {
+fn control_characters_in_names_are_replaced() {
     let mut cluster = cluster();
     cluster["nodes"][0]["name"] = json!("\u{1b}[2J");
     assert!(!status::rows(&view(&cluster)).contains('\u{1b}'));
@@ -84,7 +84,7 @@ fn a_name_cannot_speak_to_the_terminal() {
 fn a_group_without_a_quorum_is_exit_code_6_and_named() {
     let mut cluster = cluster();
     assert!(status::check_quorum(&view(&cluster)).is_ok());
-    // What is not known is not lost.
+    // An unknown quorum does not count as lost.
     cluster["shards"][0]["has_quorum"] = json!(null);
     assert!(status::check_quorum(&view(&cluster)).is_ok());
     cluster["shards"][1]["has_quorum"] = json!(false);
@@ -93,8 +93,8 @@ fn a_group_without_a_quorum_is_exit_code_6_and_named() {
     assert_eq!(failure.exit_code(), 6);
     assert_eq!(
         failure.to_string(),
-        "2 of 3 groups have no leader with a quorum: 1, meta. Bring the nodes back that do not \
-         answer; if a data centre is lost for good, see `qiang raft recover --help`"
+        "2 of 3 groups have no leader with a quorum: 1, meta. Restore the unreachable \
+         nodes; if a data centre is permanently lost, see `qiang raft recover --help`"
     );
 }
 
@@ -112,7 +112,7 @@ fn shards_on_one_log_are_one_group() {
 }
 
 #[test]
-fn a_node_outside_the_cluster_does_not_call_it_lost() {
+fn an_excluded_node_does_not_report_lost_quorum() {
     let mut cluster = cluster();
     cluster["meta"]["has_quorum"] = json!(false);
     let args = recovery::RecoverArgs {
@@ -136,7 +136,7 @@ fn a_node_outside_the_cluster_does_not_call_it_lost() {
 }
 
 #[test]
-fn the_reason_of_a_fault_is_told() {
+fn the_reason_of_a_fault_is_printed() {
     let mut cluster = cluster();
     cluster["nodes"][1]["fault"] = json!("no space left on device");
     cluster["nodes"][2]["fenced"] = json!("incarnation 2 has begun");
@@ -149,7 +149,7 @@ fn the_reason_of_a_fault_is_told() {
     );
 }
 
-/// The cluster while node 5 joins shard 0 in the place of node 2.
+/// The cluster while node 5 replaces node 2 in shard 0.
 fn joining() -> Value {
     let mut cluster = cluster();
     cluster["nodes"]
@@ -161,7 +161,7 @@ fn joining() -> Value {
 }
 
 #[test]
-fn a_node_has_joined_when_it_votes_where_it_should_and_hears_the_rest() {
+fn a_node_has_joined_when_it_has_its_planned_role_in_every_group() {
     let mut cluster = joining();
     let stage = |cluster: &Value| {
         let stage = nodes::joined(&view(cluster), 5, false).unwrap();
@@ -172,7 +172,7 @@ fn a_node_has_joined_when_it_votes_where_it_should_and_hears_the_rest() {
     cluster["meta"]["learners"] = json!([5]);
     cluster["meta"]["replicas"][0] = replica.clone();
     assert_eq!(stage(&cluster), (1, 2, 4));
-    // A voter whose replica nobody has seen yet has not joined.
+    // A voter has not joined until its replica is reported.
     cluster["shards"][0]["voters"] = json!([1, 3, 4, 5]);
     assert_eq!(stage(&cluster), (1, 2, 4));
     cluster["shards"][0]["replicas"][1] = replica;
@@ -182,13 +182,13 @@ fn a_node_has_joined_when_it_votes_where_it_should_and_hears_the_rest() {
 }
 
 #[test]
-fn a_node_that_somebody_else_removes_is_not_waited_for() {
+fn waiting_for_a_concurrently_removed_node_fails() {
     let failure = nodes::joined(&view(&cluster()), 5, false).unwrap_err();
     assert_eq!(failure.exit_code(), 1);
 }
 
 #[test]
-fn a_node_has_left_only_when_the_document_has_forgotten_it() {
+fn a_node_has_left_only_when_the_desired_state_omits_it() {
     let mut cluster = cluster();
     let done = |cluster: &Value| nodes::left(&view(cluster), 4).done;
     assert_eq!(done(&cluster), 0);
@@ -213,7 +213,7 @@ fn a_node_is_drained_when_it_leads_nothing_not_even_the_meta_group() {
     assert_eq!(done(&cluster), 2);
     cluster["meta"]["leader"] = json!(2);
     assert!(nodes::drained(&view(&cluster), 1).unwrap().is_over());
-    // Nobody else can lead it: waiting would not help.
+    // No other node can lead this shard, so waiting would not help.
     cluster["shards"][1]["planned_leader"] = json!(1);
     assert_eq!(
         nodes::drained(&view(&cluster), 1).unwrap_err().exit_code(),
@@ -267,7 +267,7 @@ meta    -          -            -";
 }
 
 #[test]
-fn nothing_to_move_is_all_well_only_where_nodes_and_groups_are() {
+fn an_empty_plan_still_lists_problems() {
     let mut cluster = cluster();
     let describe_plan = |cluster: &Value| leaders::describe_plan(&[], &view(cluster));
     assert_eq!(describe_plan(&cluster), "everything is where it should be");
@@ -277,7 +277,7 @@ fn nothing_to_move_is_all_well_only_where_nodes_and_groups_are() {
     cluster["meta"]["has_quorum"] = json!(false);
     let expected = "\
 a rebalance moves nothing
-not as it should be, as node 1 sees it:
+problems, as seen by node 1:
   node 4 is unreachable
   group sales does not have its planned leader yet
   group meta has no leader with a quorum";
@@ -285,7 +285,7 @@ not as it should be, as node 1 sees it:
 }
 
 #[test]
-fn a_wait_for_a_leader_that_is_away_says_so() {
+fn progress_names_an_unreachable_planned_leader() {
     let mut cluster = cluster();
     set_for_shards(&mut cluster, "planned_leader", &json!(4));
     cluster["nodes"][3]["state"] = json!("unreachable");
@@ -297,7 +297,7 @@ fn a_wait_for_a_leader_that_is_away_says_so() {
 }
 
 #[test]
-fn recovery_names_who_is_out_before_and_after() {
+fn recovery_lists_excluded_nodes_before_and_after() {
     let question = |force| {
         let args = recovery::RecoverArgs {
             dc: "b".to_owned(),
@@ -314,14 +314,14 @@ fn recovery_names_who_is_out_before_and_after() {
     assert!(!plain.contains("acknowledged"), "{plain}");
     let forced = question(true);
     assert!(
-        forced.contains("may be lost that were acknowledged"),
+        forced.contains("acknowledged grabs may be lost"),
         "{forced}"
     );
     let recovered =
         json!({"incarnation": 2, "survivors": [3, 4], "abandoned": [1, 2], "groups": 17});
     assert_eq!(
         recovery::summary(&recovered),
-        "the cluster goes on with nodes 3 and 4; nodes 1 and 2 are out of the cluster. This is incarnation 2"
+        "the cluster continues with nodes 3 and 4; nodes 1 and 2 are out of the cluster. This is incarnation 2"
     );
     let mut cluster = cluster();
     cluster["meta"]["has_quorum"] = json!(false);
@@ -329,14 +329,14 @@ fn recovery_names_who_is_out_before_and_after() {
 }
 
 #[test]
-fn numbers_are_listed_as_they_are_read() {
+fn numbers_are_joined_with_commas_and_and() {
     assert_eq!(listed(&[]), "none");
     assert_eq!(listed(&[1]), "1");
     assert_eq!(listed(&[1, 2, 5]), "1, 2 and 5");
 }
 
 #[test]
-fn wrong_numbers_and_lacking_flags_are_wrong_use() {
+fn invalid_numbers_and_missing_flags_are_usage_errors() {
     for line in [
         "qiang raft",
         "qiang raft add-node",

@@ -1,7 +1,7 @@
-//! Waiting until the nodes have brought about what the document says.
+//! Waits until the cluster has reached its desired state.
 //!
-//! Invariant: no wait is for ever. What does not move for a while ends the command, and
-//! says that the cluster goes on.
+//! Invariant: every wait ends. If there is no progress for a while, the command fails and explains
+//! that the cluster continues the change.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +9,15 @@ use super::progress::{Progress, Stage};
 use crate::client::{Client, ClusterView};
 use crate::program::Failure;
 
-/// Pause between two looks at the cluster.
+/// The delay between polls of the cluster status.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// After so long without a step, nobody is kept waiting any longer. A failover takes a second,
-/// a snapshot moves all the while.
+/// The wait fails after this long without progress. A failover takes about a second, and a snapshot
+/// transfer makes progress continuously.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Looks at the cluster until `judge` says that all is done; the cluster as it then is. `revision`
-/// is the one that made the change: what a node tells that has not heard of it does not count.
+/// Polls the cluster until `judge` reports completion, and returns the final view. Views older than
+/// `revision`, which contains the change, are ignored.
 pub(super) async fn wait(
     client: &Client,
     revision: u64,
@@ -39,7 +39,7 @@ pub(super) async fn wait(
                 detector.observe(stage, Instant::now());
             }
             Ok(_) => {}
-            // A node may be busy or restart: what was asked for goes on meanwhile.
+            // The node may be busy or restarting; the change continues regardless.
             Err(failure @ (Failure::Server(_) | Failure::Connect(_))) => trouble = Some(failure),
             Err(failure) => return Err(failure),
         }
@@ -53,17 +53,16 @@ pub(super) async fn wait(
 }
 
 fn stuck(reached: Option<String>, trouble: Option<Failure>) -> String {
-    let reached =
-        reached.unwrap_or_else(|| "the node asked has not heard of the change".to_owned());
-    let trouble = trouble.map_or_else(String::new, |failure| format!("; at last: {failure}"));
+    let reached = reached.unwrap_or_else(|| "the queried node has not seen the change".to_owned());
+    let trouble = trouble.map_or_else(String::new, |failure| format!("; last error: {failure}"));
     format!(
-        "{reached}, and no step for {} s{trouble}. The change is made and the cluster goes on with it by itself; \
-         `qiang raft status` shows how far it is",
+        "{reached}, and no progress for {} s{trouble}. The change is committed and the cluster continues it; \
+         `qiang raft status` shows its progress",
         STALL_TIMEOUT.as_secs()
     )
 }
 
-/// How long nothing has moved.
+/// Tracks the time since the last progress.
 struct StallDetector {
     last: Option<Stage>,
     moved_at: Instant,
@@ -78,7 +77,7 @@ impl StallDetector {
     }
 
     fn observe(&mut self, stage: Stage, now: Instant) {
-        // Another reason to stand still is no step.
+        // A change of `blocked_by` alone is not progress.
         let reached = |stage: &Stage| (stage.done, stage.total, stage.moved);
         if self.last.as_ref().map(reached) != Some(reached(&stage)) {
             self.moved_at = now;
@@ -96,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patience_ends_when_nothing_moves_and_not_before() {
+    fn a_stall_is_detected_only_after_the_timeout_without_progress() {
         let start = Instant::now();
         let mut detector = StallDetector::new(start);
         detector.observe(Stage::of(3, 17), start);
@@ -116,14 +115,14 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waited_in_vain_learns_how_far_it_came_and_why() {
+    fn the_stall_message_has_the_progress_and_the_last_error() {
         let message = stuck(
             Some("node 5 joins: 3 of 17 groups".to_owned()),
             Some(Failure::Connect("cannot connect".to_owned())),
         );
         assert!(
             message.starts_with(
-                "node 5 joins: 3 of 17 groups, and no step for 60 s; at last: cannot connect."
+                "node 5 joins: 3 of 17 groups, and no progress for 60 s; last error: cannot connect."
             ),
             "{message}"
         );

@@ -285,7 +285,7 @@ fn split_brain_is_detected_after_recovery_on_both_sides() {
                 .ok_or_else(|| shown["second_life"].to_string())
         });
         let status = cluster.node(node).cli(&["raft", "status"]);
-        status.fails_naming(6, &["lives twice"]);
+        status.fails_naming(6, &["split brain"]);
     }
 }
 

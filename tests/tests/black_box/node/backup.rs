@@ -179,7 +179,7 @@ fn orders_granted_before_a_backup_exist_after_a_restore() {
     ];
     let export = offline(&export);
     let begins_at = Flow::parse_all(export.ok()).remove(0).json["at"].clone();
-    let whole_from = format!("whole from {} on", begins_at.as_str().expect("a time"));
+    let whole_from = format!("complete from {} on", begins_at.as_str().expect("a time"));
     export.fails_naming(0, &[&whole_from]);
 }
 

@@ -348,7 +348,7 @@ fn a_truncated_log_reports_the_last_cursor_and_the_missing_file() {
     let data_dir = path_str(node.data_dir());
     let salvaged = node.cli(&["flows", "export", "--salvage", "--data-dir", data_dir]);
     let shard = shard_of("A");
-    let end = format!("shard {shard}: the last flow that is left has cursor {last}");
+    let end = format!("shard {shard}: the last remaining flow has cursor {last}");
     salvaged.fails_naming(5, &[&missing, "all log entries from", &end]);
     assert_eq!(granted(&salvaged), BTreeSet::from(["kept".to_owned()]));
     let rebuilt = node.cli(&["flows", "rebuild", "--data-dir", data_dir, "-o", "json"]);
