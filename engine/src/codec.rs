@@ -1,9 +1,9 @@
-//! The one place where values become bytes and back. Every encoding starts with a version byte, so
-//! that the encoding behind it can be replaced without touching a caller, and a field can be added
-//! to a value however deep it lies in others ([`Since`]).
+//! Binary encoding and decoding of all values. Every encoding starts with a version byte. So the
+//! format can be replaced without changing callers, and a field can be added to a value at any
+//! nesting depth ([`Since`]).
 //!
-//! Invariant: bytes written by any released version decode to the same value for ever; the golden
-//! files under `engine/tests/golden` hold one of each.
+//! Invariant: bytes written by any released version always decode to the same value. The golden
+//! files under `engine/tests/golden` hold one example of each kind.
 
 use std::cell::Cell;
 
@@ -14,20 +14,22 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::protocol;
 
-/// The version of values in which no field is set that was added: bincode 2, little-endian,
-/// variable-length integers. That of others is the protocol with which the latest of these came.
+/// The encoding version of values in which no [`Since`] field is set: bincode 2, little-endian,
+/// with variable-length integers. For other values, the version is the protocol that introduced the
+/// newest field that is set.
 pub const VERSION: u8 = 1;
 
 /// The first protocol that may add fields.
 const ADDS_FROM: u16 = 13;
 
-/// Far more than the largest value that is written at once, and what any machine can promise.
+/// Memory limit for decoding one value. It is far above the largest value that qiang writes, and
+/// small enough for any machine to allocate.
 pub const DECODED_BYTES_MAX: usize = 1 << 30;
 
 /// Why bytes could not be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// There are no bytes at all.
+    /// The input is empty.
     #[error("nothing to decode: the value is empty")]
     Empty,
     /// Written by a newer version of qiang.
@@ -36,28 +38,28 @@ pub enum DecodeError {
         /// The version byte found.
         found: u8,
     },
-    /// Not a value of this type.
+    /// The bytes are not a value of this type.
     #[error("the bytes are not a value of the expected type: {0}")]
     Malformed(#[from] bincode::error::DecodeError),
-    /// Bytes are left over behind the value.
+    /// Bytes remain after the value.
     #[error("{bytes} bytes are left over behind the value")]
     Trailing {
-        /// How many.
+        /// The number of remaining bytes.
         bytes: usize,
     },
 }
 
-/// A field that came with a protocol. Values in which none such is set keep the bytes that they had
-/// before, so whoever sets one sees to it that the cluster speaks that protocol.
+/// An optional field that was added in protocol `PROTOCOL`. A value in which no such field is set
+/// keeps its earlier encoding. Set the field only once the cluster uses that protocol.
 ///
-/// It needs a version at the head of the bytes: it cannot be a part of what [`put`] writes, as
-/// records are.
+/// The field needs a version byte at the start of the encoding. So it cannot be used in values that
+/// are written by [`put`], such as records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Since<const PROTOCOL: u8, T>(pub Option<T>);
 
 thread_local! {
-    /// The version of the encoding that this thread is writing or reading, which serde has no way
-    /// to hand down to a field. A field that needs a later one raises it.
+    /// The encoding version that this thread is writing or reading. It is a thread-local because
+    /// serde cannot pass context to a field. A field that needs a newer version raises it.
     static UNDER_WAY: Cell<Option<u8>> = const { Cell::new(None) };
 }
 
@@ -100,7 +102,7 @@ const fn is_known(version: u8) -> bool {
     version == VERSION || ADDS_FROM <= protocol && protocol <= protocol::NEWEST
 }
 
-/// What `work` comes to within an encoding of this version, and the version that it needs.
+/// Runs `work` under this encoding version. Returns its result and the version that it needs.
 fn within<T>(version: u8, work: impl FnOnce() -> T) -> (T, u8) {
     let outer = UNDER_WAY.replace(Some(version));
     let done = work();
@@ -111,7 +113,7 @@ fn config() -> impl bincode::config::Config {
     bincode::config::standard()
 }
 
-/// Where encoded bytes go.
+/// Appends encoded bytes to a vector.
 struct Out<'a>(&'a mut Vec<u8>);
 
 impl Writer for Out<'_> {
@@ -122,7 +124,7 @@ impl Writer for Out<'_> {
     }
 }
 
-/// Appends `value` to `out`, without a version byte: for values inside an encoding that has one.
+/// Appends `value` to `out` without a version byte. Use it inside an encoding that has one.
 pub fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) {
     bincode::serde::encode_into_writer(value, Out(out), config())
         .expect("memory takes it, no map is of unknown length, and added fields have a version");
@@ -135,7 +137,7 @@ pub fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, DecodeError> {
     Ok(value)
 }
 
-/// Encodes `value` behind a version byte: the oldest that can say all of it.
+/// Encodes `value`, preceded by the oldest version byte that can represent it.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut version = VERSION;
     loop {
@@ -148,13 +150,13 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     }
 }
 
-/// Decodes what [`encode`] wrote, and no value larger than a gibibyte.
+/// Decodes what [`encode`] wrote. Fails for a value larger than 1 GiB.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     decode_within::<DECODED_BYTES_MAX, T>(bytes)
 }
 
-/// Decodes what [`encode`] wrote if it needs no more than so many bytes of memory. Bytes that a
-/// stranger made up may say that a text of any length follows, and room is made before it is read.
+/// Decodes what [`encode`] wrote, using at most `BYTES_MAX` bytes of memory. Untrusted input can
+/// declare a string of any length, and the decoder allocates memory before it reads the string.
 pub fn decode_within<const BYTES_MAX: usize, T: DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, DecodeError> {
@@ -164,7 +166,7 @@ pub fn decode_within<const BYTES_MAX: usize, T: DeserializeOwned>(
     }
 }
 
-/// The same where more may follow, which is returned beside the value.
+/// Like [`decode_within`], but allows trailing bytes and returns them with the value.
 pub fn decode_front<const BYTES_MAX: usize, T: DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<(T, &[u8]), DecodeError> {
@@ -184,7 +186,7 @@ pub fn decode_front<const BYTES_MAX: usize, T: DeserializeOwned>(
 mod tests {
     use super::*;
 
-    /// A value as a later version has it, between others.
+    /// A value with added fields, nested between other values.
     type Later = (u8, Vec<(String, Since<13, u16>)>, u8);
 
     fn later(added: [Option<u16>; 2]) -> Later {

@@ -1,8 +1,9 @@
-//! Refusals that need no actor: what a grab of a promotion without stock, or one that is not on
-//! sale, comes to, from the promotion as it is committed.
+//! Early refusal: rejects a grab of a promotion that is sold out or not on sale, without going
+//! through the sequencer. It reads only the committed promotion in the read view.
 //!
-//! Invariant: where this refuses, [`ShardSet::decide`](crate::shard::ShardSet::decide) over the
-//! same state refuses with the same code. Whatever it cannot tell it leaves to the shard.
+//! Invariant: if this module refuses a grab, [`ShardSet::decide`](crate::shard::ShardSet::decide)
+//! on the same state refuses it with the same code. Every uncertain case is left to the shard
+//! actors.
 
 use crate::command::{Code, Grab, Rejection, lower_of};
 use crate::ids::ShardIndex;
@@ -12,17 +13,17 @@ use crate::shard::{DecisionContext, PublishedPromotion, ip_bytes};
 /// A grab that was refused early.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
-    /// What it is told.
+    /// The response to the client.
     pub rejection: Rejection,
-    /// Whether it counts as an attempt in the promotion's present window.
+    /// Whether it counts as an attempt in the promotion's current rate window.
     pub counts: bool,
 }
 
-/// Refuses a grab for its first item, the promotion `shown`, in the order of
-/// [`ShardSet::decide`](crate::shard::ShardSet::decide)'s checks; `None` if that is to decide, as
-/// always while anything is on its way that a refusal may rest on. `known_keys` has the order ids and
-/// buyers that shards may have met, and `place` is that of the promotion's shard. Attempts are not
-/// counted here.
+/// Checks a grab against the promotion of its first item, in the same order as
+/// [`ShardSet::decide`](crate::shard::ShardSet::decide). The shard index is that promotion's.
+///
+/// Returns `None` if the shard actor must decide. That is always so while an uncommitted batch
+/// could change the outcome. This function does not count attempts.
 pub fn refuse(
     shown: &PublishedPromotion,
     grab: &Grab,
@@ -30,7 +31,7 @@ pub fn refuse(
     context: &DecisionContext,
 ) -> Option<Refused> {
     let known_keys = known_keys.filters();
-    // The shard knows better: it may be a repeated grab, which is answered as before.
+    // Leave a possible retry to the shard actor, which replays the original response.
     if shown.is_unsettled()
         || known_keys
             .orders()
@@ -52,7 +53,7 @@ pub fn refuse(
         return refused(Code::RateLimited { retry_after_ms }, false);
     }
     let remaining = shown.counters().remaining;
-    // Only the shard's owner begins a window of attempts.
+    // Only the shard actor starts a new rate window.
     if remaining >= u64::from(item.quantity) || attempts.has_passed(terms, context) {
         return None;
     }

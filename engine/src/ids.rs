@@ -1,9 +1,8 @@
-//! Ids, shard numbers and times: the newtypes that keep one kind of string or number from being
-//! taken for another.
+//! Newtypes for ids, shard numbers and times, so that they cannot be mixed up.
 //!
-//! Every id is a text as people have it, checked when it is made: 1–128 bytes of UTF-8 without
-//! control characters, line breaks or blanks at the ends. It is kept as given: two ids are the same
-//! if their bytes are.
+//! Every id is a string, validated on construction: 1–128 bytes of UTF-8 without control
+//! characters, line breaks, or whitespace at either end. Ids are not normalised: two ids are equal
+//! if their bytes are equal.
 
 use std::fmt;
 
@@ -13,31 +12,31 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::limits::{ID_BYTES_MAX, NAME_BYTES_MAX};
 
-/// Why a text is not an id.
+/// Why a string is not a valid id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
-    /// The text is empty.
+    /// The string is empty.
     #[error("must not be empty: an id is a text of 1 to {ID_BYTES_MAX} bytes")]
     Empty,
-    /// The text is too long; `bytes` is its length.
+    /// The string is too long.
     #[error("is {bytes} bytes long: an id is at most {ID_BYTES_MAX} bytes")]
     TooLong {
-        /// Length of the text in bytes.
+        /// Its length in bytes.
         bytes: usize,
     },
-    /// It begins or ends with a blank.
+    /// The string starts or ends with whitespace.
     #[error("begins or ends with a blank, which ids do not")]
     BlankAtEnd,
-    /// It has a control character or a line break, at this offset.
+    /// The string contains a control character or a line break.
     #[error("has a control character or a line break at byte {offset}, which ids do not")]
     Control {
-        /// Offset of the first in bytes.
+        /// The byte offset of the first one.
         offset: usize,
     },
 }
 
-/// Bytes that are text anywhere in an id, and as they are in JSON: what ASCII shows, but for the
-/// quotation mark and the backslash.
+/// The *plain* bytes, which are valid anywhere in an id and need no escaping in JSON: visible ASCII
+/// except the quotation mark and the backslash.
 const PLAIN: [bool; 256] = {
     let mut plain = [false; 256];
     let mut byte = b'!';
@@ -69,19 +68,19 @@ pub fn check_id(text: &str) -> Result<(), IdError> {
     }
 }
 
-/// How many plain bytes `text` begins with.
+/// The number of plain bytes at the start of `text`.
 fn plain_bytes(text: &str) -> usize {
     let odd = |byte| !PLAIN[usize::from(byte)];
     text.bytes().position(odd).unwrap_or(text.len())
 }
 
-/// Why a text cannot name a node or a data centre.
+/// A string is not a valid name for a node or a data centre.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("is no name: that has 1 to {NAME_BYTES_MAX} characters of A-Z a-z 0-9 . _ : -")]
 pub struct NameError;
 
-/// Checks that `text` can name a node or a data centre: operators write it in commands and
-/// settings.
+/// Checks that `text` is a valid name for a node or a data centre. The rules are stricter than for
+/// ids, because operators type these names in commands and settings.
 pub fn check_name(text: &str) -> Result<(), NameError> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._:-".contains(&byte);
     if (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed) {
@@ -91,7 +90,7 @@ pub fn check_name(text: &str) -> Result<(), NameError> {
     }
 }
 
-/// Reads a text and makes of it what it is to be.
+/// Deserialises a string and converts it with the given function.
 struct TextVisitor<T>(fn(&str) -> Result<T, IdError>);
 
 impl<T> Visitor<'_> for TextVisitor<T> {
@@ -106,7 +105,7 @@ impl<T> Visitor<'_> for TextVisitor<T> {
     }
 }
 
-/// Reads an id that is kept as a plain text, such as that of goods.
+/// Deserialises and validates an id that is kept as a `String`, such as a SKU id.
 pub fn deserialize_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let read = |text: &str| check_id(text).map(|()| text.to_owned());
     deserializer.deserialize_str(TextVisitor(read))
@@ -119,13 +118,13 @@ macro_rules! text_id {
         pub struct $name(CompactString);
 
         impl $name {
-            /// Checks `text` and takes it as an id.
+            /// Validates `text` and creates the id.
             pub fn new(text: &str) -> Result<Self, IdError> {
                 check_id(text)?;
                 Ok(Self(CompactString::new(text)))
             }
 
-            /// The id that the plain bytes at the start of `text` are, and what follows it.
+            /// Parses the plain bytes at the start of `text` as an id. Also returns the rest.
             pub fn at_start_of(text: &str) -> Option<(Self, &str)> {
                 let (id, rest) = text.split_at_checked(plain_bytes(text))?;
                 let is_one = !id.is_empty() && id.len() <= ID_BYTES_MAX;
@@ -171,27 +170,27 @@ macro_rules! text_id {
 }
 
 text_id! {
-    /// Names one promotion: one flash sale of some SKUs.
+    /// Identifies a promotion: one flash sale of some SKUs.
     PromotionId
 }
 text_id! {
-    /// Names one order; an order grabs at most once.
+    /// Identifies an order. It is the idempotency key of the order's grab.
     OrderId
 }
 text_id! {
-    /// Names a buyer's account.
+    /// Identifies a buyer's account. It is not a PIN code.
     Pin
 }
 
 impl OrderId {
-    /// The id of bytes that were checked when they were stored.
+    /// Creates the id from bytes that were validated before they were stored.
     pub(crate) fn from_stored(bytes: &[u8]) -> Self {
         Self(CompactString::from_utf8_lossy(bytes))
     }
 }
 
 impl Pin {
-    /// The id of bytes that were checked when they were stored.
+    /// Creates the id from bytes that were validated before they were stored.
     pub(crate) fn from_stored(bytes: &[u8]) -> Self {
         Self(CompactString::from_utf8_lossy(bytes))
     }
@@ -202,7 +201,7 @@ impl Pin {
 pub struct ShardId(pub u16);
 
 impl ShardId {
-    /// Its place in the log that all shards share.
+    /// The shard's index in the log that all shards share.
     pub fn place(self) -> ShardIndex {
         ShardIndex(u8::try_from(self.0).expect("there are few shards"))
     }
@@ -214,8 +213,8 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// A shard's place among those that share its log, from 0: what names it within the log. It is
-/// the shard's number, but in the logs of a directory that had several.
+/// The position of a shard among the shards of its log, from 0. It equals the shard's number,
+/// except in legacy data directories with several logs.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -230,13 +229,14 @@ impl ShardIndex {
         ShardIndex(u8::try_from(index).expect("there are few shards"))
     }
 
-    /// As an index.
+    /// The index as a `usize`.
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
 }
 
-/// Names one attempt at one order over several shards: a nonce, where these had to agree on it.
+/// Identifies one attempt to grant a multi-shard order. The former two-phase commit used it as a
+/// nonce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TryId(pub u64);
 
@@ -247,7 +247,7 @@ pub struct TryId(pub u64);
 pub struct UnixMs(pub u64);
 
 impl UnixMs {
-    /// This time plus `ms` milliseconds, at the latest the end of time.
+    /// This time plus `ms` milliseconds, saturating on overflow.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))

@@ -1,8 +1,8 @@
-//! The bounds of the engine, each with its unit and its reason;
-//! relations between them are asserted.
+//! The limits of the engine, each with its unit and its reason. Relations between them are asserted
+//! at compile time.
 
-/// Number of shards. It decides where every promotion lives, so it is
-/// fixed for the life of a cluster.
+/// The number of shards. It determines the shard of every promotion, so it is fixed for the life of
+/// a cluster.
 pub const SHARDS: u16 = 16;
 
 /// Longest id in bytes: order, promotion and pin ids, and sku ids (the public contract).
@@ -27,7 +27,7 @@ pub const SKUS_MAX: usize = 1024;
 /// Longest payment timeout: 30 days in milliseconds. It must fit the 32 bits an order keeps for it.
 pub const PAYMENT_TIMEOUT_MS_MAX: u64 = 30 * 24 * 3_600_000;
 
-/// The payment timeout of a promotion that names none: 20 minutes, in milliseconds.
+/// The default payment timeout: 20 minutes, in milliseconds.
 pub const PAYMENT_TIMEOUT_MS_DEFAULT: u64 = 20 * 60_000;
 
 /// Longest rate window: one day in milliseconds.
@@ -40,58 +40,57 @@ pub const WINDOW_MS_DEFAULT: u64 = 60_000;
 /// are kept in 48 bits, which last until the year 10889.
 pub const TIME_MS_MAX: u64 = 16_725_225_600_000;
 
-/// Most orders one shard holds: texts are addressed by 26 bits per length class.
+/// The most orders on one shard. The limit comes from the 26-bit index of stored strings.
 pub const ORDERS_MAX: usize = 1 << 26;
 
-/// Width of one deadline bucket, as a power of two of milliseconds: 64 ms. An order is at most this
-/// much later than its deadline before the sweep sees it.
+/// Log2 of the width of a deadline bucket, which is 64 ms. Expiry notices an order at most this
+/// long after its deadline.
 pub const DEADLINE_BUCKET_MS_LOG2: u32 = 6;
 
-/// Records by which orders expire in one turn of the actor that also serves commands, unless these
-/// came to more: a million deadlines in one second must not keep grabs waiting behind them.
+/// The most expiry records in a turn that also serves commands. If the commands produced more
+/// records, that number is the limit. A million deadlines in one second must not delay grabs.
 pub const EXPIRE_BITE: usize = 1024;
 
-/// Records by which orders expire in one turn at most, as with nothing else to do. It takes some
-/// milliseconds, which is what a command that comes meanwhile may wait.
+/// The most expiry records in any turn, reached when there are no commands. Such a turn takes a few
+/// milliseconds, which is the longest that a new command waits for it.
 pub const EXPIRE_BITE_IDLE: usize = 6144;
 
-/// Order slots looked at for forgetting in one tick.
+/// Order slots that the purge scans in one tick.
 pub const FORGET_SCAN_BITE: usize = 2048;
 
-/// Addresses of buyers on a shard up to which they may be counted anew, by another prefix of IPv6:
-/// some ten milliseconds, in which every replica stands still.
+/// The most IP addresses on a shard for which a change of the IPv6 prefix is allowed. The recount
+/// takes about ten milliseconds and stalls every replica.
 pub const IPS_RECOUNTED_MAX: usize = 100_000;
 
-/// Order slots looked at for those of a promotion by one command: some hundred microseconds, which
-/// is what others may wait for it.
+/// Order slots that one `FindHolders` command scans. This delays other commands by a few hundred
+/// microseconds.
 pub const HOLDERS_SCAN_BITE: u32 = 16_384;
 
-/// Orders that one command finds at most.
+/// The most orders that one `FindHolders` command returns.
 pub const HOLDERS_MAX: usize = 1_024;
 
-/// Orders that a search looks at in one question: about a hundred microseconds, for which grabs
-/// wait.
+/// Orders that one search command scans. This delays grabs by about a hundred microseconds.
 pub const ORDERS_LOOKED_AT: usize = 1_024;
 
-/// Orders that it finds in one question at most.
+/// The most orders that one search command returns.
 pub const ORDERS_FOUND_MAX: usize = 256;
 
-/// Promotions of one shard that end in one turn.
+/// The most promotions of one shard that end in one turn.
 pub const END_BITE: usize = 256;
 
-/// Orders forgotten in one turn, each counted on every shard that has a part of it: with the
-/// longest ids they come to some 4 MB, for which grabs of the same entry wait.
+/// The most orders purged in one turn. An order counts once for each of its shards. With the
+/// longest ids, the records take about 4 MB, which delays the grabs in the same log entry.
 pub const FORGET_BITE: usize = 1024;
 
-/// How long an order that was given back is kept at least while one of its promotions sells, in
-/// milliseconds: a shop's queue may deliver its grab once more, and must not get units for it.
+/// The minimum retention of a returned order while one of its promotions can sell, in milliseconds.
+/// A shop's queue may redeliver the grab, and that retry must not reserve units again.
 pub const REPEATED_WITHIN_MS: u64 = 24 * 3_600_000;
 
 /// Records between two checkpoints of the digest.
 pub const CHECKPOINT_RECORDS: u64 = 10_000;
 
-/// Entries a leader may have proposed and not yet seen committed. While this many are on their way
-/// the mailbox gathers, so batches grow with load by themselves.
+/// The most log entries that a leader may have proposed and not yet seen committed. At this limit,
+/// commands queue up in the mailbox, so batches grow with the load.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
 /// While no more changes than this are uncommitted, any queued command starts a new log entry.
@@ -121,35 +120,36 @@ pub const COMMAND_RECORDS_MAX: usize = 2 * SHARDS as usize + 1 + ITEMS_MAX;
 /// Items in those records at most.
 pub const COMMAND_ITEMS_MAX: usize = 4 * ITEMS_MAX + 1;
 
-/// Records that commands may add to one entry: a bound on the time one turn takes.
+/// The most records that commands may add to one log entry. It bounds the duration of a turn.
 pub const BATCH_RECORDS_MAX: usize = 8_192;
 
-/// Items that commands may add to one entry, for most of what a record of many items takes is
-/// their ids.
+/// The most items that commands may add to one log entry. Item ids make up most of a large record.
 pub const BATCH_ITEMS_MAX: usize = 32_768;
 
-/// Bytes of promotions' terms that commands add to one entry before it is full. On a slow link all
-/// that follows waits until it has arrived.
+/// Bytes of promotion terms at which a log entry is full. On a slow link, a large entry delays all
+/// later entries.
 pub const BATCH_TERMS_BYTES: usize = 256 << 10;
 
-/// Bytes of a record that holds the terms of a promotion: twice, as created or before, and after.
+/// The most bytes of promotion terms in one record. A record holds two copies: the original or
+/// previous terms, and the current ones.
 pub const TERMS_BYTES_MAX: usize =
     2 * (SKUS_MAX * (ID_BYTES_MAX + SKU_BYTES_MORE) + TITLE_BYTES_MAX + TERMS_BYTES_MORE);
 
-/// Bytes that a sku id takes in a record beside its text.
+/// The encoding overhead of a SKU id in a record, in bytes.
 pub const SKU_BYTES_MORE: usize = 2;
 
-/// Bytes that the terms of a promotion take in a record beside their texts.
+/// The bytes that promotion terms take in a record, not counting their strings.
 pub const TERMS_BYTES_MORE: usize = 256;
 
-/// Bytes of one item in a record: an id, numbers, and what a unit cost.
+/// The most bytes of one item in a record: an id, numbers and a unit price.
 const ITEM_BYTES_MAX: usize = ID_BYTES_MAX + 32;
 
 /// Bytes of a record without its items and terms: an order id, two pins and numbers.
 const RECORD_BYTES_MAX: usize = 3 * ID_BYTES_MAX + 128;
 
-/// Items that the orders forgotten in one entry hold: those of the shard, at home those of the
-/// whole order, and those that it was granted with. The last order may have a part on every shard.
+/// The most items in the purge records of one log entry. An item appears up to three times: in its
+/// shard's list, in the primary shard's list of the whole order, and in the original grant. The
+/// last order may have a part on every shard.
 const FORGOTTEN_ITEMS_MAX: usize = 3 * (FORGET_BITE + SHARDS as usize) * ITEMS_MAX;
 
 /// The largest log entry in bytes. It must fit into one message between nodes. The record on an
@@ -168,14 +168,15 @@ pub const ENTRY_RECORDS_MAX: usize = BATCH_RECORDS_MAX
     + EXPIRE_BITE_IDLE
     + SHARDS as usize * (END_BITE + SHARDS as usize + 5);
 
-/// How far a leader's clock may be set back for its time to stand still until the clock is there
-/// again, in milliseconds. Further back it was ahead before, and time goes on from where it is.
+/// If the leader's clock goes back by at most this many milliseconds, engine time pauses until the
+/// clock catches up. After a larger step, the clock is assumed to have been ahead, and engine time
+/// follows it.
 pub const CLOCK_STANDS_MS: u64 = 5_000;
 
 const _: () = assert!(PAYMENT_TIMEOUT_MS_MAX < u32::MAX as u64);
 const _: () = assert!(QUANTITY_MAX * ITEMS_MAX as u64 <= u64::MAX / 4);
 const _: () = assert!(TIME_MS_MAX + PAYMENT_TIMEOUT_MS_MAX < 1 << 48);
 
-/// How far the clocks of nodes may differ and still be right, in milliseconds: half of the second
-/// within which starts, ends and deadlines are promised.
+/// The tolerated clock skew between nodes, in milliseconds. Starts, ends and deadlines are
+/// guaranteed to within one second, and this is half of that.
 pub const CLOCK_TOLERANCE_MS: u64 = 500;

@@ -1,4 +1,4 @@
-//! What an order is: who grabbed what, and what became of it. An order id grabs at most once.
+//! Orders: the buyer, the granted items and the state. An order id is granted at most once.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ use crate::promotion::{Channel, Price};
 /// Units of one promotion.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Item {
-    /// Which promotion.
+    /// The promotion.
     pub promotion_id: PromotionId,
     /// How many units, 1 to 2³¹.
     pub quantity: u32,
@@ -20,7 +20,7 @@ pub struct Item {
 /// The items of a grab; most have one.
 pub type Items = SmallVec<[Item; 1]>;
 
-/// The same items once more. `clone` does it with a loop, even for one.
+/// Clones `items`, with a fast path for one item. `SmallVec::clone` always runs a loop.
 pub(crate) fn copy_of(items: &Items) -> Items {
     match items.as_slice() {
         [one] => Items::from_buf([one.clone()]),
@@ -28,10 +28,10 @@ pub(crate) fn copy_of(items: &Items) -> Items {
     }
 }
 
-/// A granted item, with what remained right after it was granted.
+/// A granted item, with the stock that remained right after the grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantedItem {
-    /// Which promotion.
+    /// The promotion.
     pub promotion_id: PromotionId,
     /// How many units.
     pub quantity: u32,
@@ -51,7 +51,7 @@ pub struct UnitPrice {
 }
 
 impl UnitPrice {
-    /// What is paid on sale, where the currency is one.
+    /// The sale price, or `None` if the currency code does not have three bytes.
     pub fn of(price: &Price) -> Option<Self> {
         Some(UnitPrice {
             cents: price.promotion_cents,
@@ -65,16 +65,16 @@ impl UnitPrice {
     }
 }
 
-/// What one unit of each item cost, in the order of the items; empty where none had a price.
+/// The unit price of each item, in item order. Empty if no item had a price.
 pub type Prices = SmallVec<[Option<UnitPrice>; 1]>;
 
-/// Why units were given back.
+/// Why units were returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ReturnReason {
     /// The buyer changed their mind.
     User,
-    /// The warehouse had none.
+    /// The warehouse had no stock.
     Stock,
     /// A later step of the order failed.
     Downstream,
@@ -94,29 +94,30 @@ impl ReturnReason {
     }
 }
 
-/// What became of an order, as one shard knows it.
+/// The state of an order on one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OrderState {
-    /// Part of a cart whose home has not sealed it yet; its units are set aside until then.
+    /// Legacy two-phase commit: the units are reserved, but the primary shard has not committed the
+    /// order yet.
     Tentative,
-    /// Granted, waits for payment.
+    /// Reserved and unpaid.
     Held,
     /// Paid.
     Confirmed {
-        /// When.
+        /// The time of payment.
         at: UnixMs,
     },
-    /// Given back; it never grabs again.
+    /// Cancelled or expired. A retry of its grab is rejected.
     Returned {
-        /// When.
+        /// The time of the return.
         at: UnixMs,
-        /// Why.
+        /// The reason for the return.
         reason: ReturnReason,
     },
 }
 
 impl OrderState {
-    /// The state's name in the public contract; a tentative order is not shown to anyone.
+    /// The state's name in the public API. Clients never see a tentative order.
     pub fn as_str(self) -> &'static str {
         match self {
             OrderState::Tentative => "tentative",
@@ -134,7 +135,7 @@ impl OrderState {
         }
     }
 
-    /// What guests of a cart in this state should have acknowledged.
+    /// Legacy two-phase commit: what the secondary shards must acknowledge in this state.
     pub fn to_tell(self) -> Told {
         match self {
             OrderState::Tentative => Told::Nothing,
@@ -144,65 +145,65 @@ impl OrderState {
         }
     }
 
-    /// Whether its units are out of stock: set aside, held or paid.
+    /// Whether the order holds units: it is tentative, held or paid.
     pub fn live(self) -> bool {
         !matches!(self, OrderState::Returned { .. })
     }
 }
 
-/// The attempt of an order that was decided over all of its shards at once: there was no other.
+/// The attempt id of an order that was decided on all its shards at once, without two-phase commit.
 pub const DECIDED_WHOLE: TryId = TryId(0);
 
-/// This shard's part in an order over several shards.
+/// This shard's part of a *cart*: an order that spans several shards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CartPart {
     /// The attempt this part belongs to.
     pub try_id: TryId,
-    /// When it was granted; where shards still had to agree, until when home waited for them.
+    /// The time of the grant. Under the former two-phase commit, the deadline for the secondary
+    /// shards.
     pub tentative_until: UnixMs,
-    /// Home or guest.
+    /// Whether this shard is the primary or a secondary.
     pub role: CartRole,
 }
 
-/// The latest outcome that every guest of an order had acknowledged, where shards had to agree on
-/// it. An order that was decided whole has [`Told::Nothing`].
+/// Legacy two-phase commit: the latest outcome that all secondary shards of an order have
+/// acknowledged. Other orders have [`Told::Nothing`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Told {
     /// None yet.
     Nothing,
-    /// That it was granted.
+    /// The grant.
     Sealed,
-    /// That it was paid.
+    /// The payment.
     Confirmed,
-    /// That it was given back.
+    /// The return.
     Returned,
 }
 
-/// Which of an order's shards this is.
+/// The role of a shard in a multi-shard order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CartRole {
     /// The shard of the order's first item.
     Home {
-        /// The whole order, all shards' items, in the order given, with the units that it has by
-        /// now.
+        /// The items of all shards, in request order, with their current quantities.
         items: GrantedItems,
-        /// What every guest has acknowledged.
+        /// What all secondary shards have acknowledged.
         told: Told,
     },
     /// Any other shard.
     Guest {
-        /// The order's first promotion, whose shard is home.
+        /// The order's first promotion, which identifies the primary shard.
         home: PromotionId,
     },
 }
 
-/// What an order's grab asked for and got. An order remembers it once it was changed, so that the
-/// grab is known when it is repeated.
+/// The original grant of an order. A changed order keeps it, so that a retry of its grab is still
+/// recognised.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AsGranted {
-    /// Who grabbed.
+    /// The original buyer.
     pub pin: Pin,
-    /// The items of the whole order, with what remained right after.
+    /// The items of the whole order, with the stock that remained right after the grant.
     pub items: GrantedItems,
 }
 
@@ -212,24 +213,23 @@ pub struct AsGranted {
 pub struct Order {
     /// Its id.
     pub order_id: OrderId,
-    /// Who has it, and from where and on which channel it was grabbed; absent for a tombstone: an
-    /// order that was cancelled before its grab came.
+    /// The buyer. `None` for a *tombstone*: an order that was cancelled before its grab arrived.
     pub buyer: Option<Buyer>,
-    /// The items on this shard. A tombstone names its promotion with a quantity of 0, and so does
-    /// an order of which all units of an item were given back.
+    /// The items on this shard. A tombstone lists its promotion with a quantity of 0. An item whose
+    /// units were all returned also has a quantity of 0.
     pub items: GrantedItems,
     /// When it was granted; for a tombstone, when it was cancelled.
     pub granted_at: UnixMs,
-    /// Until when it waits for payment.
+    /// The payment deadline.
     pub pay_by: UnixMs,
-    /// What became of it.
+    /// The current state.
     pub state: OrderState,
-    /// Its part in an order over several shards.
+    /// This shard's part, if the order spans several shards.
     pub cart: Option<Box<CartPart>>,
-    /// What was granted, where it has another pin or other quantities since. The part that speaks
-    /// for the whole order has it.
+    /// The original grant, if the pin or the quantities have changed since. Only the primary shard
+    /// keeps it.
     pub as_granted: Option<Box<AsGranted>>,
-    /// Of [all items](Order::all_items); a shard knows them of its own.
+    /// The unit prices of [all items](Order::all_items). A shard knows only those of its own items.
     pub prices: Prices,
 }
 
@@ -245,8 +245,8 @@ struct Stored {
     more: More,
 }
 
-/// What few orders have. Old data has an `Option` of the part in a cart here: its two cases are
-/// stored as the first two.
+/// Fields that few orders have. Old data has an `Option<CartPart>` at this position, and the first
+/// two variants have the same encoding.
 #[derive(Serialize, Deserialize)]
 enum More {
     Nothing,
@@ -308,19 +308,20 @@ impl From<Stored> for Order {
     }
 }
 
-/// Who grabs.
+/// The buyer of an order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Buyer {
     /// The account.
     pub pin: Pin,
-    /// The address that the order service vouches for.
+    /// The buyer's IP address, as reported by the order service.
     pub ip: IpAddr,
-    /// Where the grab came from.
+    /// The sales channel of the grab.
     pub channel: Channel,
 }
 
 impl Order {
-    /// The items of the whole order: home's list for a cart, otherwise this shard's.
+    /// The items of the whole order on its primary shard. On a secondary shard, only that shard's
+    /// items.
     pub fn all_items(&self) -> &GrantedItems {
         match self.cart.as_deref() {
             Some(CartPart {

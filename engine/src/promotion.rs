@@ -1,5 +1,5 @@
-//! What a promotion is: the terms a shop sets, the counters the engine keeps, and the state that
-//! follows from both and the time. A state is never stored, so it can never be stale.
+//! Promotions: the terms that a shop sets and the counters that the engine keeps. The state is
+//! derived from both and the current time. It is never stored, so it cannot be stale.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::limits::{
     PAYMENT_TIMEOUT_MS_DEFAULT, SKU_BYTES_MORE, TERMS_BYTES_MORE, WINDOW_MS_DEFAULT,
 };
 
-/// Where a grab comes from.
+/// The sales channel of a grab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Channel {
@@ -44,7 +44,7 @@ impl Channel {
 pub struct Channels(u8);
 
 impl Channels {
-    /// All of them: what a promotion that names none is sold on.
+    /// All channels. This is the default for a promotion.
     pub const ALL: Channels = Channels(0b1111);
 
     /// Whether `channel` is in the set.
@@ -70,7 +70,7 @@ impl FromIterator<Channel> for Channels {
     }
 }
 
-/// How many units one order, one pin or one ip may take; absent means not limited by it.
+/// Purchase limits per order, pin and IP address. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(from = "StoredLimits", into = "StoredLimits")]
 pub struct Limits {
@@ -80,10 +80,10 @@ pub struct Limits {
     pub per_pin: Option<u32>,
     /// Units over all live orders from one ip.
     pub per_ip: Option<u32>,
-    /// Orders of one pin that were not paid in time: whoever has as many gets no further one.
+    /// A pin with this many orders that expired unpaid cannot grab again.
     pub unpaid_per_pin: Option<u32>,
-    /// Leading bits that IPv6 addresses have in common which count as one ip, 1 to 128; absent
-    /// means all of them.
+    /// IPv6 addresses that share a prefix of this many bits (1 to 128) count as one address. `None`
+    /// means 128.
     pub ipv6_prefix: Option<u8>,
 }
 
@@ -95,8 +95,8 @@ struct StoredLimits {
     more: MoreLimits,
 }
 
-/// Where this stands was once an `Option` of the limit per ip, whose two cases are stored as the
-/// first two here.
+/// Old data has the per-IP limit as an `Option` at this position. The first two variants have the
+/// same encoding.
 #[derive(Serialize, Deserialize)]
 enum MoreLimits {
     Nothing,
@@ -159,7 +159,7 @@ impl From<StoredLimits> for Limits {
     }
 }
 
-/// How many grabs of a promotion may be attempted in a window.
+/// A rate limit: the most grab attempts on a promotion per time window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Rate {
     /// Length of the window in milliseconds.
@@ -179,39 +179,40 @@ pub struct Price {
     pub currency: String,
 }
 
-/// Everything a shop sets about a promotion. Changing any of it makes a new version.
+/// The settings of a promotion. Any change creates a new version.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Terms {
     /// The shop's own kind number; the engine gives it no meaning.
     pub kind: u32,
-    /// What people call it.
+    /// The display name.
     pub title: String,
-    /// What is sold.
+    /// The SKUs on sale.
     pub sku_ids: Vec<String>,
-    /// Grabs are refused before this time; absent means from the start.
+    /// Grabs are refused before this time. `None` means that the sale starts at once.
     pub starts_at: Option<UnixMs>,
-    /// Grabs are refused from this time on; absent means without end.
+    /// Grabs are refused from this time on. `None` means that the sale never ends.
     pub ends_at: Option<UnixMs>,
     /// Limits per order, pin and ip.
     pub limits: Limits,
-    /// Attempts window; absent means the cluster's default rate.
+    /// The rate limit. `None` means the cluster's default rate.
     pub rate: Option<Rate>,
     /// How long an order is held for payment, in milliseconds.
     pub payment_timeout_ms: u64,
-    /// Where it is sold.
+    /// The channels on which the promotion is sold.
     pub channels: Channels,
-    /// What it costs, if the shop lets the engine show it.
+    /// The price, if the shop provides one.
     pub price: Option<Price>,
 }
 
 impl Terms {
-    /// Bytes that they take in a record, at most.
+    /// An upper bound on the encoded size of the terms, in bytes.
     pub fn bytes(&self) -> usize {
         let skus = self.sku_ids.iter().map(|id| id.len() + SKU_BYTES_MORE);
         skus.sum::<usize>() + self.title.len() + TERMS_BYTES_MORE
     }
 
-    /// The attempts window in force: the promotion's own or the default, if either is set.
+    /// The length of the rate window: from the promotion's rate, else from the default rate, else
+    /// [`WINDOW_MS_DEFAULT`].
     pub fn window_ms(&self, default: Option<Rate>) -> u64 {
         self.rate
             .or(default)
@@ -244,7 +245,7 @@ impl Default for Terms {
 pub struct Counters {
     /// Units offered at creation (o).
     pub original: u64,
-    /// Net units added since; negative when more were taken away.
+    /// Net units added since creation. Negative if more were removed.
     pub added: i64,
     /// Units still to be grabbed (b).
     pub remaining: u64,
@@ -254,7 +255,7 @@ pub struct Counters {
     pub confirmed: u64,
     /// Units ever granted.
     pub granted: u64,
-    /// Units ever given back.
+    /// Units ever returned.
     pub returned: u64,
 }
 
@@ -283,7 +284,7 @@ impl Counters {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CloseReason {
-    /// Its end came.
+    /// It reached its end time, or was ended by a command.
     Ended,
     /// An administrator deleted it.
     Deleted,
@@ -297,13 +298,13 @@ pub enum PromotionState {
     Scheduled,
     /// On sale.
     Active,
-    /// On sale, nothing remains.
+    /// On sale, but without stock.
     SoldOut,
     /// Stopped by an administrator; can be resumed.
     Stopped,
-    /// Its end has come.
+    /// It has ended.
     Ended,
-    /// Deleted; its held orders live on.
+    /// Deleted. Its held orders remain valid.
     Deleted,
 }
 
@@ -326,24 +327,24 @@ impl PromotionState {
 pub struct Promotion {
     /// Its id.
     pub id: PromotionId,
-    /// What the shop set; shared, because readers hold copies of promotions.
+    /// The current terms. They are shared, because readers hold copies of promotions.
     pub terms: Arc<Terms>,
-    /// What the shop set at creation: creating it again with the same is no conflict.
+    /// The terms at creation. A second create with the same terms is a retry, not a conflict.
     pub created_terms: Arc<Terms>,
-    /// What the engine counts.
+    /// The stock counters.
     pub counters: Counters,
     /// Stopped by an administrator.
     pub stopped: bool,
-    /// Closed: why, and when. One that has ended may go on; a deleted one never does.
+    /// Why and when it was closed. An ended promotion can be reopened, but a deleted one cannot.
     pub closed: Option<(CloseReason, UnixMs)>,
-    /// Grows by one with every change of terms, quantity or life.
+    /// Increases by one with every change of the terms, the quantity or the lifecycle state.
     pub version: u64,
     /// When it was created.
     pub created_at: UnixMs,
 }
 
 impl Promotion {
-    /// Whether it was created with just this: creating it so again is no conflict.
+    /// Whether it was created with these values, so that a create with them is a retry.
     pub fn was_created_with(&self, quantity: u64, terms: &Terms) -> bool {
         self.counters.original == quantity && *self.created_terms == *terms
     }
@@ -365,12 +366,12 @@ impl Promotion {
     }
 }
 
-/// A promotion as readers see it: with the attempts of the present window, which are the leader's
-/// soft state.
+/// A promotion as readers see it. It includes the attempts in the current rate window, which only
+/// the leader counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PromotionView {
     /// The promotion.
     pub promotion: Promotion,
-    /// Attempts in the present window (c).
+    /// Attempts in the current rate window (c).
     pub attempts: u64,
 }

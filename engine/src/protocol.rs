@@ -1,11 +1,11 @@
-//! The versions of what nodes write for each other and say to each other.
+//! Protocol versions, which cover both stored data and messages between nodes.
 //!
-//! Invariant: a cluster speaks the newest protocol that all of its nodes know, and what came with a
-//! later one is neither written nor sent. So nodes are upgraded one after another. Whatever a
-//! program knows it reads at any time: another node may hear sooner that all know it.
+//! Invariant: a cluster uses the newest protocol that all its nodes support. Nothing from a later
+//! protocol is written or sent, which allows rolling upgrades. A node always accepts everything
+//! that it supports, because another node may learn of a protocol upgrade first.
 
-/// The oldest protocol that this program speaks.
+/// The oldest protocol that this binary supports.
 pub const OLDEST: u16 = 12;
 
-/// The newest protocol that this program speaks.
+/// The newest protocol that this binary supports.
 pub const NEWEST: u16 = 13;

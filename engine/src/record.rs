@@ -1,5 +1,5 @@
-//! Flow records: the accepted changes of a shard. Each has one meaning for ever, and carries enough
-//! to be undone exactly.
+//! Records: the accepted changes of a shard, which clients read as flows. The meaning of a record
+//! never changes, and each holds enough data to be reverted exactly.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,39 +19,39 @@ use crate::routing::murmur_hash_64a;
 /// append, never reorder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// A promotion came to be.
+    /// A promotion was created.
     PromotionCreated {
         /// The promotion as created.
         promotion: Box<Promotion>,
     },
-    /// Its terms, quantity or stop mark changed.
+    /// A promotion's terms, quantity or stopped flag changed.
     PromotionChanged(Box<PromotionChanged>),
-    /// It was closed: it ended, or was deleted for good.
+    /// A promotion ended or was permanently deleted.
     PromotionClosed {
-        /// Which.
+        /// The promotion.
         promotion_id: PromotionId,
-        /// Why.
+        /// Whether it ended or was deleted.
         reason: CloseReason,
-        /// Why and when it was closed before, if it was: an ended promotion can still be deleted.
+        /// The previous closure, if any. An ended promotion can still be deleted.
         before: Option<(CloseReason, UnixMs)>,
-        /// When.
+        /// The time of the decision.
         at: UnixMs,
     },
-    /// Units were granted, or set aside for a cart.
+    /// Units were granted on one shard. With a cart part, it is a legacy tentative grant.
     Granted(Granted),
-    /// Home granted a cart, or a guest followed it.
+    /// Legacy two-phase commit: a shard committed its tentative part of an order.
     Sealed {
         /// The order.
         order_id: OrderId,
         /// Its items on this shard.
         lines: Items,
-        /// Until when it waits for payment.
+        /// The new payment deadline.
         pay_by: UnixMs,
-        /// What it said before.
+        /// The previous payment deadline.
         pay_by_before: UnixMs,
-        /// At home, the whole order with what remained on each shard; empty at guests.
+        /// On the primary shard, all items with their remaining stock. Empty on secondary shards.
         items: GrantedItems,
-        /// When.
+        /// The time of the decision.
         at: UnixMs,
     },
     /// An order was paid.
@@ -60,34 +60,35 @@ pub enum Record {
         order_id: OrderId,
         /// Its items on this shard.
         lines: Items,
-        /// The state it was in: held or, at a guest, tentative.
+        /// The previous state: held, or tentative on a secondary shard.
         from: OrderState,
-        /// When.
+        /// The time of the decision.
         at: UnixMs,
     },
-    /// An order was given back.
+    /// An order was cancelled or expired.
     Returned {
         /// The order.
         order_id: OrderId,
         /// Its items on this shard.
         lines: Items,
-        /// Why.
+        /// The reason for the return.
         reason: ReturnReason,
-        /// What it was before.
+        /// The previous state.
         from: ReturnedFrom,
-        /// When.
+        /// The time of the decision.
         at: UnixMs,
     },
-    /// A try was undone: its units went back, its order id was freed, its nonce is kept a while.
+    /// Legacy two-phase commit: an attempt was aborted. Its units were released and its order id
+    /// was freed. Its nonce was kept for a while.
     Undone {
         /// The attempt.
         try_id: TryId,
-        /// The order as it was, if the try had come.
+        /// The tentative order, if the attempt had reached this shard.
         order: Option<Box<Order>>,
-        /// When.
+        /// The time of the decision.
         at: UnixMs,
     },
-    /// Every guest of an order has acknowledged its present state.
+    /// Legacy two-phase commit: all secondary shards have acknowledged the order's current state.
     Told {
         /// The order.
         order_id: OrderId,
@@ -95,70 +96,71 @@ pub enum Record {
         before: Told,
         /// What they have acknowledged now.
         after: Told,
-        /// When.
+        /// The time of the decision.
         at: UnixMs,
     },
-    /// Closed orders past their retention, and nonces of undone tries, were forgotten.
+    /// Closed orders past their retention, and nonces of aborted attempts, were purged.
     Forgotten {
         /// The orders as they were.
         orders: Vec<Order>,
-        /// The nonces, with the time each try was undone.
+        /// The nonces, each with the time its attempt was aborted.
         tries: Vec<(TryId, UnixMs)>,
-        /// When.
+        /// The time of the decision.
         at: UnixMs,
     },
-    /// The digest of the state before this record; every replica asserts it.
+    /// The digest of the state before this record. Every replica compares it with its own.
     Checkpoint {
         /// The digest.
         digest: u64,
-        /// When.
+        /// The time of the decision.
         at: UnixMs,
     },
-    /// Units were granted to an order over several shards, each of which has such a record in the
-    /// same entry.
+    /// Units were granted to a multi-shard order. Each of its shards has such a record in the same
+    /// log entry.
     GrantedTogether(Granted),
-    /// An order that goes on was changed.
+    /// A held or paid order was changed.
     OrderChanged(Box<OrderChanged>),
-    /// A promotion that had ended goes on.
+    /// An ended promotion was reopened.
     PromotionReopened {
-        /// What changed of it, its end among others.
+        /// The changes to the promotion, including its end time.
         changed: Box<PromotionChanged>,
         /// When it was closed.
         ended_at: UnixMs,
     },
-    /// A closed promotion without orders was past its retention: its id is free again.
+    /// A closed promotion without orders was purged after its retention. Its id is free again.
     PromotionForgotten {
         /// The promotion as it was.
         promotion: Box<Promotion>,
-        /// When.
+        /// The time of the decision.
         at: UnixMs,
     },
 }
 
-/// What changed of an order that goes on. Every shard that has a part of it has such a record in
-/// the same entry.
+/// A change of a held or paid order. Each of the order's shards has such a record in the same log
+/// entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderChanged {
     /// The order.
     pub order_id: OrderId,
-    /// Units given back of its items on this shard, 0 where there are none.
+    /// The returned units of each item on this shard, or 0 for an unchanged item.
     pub lines: Items,
-    /// At home of an order over several shards, units given back on all of them; elsewhere empty.
+    /// On the primary shard of a multi-shard order, the returned units of all shards. Otherwise
+    /// empty.
     pub order_lines: Items,
     /// Whether it is held or paid.
     pub state: OrderState,
-    /// Until when it waited for payment, and waits from now on, if that changed.
+    /// The old and the new payment deadline, if it changed.
     pub pay_by: Option<(UnixMs, UnixMs)>,
-    /// Who had it, and who has it from now on, if that changed.
+    /// The old and the new owner, if it changed.
     pub pin: Option<(Pin, Pin)>,
-    /// When.
+    /// The time of the decision.
     pub at: UnixMs,
 }
 
-/// The terms, quantity or stop mark of a promotion, before and after.
+/// The terms, quantity and stopped flag of a promotion, before and after a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PromotionChanged {
-    /// Which.
+    /// The promotion.
     pub promotion_id: PromotionId,
     /// Terms before; absent when they did not change.
     pub terms_before: Option<Arc<Terms>>,
@@ -166,11 +168,11 @@ pub struct PromotionChanged {
     pub terms_after: Option<Arc<Terms>>,
     /// Units added; negative when taken away.
     pub add_quantity: i64,
-    /// Stop mark before.
+    /// The stopped flag before the change.
     pub stopped_before: bool,
-    /// Stop mark after.
+    /// The stopped flag after the change.
     pub stopped_after: bool,
-    /// When.
+    /// The time of the decision.
     pub at: UnixMs,
 }
 
@@ -183,20 +185,20 @@ pub struct Granted {
     pub pin: Pin,
     /// The buyer's address.
     pub ip: IpAddr,
-    /// Where it came from.
+    /// The sales channel.
     pub channel: Channel,
     /// The items on this shard.
     pub items: Items,
-    /// When.
+    /// The time of the decision.
     pub at: UnixMs,
-    /// How long it waits for payment, in milliseconds.
+    /// The payment timeout, in milliseconds.
     pub pay_within_ms: u32,
-    /// This shard's part in an order over several shards. In [`Record::Granted`] the grant is
-    /// tentative then.
+    /// This shard's part of a multi-shard order. If it is set in a [`Record::Granted`], the grant
+    /// is tentative (legacy two-phase commit).
     pub cart: Option<Box<crate::order::CartPart>>,
 }
 
-/// What an order was before it was given back.
+/// The state of an order before it was returned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReturnedFrom {
     /// Held.
@@ -208,7 +210,7 @@ pub enum ReturnedFrom {
     },
     /// Tentative.
     Tentative,
-    /// Not known here: the cancel came before the grab, and leaves a tombstone at this promotion.
+    /// The order did not exist: the cancel arrived before the grab and leaves a tombstone.
     Unknown {
         /// A promotion of this shard that the order names.
         promotion_id: PromotionId,
@@ -216,9 +218,9 @@ pub enum ReturnedFrom {
 }
 
 impl Granted {
-    /// The two records by which readers of flows know a grant to an order over several shards: its
-    /// units are set aside, then the order is sealed. They may tell carts by their tries: all parts
-    /// show the same, and other orders another.
+    /// The two flows that represent a multi-shard grant: `granted`, then `sealed`. Consumers may
+    /// group the parts of an order by attempt id. So all parts get the same id, and other orders
+    /// get different ids.
     fn set_aside_and_sealed(mut self) -> [Record; 2] {
         if let Some(cart) = &mut self.cart {
             cart.try_id = TryId(murmur_hash_64a(self.order_id.as_bytes(), self.at.0));
@@ -241,7 +243,7 @@ impl Granted {
 }
 
 impl Record {
-    /// The record as readers of flows know it: most often itself.
+    /// The flows that consumers see for this record. In most cases that is the record itself.
     pub fn told(self) -> SmallVec<[Record; 1]> {
         match self {
             Record::GrantedTogether(granted) => {
@@ -251,7 +253,7 @@ impl Record {
         }
     }
 
-    /// The protocol that a cluster must speak before this record is written.
+    /// The protocol that a cluster must use before this record may be written.
     pub fn protocol(&self) -> u16 {
         match self {
             Record::PromotionCreated { .. }
@@ -293,7 +295,7 @@ impl Record {
         }
     }
 
-    /// How many items of an order it holds; at least 1, for what it holds besides.
+    /// The number of order items in the record. It is at least 1, to account for the other fields.
     pub(crate) fn item_count(&self) -> usize {
         let items = match self {
             Record::Granted(granted) | Record::GrantedTogether(granted) => granted.items.len(),
@@ -309,8 +311,8 @@ impl Record {
         items.max(1)
     }
 
-    /// Bytes of the terms that it holds of a promotion, at most: it may be a thousand times larger
-    /// than others for them.
+    /// An upper bound on the bytes of promotion terms in the record. Terms can make a record a
+    /// thousand times larger than others.
     pub fn terms_bytes(&self) -> usize {
         match self {
             Record::PromotionCreated { promotion }

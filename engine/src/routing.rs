@@ -1,6 +1,6 @@
-//! Which shard a promotion lives on: MurmurHash64A of its id with the seed that Jedis
-//! uses, modulo the number of shards. And which shards shared a log. Both are part of
-//! the stored data and never change.
+//! Maps a promotion to its shard: MurmurHash64A of its id, with the seed that Jedis uses, modulo
+//! the number of shards. Also maps shards to logs in legacy data. Stored data depends on both
+//! mappings, so they never change.
 
 use crate::ids::{PromotionId, ShardId, ShardIndex};
 pub use crate::limits::SHARDS;
@@ -14,15 +14,15 @@ pub fn shard_of(promotion_id: &PromotionId) -> ShardId {
     ShardId(u16::try_from(shard).expect("a remainder of 16 fits 16 bits"))
 }
 
-/// How the shards of a cluster shared logs when it could have several: as many to each log, shards
-/// whose numbers leave the same remainder together. Old data is read by it.
+/// How shards were assigned to logs when a cluster could have several logs: by shard number modulo
+/// the number of logs. It is used to read legacy data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sharing {
     logs: u16,
 }
 
 impl Sharing {
-    /// The shards on so many logs; `None` where they do not go into them evenly.
+    /// The assignment for `logs` logs. `None` if the shards cannot be divided evenly.
     pub const fn over(logs: u16) -> Option<Self> {
         if logs > 0 && SHARDS.is_multiple_of(logs) {
             Some(Sharing { logs })
@@ -46,17 +46,17 @@ impl Sharing {
         shard.0 % self.logs
     }
 
-    /// A shard's place in its log.
+    /// A shard's index in its log.
     pub fn place_of(self, shard: ShardId) -> ShardIndex {
         ShardIndex(u8::try_from(shard.0 / self.logs).expect("there are few shards"))
     }
 
-    /// The shard at a place of a log.
+    /// The shard with this index in `log`.
     pub fn shard_at(self, log: u16, place: ShardIndex) -> ShardId {
         ShardId(log + self.logs * u16::from(place.0))
     }
 
-    /// The shards that share a log, by their places.
+    /// The shards of `log`, in index order.
     pub fn shards_of(self, log: u16) -> impl Iterator<Item = ShardId> + use<> {
         (log..SHARDS).step_by(usize::from(self.logs)).map(ShardId)
     }

@@ -1,7 +1,7 @@
-//! Going through a batch for whoever only counts. Nearly all records are grants of one item: of
-//! those the order and its buyer are passed over, which are most of the work of decoding.
+//! A fast scan of an encoded batch, for readers that only count. Nearly all records are grants of
+//! one item. For those, the scan skips the order id and the buyer, which cost the most to decode.
 //!
-//! Invariant: what is told of a record is what [`Batch::decode`] finds in it.
+//! Invariant: the scan reports the same values as [`Batch::decode`].
 
 use crate::batch::{Batch, parts_in};
 use crate::codec::{self, DecodeError};
@@ -9,10 +9,10 @@ use crate::ids::{PromotionId, UnixMs};
 use crate::order::Item;
 use crate::record::Record;
 
-/// The number of [`Record::Granted`] in the stored format.
+/// The variant index of [`Record::Granted`] in the stored format.
 const GRANTED: u64 = 3;
 
-/// A record, as far as it was read.
+/// A record, possibly only partly decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Skimmed<'a> {
     /// An order of this one item was granted at this time.
@@ -21,7 +21,7 @@ pub enum Skimmed<'a> {
     Record(&'a Record),
 }
 
-/// Shows `visit` each record of an encoded batch.
+/// Calls `visit` for each record of an encoded batch.
 pub fn skim(batch: &[u8], mut visit: impl FnMut(Skimmed<'_>)) -> Result<(), DecodeError> {
     Batch::peek(batch)?;
     for part in parts_in(batch) {
@@ -63,7 +63,7 @@ impl<'a> Rest<'a> {
         self.0.split_off(..length)
     }
 
-    /// A number as bincode writes it: a small one in a byte, others behind one that tells the size.
+    /// Reads a bincode varint: either one byte, or a size marker followed by the number.
     fn take_number(&mut self) -> Option<u64> {
         Some(match self.take()? {
             [251] => u16::from_le_bytes(self.take()?).into(),

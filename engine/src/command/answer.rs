@@ -1,5 +1,5 @@
-//! What a shard answers to a command. A refusal by a business rule is an answer, not an error; what
-//! the caller cannot be told for certain is a refusal of its own kind.
+//! The responses to commands. A rejection by a business rule is a normal response, not an error. An
+//! unknown outcome is a separate kind of [`Refusal`].
 
 use serde::{Deserialize, Serialize};
 
@@ -8,70 +8,70 @@ use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItems, Order, Prices};
 use crate::promotion::PromotionView;
 
-/// What a grant says.
+/// The response to a successful grab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Granted {
     /// The order.
     pub order_id: OrderId,
-    /// The answer to an earlier grab of the same order, given again.
+    /// Whether this is an idempotent replay of an earlier grab of the same order.
     pub replayed: bool,
-    /// Until when it waits for payment.
+    /// The payment deadline.
     pub pay_by: UnixMs,
-    /// What was granted, and what remained right after.
+    /// The granted items, each with the stock that remained right after the grant.
     pub items: GrantedItems,
-    /// What its items cost.
+    /// The unit prices of the items.
     pub prices: Prices,
 }
 
-/// What a shard answers.
+/// The response to a successful command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     /// The grab was granted.
     Granted(Granted),
     /// The order.
     Order(Box<Order>),
-    /// The promotion; `created` when this command created it.
+    /// A promotion.
     Promotion {
         /// The promotion.
         view: Box<PromotionView>,
-        /// It did not exist before.
+        /// Whether this command created it.
         created: bool,
     },
-    /// The promotions asked for, in the order of their ids.
+    /// The requested promotions, sorted by id.
     Promotions(Vec<PromotionView>),
-    /// Done, or there was nothing to do.
+    /// The command succeeded, or had nothing to do.
     Done,
-    /// Some orders that have units of a promotion.
+    /// One page of the orders that hold units of a promotion.
     Holders {
         /// Their ids.
         order_ids: Vec<OrderId>,
-        /// Where to look on, unless that was all. Another leader may have them elsewhere.
+        /// The slot at which to continue, or `None` at the end. Slots may differ on another leader.
         next: Option<u32>,
     },
-    /// Orders that were looked for.
+    /// One page of search results.
     FoundOrders {
-        /// Whole orders, those that are held by the end of their time to pay, to 64 ms.
+        /// Complete orders. Held orders are sorted by payment deadline, with a precision of 64 ms.
         orders: Vec<Order>,
-        /// Where to look on, unless that was all.
+        /// The position at which to continue, or `None` at the end.
         next: Option<Position>,
-        /// Tells this state from those of other nodes, which have orders at other positions.
+        /// Identifies this replica's state. Other nodes keep the orders at other positions.
         state: u16,
     },
 }
 
-/// A refusal by a rule of the business.
+/// A command was refused by a business rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rejection {
-    /// Which rule.
+    /// The rule that refused it.
     pub code: Code,
-    /// The promotion it concerns, where it concerns one.
+    /// The promotion concerned, if any.
     pub promotion_id: Option<PromotionId>,
-    /// The orders it rests on.
+    /// The orders that caused the rejection.
     pub basis: Basis,
 }
 
 impl Rejection {
-    /// A refusal that rests on no order.
+    /// A rejection that refers to no order.
     pub fn new(code: Code, promotion_id: Option<PromotionId>) -> Self {
         Rejection {
             code,
@@ -81,40 +81,40 @@ impl Rejection {
     }
 }
 
-/// The orders that a refusal rests on.
+/// The orders that caused a rejection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Basis {
-    /// It rests on none, or does not say which.
+    /// No order caused it, or the orders are not reported.
     NoOrder,
-    /// The order that is there under the id.
+    /// The existing order with the same id.
     Order(Box<Order>),
-    /// Some orders that hold the units that count for a limit, ten at most.
+    /// Up to ten of the orders whose units count towards the limit.
     Holders(Vec<OrderId>),
 }
 
-/// Which rule refused.
+/// The business rule that refused a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Code {
     /// There is no such promotion.
     PromotionNotFound,
-    /// It has not started.
+    /// The promotion has not started.
     NotStarted,
-    /// It has ended.
+    /// The promotion has ended.
     Ended,
-    /// It is stopped.
+    /// The promotion is stopped.
     Stopped,
-    /// It was deleted.
+    /// The promotion was deleted.
     Deleted,
-    /// It is not sold on this channel.
+    /// The promotion is not sold on this channel.
     ChannelClosed,
-    /// The window's attempts are used up.
+    /// The rate limit of the current window is reached.
     RateLimited {
         /// When the next window begins, in milliseconds from now.
         retry_after_ms: u64,
     },
     /// The order id was used with other content.
     OrderMismatch,
-    /// The order was cancelled or expired, or its cancel came first.
+    /// The order was cancelled or has expired, or its cancel arrived before its grab.
     OrderReturned,
     /// More units than one order may take.
     OrderLimit,
@@ -122,9 +122,9 @@ pub enum Code {
     PinLimit,
     /// More units than one ip may take.
     IpLimit,
-    /// Fewer units remain than asked.
+    /// Fewer units remain than were requested.
     SoldOut {
-        /// How many remain.
+        /// The remaining units.
         remaining: u64,
     },
     /// There is no such order.
@@ -133,47 +133,47 @@ pub enum Code {
     OrderConfirmed,
     /// A promotion of this id exists with other content.
     PromotionExists,
-    /// More units to take away than remain.
+    /// The change removes more units than remain.
     InsufficientRemaining {
-        /// How many remain.
+        /// The remaining units.
         remaining: u64,
     },
     /// More units than a promotion may offer.
     QuantityTooLarge,
     /// The promotion would end before it starts.
     EndBeforeStart,
-    /// The start cannot be moved any more.
+    /// The start time can no longer be changed.
     AlreadyStarted,
-    /// The promotion has another version than the change rests on.
+    /// The promotion's version differs from the expected version.
     VersionConflict {
-        /// The version that it has.
+        /// The current version.
         version: u64,
     },
-    /// The shard holds as many orders as it can.
+    /// The shard has reached its capacity for orders.
     ShardFull,
-    /// There are different orders of this id, from when shards had logs of their own: name a
-    /// promotion of the one that is meant.
+    /// Several orders have this id, which is possible only in legacy data with one log per shard.
+    /// The client must name a promotion of the intended order.
     AmbiguousOrder,
-    /// More units are to remain of an item than the order has.
+    /// The change would keep more units of an item than the order has.
     MoreThanOrdered {
-        /// How many it has.
+        /// The units that the order has.
         ordered: u32,
     },
-    /// An order cannot wait for payment until then.
+    /// The new payment deadline is in the past or too far in the future.
     PayByOutOfBounds,
-    /// The pin has let as many orders run out as one may.
+    /// The pin has reached the limit of orders that expired unpaid.
     UnpaidLimit,
 }
 
-/// Why a command was not answered with what it asked for.
+/// Why a command did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// A rule of the business says no.
+    /// A business rule rejected it.
     Rejected(Rejection),
-    /// The shard has as much to do as it can hold; nothing was done.
+    /// The queue is full (backpressure). Nothing was changed.
     Overloaded,
-    /// This shard cannot decide just now; nothing was done.
+    /// This node cannot decide commands at the moment. Nothing was changed.
     Unavailable,
-    /// The command was sent for commit and its outcome is not known.
+    /// The command was proposed, and it is unknown whether it was committed.
     OutcomeUnknown,
 }

@@ -1,5 +1,5 @@
-//! What a shard can be asked. What it answers is in `answer`, and the parts of a search for orders
-//! are in `search`.
+//! The commands of the engine. Their responses are in `answer`, and the parameters of an order
+//! search are in `search`.
 
 mod answer;
 mod search;
@@ -17,28 +17,29 @@ pub use answer::{Answer, Basis, Code, Granted, Refusal, Rejection};
 pub use search::{OrderFilter, OrderSearch, OrderStage, Position};
 pub use slice::{CommandResult, CommandResults, CommandSlice, SharedCommands};
 
-/// One grab: all items or none.
+/// A request to reserve stock. Either all items are granted or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grab {
-    /// The order; the same id with the same content is the same grab.
+    /// The idempotency key: a grab with the same id and content is a retry.
     pub order_id: OrderId,
     /// The buyer.
     pub pin: Pin,
     /// The buyer's address.
     pub ip: IpAddr,
-    /// Where it comes from.
+    /// The sales channel.
     pub channel: Channel,
     /// 1 to 32 items, each promotion once (see [`sum_items`]).
     pub items: Items,
-    /// What its caller allows, where that is less than the promotions do.
+    /// Stricter limits that the caller sets for this grab.
     pub within: CallerLimits,
 }
 
-/// Limits that a caller brings along with a grab, as programs do that have kept them themselves.
-/// Each counts beside the promotion's own of its kind: they lower it and never raise it.
+/// Limits that a caller sends with a grab, for clients that manage their own limits. Each applies
+/// in addition to the promotion's limit of the same kind, so it can lower that limit but never
+/// raise it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CallerLimits {
-    /// Attempts in the promotion's present window.
+    /// Attempts in the promotion's current rate window.
     pub attempts: Option<u32>,
     /// Units over all live orders of the pin.
     pub per_pin: Option<u32>,
@@ -46,14 +47,14 @@ pub struct CallerLimits {
     pub per_ip: Option<u32>,
 }
 
-/// The limit in force of a promotion's own and a caller's.
+/// The effective limit: the lower of the promotion's and the caller's.
 pub(crate) fn lower_of(own: Option<u32>, callers: Option<u32>) -> Option<u32> {
     own.into_iter().chain(callers).min()
 }
 
-/// Sums items that name the same promotion, at the place where it was first named.
+/// Merges items that name the same promotion, at the position of the first one.
 ///
-/// Returns the promotion whose sum exceeds what an order can hold, if one does.
+/// Fails with the promotion whose sum exceeds the maximum quantity.
 pub fn sum_items(
     items: impl IntoIterator<Item = (PromotionId, u32)>,
 ) -> Result<Items, PromotionId> {
@@ -76,18 +77,18 @@ pub fn sum_items(
     Ok(summed)
 }
 
-/// A change of a promotion; absent members stay as they are.
+/// A change of a promotion. Fields that are `None` stay unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PromotionChange {
-    /// The version that it rests on: nothing is changed if the promotion has another.
+    /// For compare-and-set: nothing is changed if the promotion has another version.
     pub expected_version: Option<u64>,
-    /// Units to add; negative takes away, down to −remaining.
+    /// Units to add. A negative number removes units, at most all that remain.
     pub add_quantity: Option<i64>,
     /// New title.
     pub title: Option<String>,
-    /// New start, while it has not started; `Some(None)` starts it at once.
+    /// New start, if the promotion has not started. `Some(None)` starts it at once.
     pub starts_at: Option<Option<UnixMs>>,
-    /// New end; `Some(None)` removes it. A promotion that has ended goes on then.
+    /// New end. `Some(None)` removes it. A future end, or none, reopens an ended promotion.
     pub ends_at: Option<Option<UnixMs>>,
     /// New limits, replacing all of them.
     pub limits: Option<Limits>,
@@ -101,58 +102,58 @@ pub struct PromotionChange {
     pub price: Option<Option<Price>>,
 }
 
-/// How an order is to be; absent members stay as they are.
+/// The desired state of an order. Fields that are `None` stay unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderChange {
     /// The order.
     pub order_id: OrderId,
-    /// One of its promotions, where others may have the same id.
+    /// One of the order's promotions, to tell apart orders with the same id.
     pub lead: Option<PromotionId>,
-    /// The units that remain of some of its items, at most what it has. What is more is given back.
+    /// The quantities to keep of some items, at most what the order has. The rest is returned.
     pub items: Items,
-    /// Why, if it keeps nothing.
+    /// The return reason, used if the order keeps no units.
     pub reason: ReturnReason,
-    /// Give units back also when they were paid.
+    /// Whether units may be returned even if the order is paid.
     pub refund: bool,
-    /// Whether units that are given back are sold again; otherwise the promotion offers fewer.
+    /// Whether returned units go back on sale. If not, the promotion's quantity is reduced.
     pub restock: bool,
-    /// Until when it waits for payment; without effect once it is paid.
+    /// The new payment deadline. It is ignored once the order is paid.
     pub pay_by: Option<UnixMs>,
-    /// Who has it.
+    /// The new owner.
     pub pin: Option<Pin>,
 }
 
-/// Everything a shard can be asked.
+/// A request to the engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Grab.
+    /// Reserve stock.
     Grab(Grab),
-    /// It was paid.
+    /// Mark an order as paid.
     Confirm {
         /// The order.
         order_id: OrderId,
-        /// One of its promotions, where others may have the same id.
+        /// One of the order's promotions, to tell apart orders with the same id.
         lead: Option<PromotionId>,
     },
-    /// Give it back.
+    /// Cancel an order and return its units.
     Cancel {
         /// The order.
         order_id: OrderId,
-        /// Why.
+        /// The return reason.
         reason: ReturnReason,
-        /// Also when it was paid.
+        /// Whether to cancel even if the order is paid.
         refund: bool,
-        /// Promotions that the order names: with them, an order not yet seen is cancelled in
-        /// advance.
+        /// The order's promotions. If they are given, an order whose grab has not arrived yet is
+        /// cancelled in advance.
         promotion_ids: Vec<PromotionId>,
-        /// One of its promotions, where others may have the same id.
+        /// One of the order's promotions, to tell apart orders with the same id.
         lead: Option<PromotionId>,
     },
     /// Read an order.
     GetOrder {
         /// The order.
         order_id: OrderId,
-        /// One of its promotions, where others may have the same id.
+        /// One of the order's promotions, to tell apart orders with the same id.
         lead: Option<PromotionId>,
     },
     /// Create a promotion.
@@ -166,26 +167,26 @@ pub enum Command {
     },
     /// Change a promotion.
     ChangePromotion {
-        /// Which.
+        /// The promotion.
         promotion_id: PromotionId,
-        /// How.
+        /// The change.
         change: Box<PromotionChange>,
     },
     /// Stop a promotion, or resume it.
     StopPromotion {
-        /// Which.
+        /// The promotion.
         promotion_id: PromotionId,
         /// True to stop, false to resume.
         stopped: bool,
     },
     /// Delete a promotion.
     DeletePromotion {
-        /// Which.
+        /// The promotion.
         promotion_id: PromotionId,
     },
     /// Read a promotion.
     GetPromotion {
-        /// Which.
+        /// The promotion.
         promotion_id: PromotionId,
     },
     /// Read promotions in the order of their ids.
@@ -194,26 +195,26 @@ pub enum Command {
         state: Option<PromotionState>,
         /// Only ids greater than this one.
         after: Option<PromotionId>,
-        /// At most so many.
+        /// The most promotions to return.
         limit: usize,
     },
     /// Change an order.
     ChangeOrder(Box<OrderChange>),
     /// End a promotion now.
     EndPromotion {
-        /// Which.
+        /// The promotion.
         promotion_id: PromotionId,
     },
-    /// Look for orders that have units of a promotion, as far as one command should.
+    /// Find one page of the orders that hold units of a promotion.
     FindHolders {
         /// The promotion.
         promotion_id: PromotionId,
-        /// Also orders that were paid.
+        /// Whether to include paid orders.
         paid: bool,
-        /// Where to begin: 0, or where the last look ended.
+        /// The slot to start at: 0, or `next` of the previous page.
         from: u32,
     },
-    /// Look for orders, as far as one command should.
+    /// Find one page of the orders that match a search.
     FindOrders(Box<OrderSearch>),
 }
 
@@ -241,7 +242,7 @@ impl Command {
         }
     }
 
-    /// Whether it changes nothing.
+    /// Whether the command is read-only.
     pub fn is_read(&self) -> bool {
         matches!(
             self,
@@ -253,8 +254,8 @@ impl Command {
         )
     }
 
-    /// Whether it ends or undoes something: with a crowd at the door it is let in all the same, for
-    /// what it is about keeps units or buyers waiting.
+    /// Whether the command completes, changes or stops something. Such commands are admitted even
+    /// under overload, because delaying them ties up stock or keeps buyers waiting.
     pub fn is_urgent(&self) -> bool {
         matches!(
             self,
@@ -265,11 +266,14 @@ impl Command {
         )
     }
 
-    /// Whether doing it once more, at any later time, is the same as doing it once. Nearly all
-    /// bring about what stays so: an order, a promotion that is there or deleted. But a change of a
-    /// promotion may add units each time, one that was stopped and resumed would be stopped again,
-    /// one that was ended and goes on would end again, and an order that was handed on twice would
-    /// go back.
+    /// Whether the command is idempotent, even if it is retried much later. Most commands are,
+    /// because their result is permanent: an order, or a created or deleted promotion. The
+    /// exceptions:
+    ///
+    /// - A change of a promotion may add units each time.
+    /// - A retried stop would stop a promotion that was resumed since.
+    /// - A retried end would end a promotion that was reopened since.
+    /// - A retried change of an order would undo a later change of its owner.
     pub fn may_repeat(&self) -> bool {
         !matches!(
             self,

@@ -1,4 +1,4 @@
-//! What only the shard itself can see: that nothing stays in memory of orders that are gone.
+//! Tests of a shard's private state: removed orders must not leak memory.
 
 use super::rules::checks::attempts_of;
 use super::{Decision, DecisionContext, Retention, Shard, ShardSet};

@@ -14,7 +14,7 @@ use crate::shard::state::orders::Line;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Changes the part of an order, or takes the change back.
+    /// Applies the change to this shard's part of the order, or reverts it if `forward` is false.
     pub(crate) fn change_order(
         &mut self,
         changed: &OrderChanged,
@@ -59,7 +59,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Gives units of an order back, or takes that back.
+    /// Returns units of an order to stock, or reverts that if `forward` is false.
     fn give_back_units(
         &mut self,
         slot: u32,
@@ -83,7 +83,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Somebody else has the order from now on.
+    /// Transfers the order to another pin.
     fn hand_on(&mut self, slot: u32, pin: &Pin) {
         self.register_order(&self.order_id_at(slot), Some((pin, self.ip_of(slot))));
         let lines: SmallVec<[Line; 1]> = self.lines(slot).collect();
@@ -102,7 +102,7 @@ impl Shard {
         }
     }
 
-    /// The order's item of a promotion.
+    /// The order's line for a promotion.
     pub(crate) fn line_mut(&mut self, slot: u32, promotion: u32) -> Option<&mut Line> {
         let first = &mut self.orders.get_mut(slot).line;
         if first.promotion == promotion {
@@ -112,7 +112,7 @@ impl Shard {
         more.iter_mut().find(|line| line.promotion == promotion)
     }
 
-    /// What the order would be remembered as if it were granted so.
+    /// The order's current pin and items, for comparison with its original grant.
     fn as_it_is(&self, slot: u32) -> AsGranted {
         AsGranted {
             pin: self.pin_of(slot),
@@ -121,7 +121,8 @@ impl Shard {
     }
 }
 
-/// Takes units out of what an order has of an item, or puts them back; `None` if it cannot be.
+/// Subtracts `units` from an item's quantity, or adds them. `None` if the item is missing or the
+/// result is out of range.
 fn take_or_put(quantity: Option<&mut u32>, units: u32, take: bool) -> Option<()> {
     let quantity = quantity?;
     *quantity = if take {

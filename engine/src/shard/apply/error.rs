@@ -2,26 +2,26 @@
 
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 
-/// A record that cannot follow the state it meets: the log or the state is damaged, or there is a
-/// bug. The shard must stop.
+/// A record does not match the state that it is applied to. The log or the state is corrupt, or
+/// there is a bug. The replica must stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// There is no such shard.
     #[error("no shard has the place {} in this log", .0.0)]
     NoShard(ShardIndex),
-    /// The promotion is not there.
+    /// The promotion does not exist.
     #[error("promotion {0} is not there")]
     NoPromotion(PromotionId),
-    /// The promotion is there already.
+    /// The promotion already exists.
     #[error("promotion {0} is there already")]
     PromotionThere(PromotionId),
-    /// The promotion cannot go.
+    /// The promotion cannot be removed, because it has orders.
     #[error("promotion {0} still has orders")]
     HasOrders(PromotionId),
-    /// The order is not there.
+    /// The order does not exist.
     #[error("order {0} is not there")]
     NoOrder(OrderId),
-    /// The order is there already.
+    /// The order already exists.
     #[error("order {0} is there already")]
     OrderThere(OrderId),
     /// The order is in another state.
@@ -37,7 +37,7 @@ pub enum ApplyError {
     Diverged {
         /// This replica's digest.
         here: u64,
-        /// The leader's digest at the same place in the log.
+        /// The leader's digest at the same log position.
         recorded: u64,
     },
 }

@@ -1,6 +1,5 @@
-//! The primitives that `apply` and `revert` are made of: an order goes in or out, or moves from one
-//! state to another, and its units with it. Each keeps usage, deadlines, digest and `unsettled`
-//! true.
+//! The primitives of `apply` and `revert`: insert an order, remove it, or move it and its units to
+//! another state. Each keeps the usage, the deadlines, the digest and `unsettled` consistent.
 
 use std::net::IpAddr;
 
@@ -16,10 +15,10 @@ use crate::shard::state::index::Vacancy;
 use crate::shard::state::orders::{Line, NONE, OrderSlot, stored_remaining};
 use crate::shard::{Shard, ip_bytes};
 
-/// What an order slot is made from.
+/// The data for a new order slot.
 pub(crate) struct NewOrder<'a> {
     pub(crate) order_id: &'a OrderId,
-    /// Where its id goes in the index: see [`Shard::vacancy`].
+    /// The index position for its id. See [`Shard::vacancy`].
     pub(crate) vacancy: Vacancy,
     /// Absent for a tombstone.
     pub(crate) buyer: Option<(&'a Pin, IpAddr, Channel)>,
@@ -53,7 +52,7 @@ impl Units {
 }
 
 impl Shard {
-    /// Puts an order in as it was, without touching the counters of its promotions.
+    /// Inserts a saved order without changing the counters of its promotions.
     pub(crate) fn restore_order(&mut self, order: &Order) -> Result<(), ApplyError> {
         let vacancy = self.vacancy(&order.order_id)?;
         let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
@@ -88,7 +87,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Where the id of a new order goes in the index.
+    /// The index position for the id of a new order. Fails if the order exists.
     pub(crate) fn vacancy(&self, order_id: &OrderId) -> Result<Vacancy, ApplyError> {
         match self.order_slot_or_vacancy(order_id) {
             Ok(_) => Err(ApplyError::OrderThere(order_id.clone())),
@@ -96,8 +95,8 @@ impl Shard {
         }
     }
 
-    /// Puts an order in, with the usage of its pin and ip, its deadline and its digest term.
-    /// Returns its slot.
+    /// Inserts an order and updates the usage of its pin and IP address, the deadlines and the
+    /// digest. Returns its slot.
     pub(crate) fn put_order(&mut self, new: NewOrder<'_>, lines: &mut [Line]) -> u32 {
         self.register_order(new.order_id, new.buyer.map(|(pin, ip, _)| (pin, ip)));
         let mut channel = Channel::App;
@@ -145,7 +144,7 @@ impl Shard {
         slot
     }
 
-    /// Takes an order out: the inverse of [`Shard::put_order`].
+    /// Removes an order. This is the inverse of [`Shard::put_order`].
     pub(crate) fn take_order(&mut self, slot: u32) {
         let state = self.orders.get(slot).state();
         self.leave_state(slot, state);
@@ -175,7 +174,7 @@ impl Shard {
         self.orders.remove(slot);
     }
 
-    // Orders: from one state to another.
+    // State transitions of orders.
 
     pub(crate) fn slot_in(&self, order_id: &OrderId, state: OrderState) -> Result<u32, ApplyError> {
         let slot = self
@@ -208,7 +207,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Takes the order's term out of the digest and the order out of its deadline list.
+    /// Removes the order from the digest and from its deadline list.
     pub(crate) fn leave_state(&mut self, slot: u32, state: OrderState) {
         let order_id = self.texts.get(self.orders.get(slot).id);
         self.digest = self
@@ -239,7 +238,7 @@ impl Shard {
         self.note_unsettled(slot);
     }
 
-    /// Counts an order that was not paid in time for its pin, or no longer.
+    /// Adds an expired order to its pin's count of unpaid orders, or removes it.
     fn count_unpaid(&mut self, slot: u32, add: bool) {
         let lines: smallvec::SmallVec<[Line; 1]> = self.lines(slot).collect();
         for line in lines.iter().filter(|line| line.quantity > 0) {
@@ -268,8 +267,8 @@ impl Shard {
         let quantity = u64::from(quantity);
         self.change_promotion_at(number, |promotion| {
             let counters = &mut promotion.counters;
-            // A grant counts as granted when its units leave stock and a return as returned when a
-            // closed order gives them back; undoing either counts it as never having been.
+            // Units count as granted when they leave the stock, and as returned when an order gives
+            // them back. Reverting either step lowers the same counter again.
             match (from, to) {
                 (Units::Remaining, Units::Held) => counters.granted += quantity,
                 (Units::Held, Units::Remaining) => {
@@ -304,7 +303,7 @@ fn has_expired(state: OrderState) -> bool {
     matches!(state, OrderState::Returned { reason, .. } if reason == ReturnReason::Expired)
 }
 
-/// Takes out what a map has of an order; one that is mostly empty gives memory back.
+/// Removes an order's entry from a map, and shrinks the map if it is mostly empty.
 fn remove_and_shrink<T>(map: &mut FxHashMap<u32, T>, slot: u32) {
     if map.remove(&slot).is_some() && map.len() < map.capacity() / 16 {
         map.shrink_to(2 * map.len());

@@ -1,6 +1,6 @@
-//! `apply` and `revert`: the only code that changes a shard.
+//! `apply` and `revert`: the only entry points that change a shard.
 //!
-//! Here is one arm for each kind of record and its inverse; what the arms share is in `moves`.
+//! Each has one match arm per kind of record. The shared primitives are in `moves`.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::shard::state::orders::{Line, stored_remaining};
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Applies an accepted record. An error means that the record cannot follow this state.
+    /// Applies an accepted record. An error means that the record does not match this state.
     pub fn apply(&mut self, record: &Record) -> Result<(), ApplyError> {
         match record {
             Record::PromotionCreated { promotion } => self.put_promotion(promotion),
@@ -68,7 +68,7 @@ impl Shard {
         }
     }
 
-    /// Takes back the record applied last: the exact inverse of [`Shard::apply`].
+    /// Reverts the most recently applied record. This is the exact inverse of [`Shard::apply`].
     pub fn revert(&mut self, record: &Record) -> Result<(), ApplyError> {
         match record {
             Record::PromotionCreated { promotion } => self.take_promotion(&promotion.id),
@@ -148,7 +148,7 @@ impl Shard {
 
     // Promotions.
 
-    /// Puts a promotion in; also used to load a saved one.
+    /// Inserts a promotion. Loading a snapshot also uses this.
     pub(crate) fn put_promotion(&mut self, promotion: &Promotion) -> Result<(), ApplyError> {
         if self.promotion_number(&promotion.id).is_some() {
             return Err(ApplyError::PromotionThere(promotion.id.clone()));
@@ -190,7 +190,7 @@ impl Shard {
             .ok_or_else(|| ApplyError::NoPromotion(promotion_id.clone()))
     }
 
-    /// Changes a promotion and the digest with it; `change` says whether it was possible.
+    /// Changes a promotion and updates the digest. `change` returns whether the change was valid.
     fn change_promotion(
         &mut self,
         promotion_id: &PromotionId,
@@ -203,7 +203,7 @@ impl Shard {
         changed
     }
 
-    /// The same for a change of its counters alone.
+    /// Like [`Shard::change_promotion`], but only for changes of the counters.
     pub(crate) fn change_promotion_at(
         &mut self,
         number: u32,
@@ -222,7 +222,7 @@ impl Shard {
         }
     }
 
-    /// Closes a promotion as ended at this time, or opens it again.
+    /// Marks a promotion as ended at `at`, or reopens it if `at` is `None`.
     fn set_ended(&mut self, id: &PromotionId, at: Option<UnixMs>) -> Result<(), ApplyError> {
         self.change_promotion(id, |promotion| {
             promotion.closed = at.map(|at| (CloseReason::Ended, at));
@@ -318,13 +318,13 @@ impl Shard {
         Ok(())
     }
 
-    /// Takes the units of an item out of what remains.
+    /// Moves the units of an item from remaining to held.
     pub(crate) fn set_units_aside(&mut self, item: &GrantedItem) -> Result<(), ApplyError> {
         let number = self.number(&item.promotion_id)?;
         self.move_units(number, item.quantity, Units::Remaining, Units::Held)
     }
 
-    /// Undoes the units of a grant as if it had never been.
+    /// Puts the units of a grant back in stock, without counting them as granted or returned.
     pub(crate) fn return_granted_units(&mut self, slot: u32) -> Result<(), ApplyError> {
         let lines: smallvec::SmallVec<[Line; 1]> = self.lines(slot).collect();
         lines.iter().try_for_each(|line| {

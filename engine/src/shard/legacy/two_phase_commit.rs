@@ -1,12 +1,14 @@
-//! Records that are no longer written and are read for ever, and orders that they left undecided.
+//! Applies the records of the former two-phase commit, and settles orders that it left in doubt.
 //!
-//! When shards had logs of their own, an order over several of them was a transaction: each shard
-//! set its units aside (a tentative grant), then home sealed the order, and its guests followed
-//! when they were told. Home noted what all of them had acknowledged, and of such an order it still
-//! does, in the entry that decides it: nobody needs to look at it again.
+//! When each shard had its own log, a multi-shard order was a distributed transaction. Each shard
+//! reserved its units (a *tentative* grant). The primary shard then committed (*sealed*) the order
+//! and notified the secondary shards, which did the same. Finally, the primary recorded what all of
+//! them had acknowledged (*told*). For such an order, that record is still written, in the entry
+//! that decides the order, so the order never needs to be settled again.
 //!
-//! Invariant: `unsettled` holds the orders of a shard that are tentative, and those it is home of
-//! whose guests may not know their present state. They are settled before anything else is decided.
+//! Invariant: `unsettled` holds a shard's tentative orders, and the orders of which it is the
+//! primary and whose secondaries may not know the current state. They are settled before anything
+//! else is decided.
 
 use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::order::{
@@ -19,7 +21,7 @@ use crate::shard::rules::shard_set::{Records, ShardSet};
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Home granted an order, or a guest followed it; or the inverse of that.
+    /// Commits a tentative part of an order, or reverts that if `forward` is false.
     pub(crate) fn seal(
         &mut self,
         order_id: &OrderId,
@@ -53,7 +55,7 @@ impl Shard {
         Ok(())
     }
 
-    /// The units of a tentative order go back, and its id is free.
+    /// Aborts a tentative order: releases its units and frees its id.
     pub(crate) fn undo(&mut self, order: Option<&Order>) -> Result<(), ApplyError> {
         let Some(order) = order else { return Ok(()) };
         let slot = self.slot_in(&order.order_id, OrderState::Tentative)?;
@@ -71,7 +73,7 @@ impl Shard {
         self.restore_order(order)
     }
 
-    /// Notes what all guests of an order have acknowledged.
+    /// Records what all secondary shards of an order have acknowledged.
     pub(crate) fn set_told(
         &mut self,
         order_id: &OrderId,
@@ -88,7 +90,7 @@ impl Shard {
         Ok(())
     }
 
-    /// The record by which the home of such an order notes that its guests know this.
+    /// The record by which the primary shard notes that the secondaries acknowledged `after`.
     fn told(&self, slot: u32, after: Told, at: UnixMs) -> Option<Record> {
         let CartPart { try_id, role, .. } = self.cart(slot)?;
         let CartRole::Home { told, .. } = role else {
@@ -103,7 +105,7 @@ impl Shard {
         })
     }
 
-    /// Keeps `unsettled` true.
+    /// Adds the order to `unsettled` or removes it, according to its state.
     pub(crate) fn note_unsettled(&mut self, slot: u32) {
         if !self.orders.get(slot).has_cart() {
             return;
@@ -124,7 +126,7 @@ impl Shard {
         }
     }
 
-    /// The record that undoes a tentative order.
+    /// The record that aborts a tentative order.
     fn undone(&self, slot: u32, at: UnixMs) -> Option<Record> {
         let try_id = self.cart(slot)?.try_id;
         (self.orders.get(slot).state() == OrderState::Tentative).then(|| Record::Undone {
@@ -134,7 +136,7 @@ impl Shard {
         })
     }
 
-    /// The record by which a guest's tentative part follows home, which has granted the order.
+    /// The record that commits a secondary's tentative part after the primary has committed.
     fn sealed(&self, slot: u32, pay_by: UnixMs, at: UnixMs) -> Option<Record> {
         let order = self.orders.get(slot);
         (order.state() == OrderState::Tentative).then(|| Record::Sealed {
@@ -149,9 +151,11 @@ impl Shard {
 }
 
 impl ShardSet<'_> {
-    /// What settles the next order from `from` on, a slot of a shard, and where to go on; `None`
-    /// when all are settled. Home's word counts: what it has not granted is undone, and what it has
-    /// decided its guests follow.
+    /// Finds the next unsettled order, starting at the shard and slot `from`. Returns the position
+    /// at which to continue and the records that settle the order, or `None` if all are settled.
+    ///
+    /// The primary shard decides. If it has not committed the order, all parts are aborted.
+    /// Otherwise the secondaries take its state.
     pub fn settle(
         &self,
         from: (ShardIndex, u32),
@@ -183,7 +187,7 @@ impl ShardSet<'_> {
         Some(((part.place, part.slot + 1), records))
     }
 
-    /// What notes at its home how an order has ended, if it is an old one.
+    /// For a legacy order, the record that marks its outcome as acknowledged on the primary shard.
     pub(crate) fn note_told(
         &self,
         home: Part,
@@ -197,7 +201,7 @@ impl ShardSet<'_> {
         self.told(home, told, now)
     }
 
-    /// What notes at an old order's home that all its guests know this.
+    /// For a legacy order, the record that marks `after` as acknowledged on the primary shard.
     fn told(&self, home: Part, after: Told, now: UnixMs) -> Option<(ShardIndex, Record)> {
         let record = self.shard(home.place).told(home.slot, after, now)?;
         Some((home.place, record))

@@ -26,23 +26,22 @@ use crate::promotion::{Channel, CloseReason, Counters, Promotion, PromotionState
 use crate::shard::Shard;
 use crate::shard::state::attempts::Attempts;
 
-/// A promotion for readers on any thread: as it was last committed, and its
-/// attempts, which go on being counted.
+/// A promotion that any thread may read: its last committed state, and its live attempt counter.
 #[derive(Debug)]
 pub struct PublishedPromotion {
-    /// The promotion but for its counters, which are of when it was first shown so.
+    /// The promotion. Its counters are stale, so use `counters` instead.
     promotion: Promotion,
     counters: AtomicCell<Counters>,
-    /// Which of the promotions it is that have had its number.
+    /// Tells apart the promotions that have had the same number.
     generation: u32,
     shared: Arc<Shared>,
 }
 
-/// What a shard and all that is shown under the number of a promotion share.
+/// The state that a shard shares with all published versions of one promotion number.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     pub(crate) attempts: Attempts,
-    /// How many batches on their way unsettle the promotion. Any thread may read it.
+    /// The number of unpublished batches that make the promotion unsettled. Any thread may read it.
     /// Only one thread at a time writes it: the actor during a job, or the host between jobs.
     unsettled: AtomicU32,
 }
@@ -59,7 +58,7 @@ impl Shared {
     }
 }
 
-/// What grabs of a promotion are refused for: its version, and what remains.
+/// The state that an early refusal depends on: the promotion's version and remaining units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RefusalBasis {
     generation: u32,
@@ -134,7 +133,7 @@ impl PublishedPromotion {
         self.promotion.closed
     }
 
-    /// Of which promotion it is.
+    /// The promotion's id.
     pub fn id(&self) -> &PromotionId {
         &self.promotion.id
     }
@@ -147,13 +146,13 @@ impl PublishedPromotion {
         }
     }
 
-    /// Its counters alone.
+    /// The committed counters.
     pub fn counters(&self) -> Counters {
         self.counters.load()
     }
 
-    /// Whether a batch is on its way that changes what grabs are refused for. Asked before anything
-    /// else, so that what is read then is not older than what anybody had seen.
+    /// Whether an unpublished batch changes the promotion's version or remaining units. Call this
+    /// first, so that later reads are at least as new as anything that a client has seen.
     pub fn is_unsettled(&self) -> bool {
         self.shared.unsettled.load(Ordering::Acquire) != 0
     }
@@ -163,12 +162,12 @@ impl PublishedPromotion {
         &self.promotion.terms
     }
 
-    /// Why it is not on sale on this channel now, if it is not.
+    /// The rejection code if the promotion is not on sale on this channel at `now`.
     pub(crate) fn closed_to(&self, channel: Channel, now: UnixMs) -> Option<Code> {
         closed_to(&self.promotion, channel, now)
     }
 
-    /// Its attempts, in the present window.
+    /// The attempts in the current rate window.
     pub fn attempts(&self) -> &Attempts {
         &self.shared.attempts
     }
@@ -206,7 +205,7 @@ impl Shard {
         }
     }
 
-    /// Forgets which promotions have changed.
+    /// Clears the list of changed promotions.
     pub fn forget_touched(&mut self) {
         for (number, _) in self.touched.drain(..) {
             self.is_touched[number as usize] = false;
@@ -286,8 +285,8 @@ impl Shard {
     }
 }
 
-/// What the first check of a grab says of a promotion: why it is not on
-/// sale here and now, if it is not.
+/// The first check of a grab. Returns the rejection code if the promotion is not on sale on this
+/// channel at `now`.
 pub(crate) fn closed_to(promotion: &Promotion, channel: Channel, now: UnixMs) -> Option<Code> {
     match promotion.state(now) {
         PromotionState::Active | PromotionState::SoldOut => {

@@ -1,10 +1,9 @@
-//! Changes of an order that goes on: units of it are given back, it waits longer or shorter for
-//! payment, somebody else has it. What is asked for at once is one decision, and asked for again it
+//! Decides a change of a held or paid order: return some units, move the payment deadline, or
+//! transfer it to another pin. All changes in one command are atomic, and an immediate retry
 //! changes nothing.
 //!
-//! Invariant: an order that has another pin or other quantities than it was granted with remembers
-//! those, so that its grab is known when it is repeated. An order that was given back lists what it
-//! had until then, but for units that were not to be sold again: of those it has 0.
+//! Invariant: a returned order lists the quantities that it last had. The exception is units that
+//! were not restocked, for which it lists 0.
 
 use super::checks::reject;
 use super::close_order::Closing;
@@ -55,7 +54,7 @@ impl ShardSet<'_> {
             if change.restock {
                 returned
             } else {
-                // Emptied first, it is known by that when the change is repeated.
+                // Empty the order first, so that a retry of this change can be recognised.
                 let mut records = self.change_parts(home, &changed);
                 records.extend(returned.into_iter().map(without_units));
                 records
@@ -84,8 +83,8 @@ impl ShardSet<'_> {
         Ok(Decision::Records(records))
     }
 
-    /// The records that change all parts of an order, home's first. Parts that were once decided
-    /// one by one may have been paid at different times: each is changed from what it is.
+    /// The records that change all parts of an order, the primary's first. The parts of a legacy
+    /// order may have been paid at different times, so each record uses its own part's state.
     fn change_parts(&self, home: Part, whole: &OrderChanged) -> Records {
         let parts = self.parts_of(home);
         let is_cart = self.shard(home.place).cart(home.slot).is_some();
@@ -116,7 +115,7 @@ impl ShardSet<'_> {
         parts.iter().filter_map(record).collect()
     }
 
-    /// The account may have these units.
+    /// Checks that the new pin's limits allow these items.
     fn check_new_pin(&self, items: &Items, pin: &Pin) -> Result<(), Rejection> {
         for item in items.iter().filter(|item| item.quantity > 0) {
             let shard = self.shard(self.place_of(&item.promotion_id));
@@ -127,7 +126,7 @@ impl ShardSet<'_> {
         Ok(())
     }
 
-    /// The record by which units that went back are not sold again.
+    /// The record that withdraws returned units from sale.
     fn taken_away(&self, item: &Item, at: UnixMs) -> (ShardIndex, Record) {
         let place = self.place_of(&item.promotion_id);
         let units = -i64::from(item.quantity);
@@ -138,7 +137,7 @@ impl ShardSet<'_> {
     }
 }
 
-/// The record that gives back a part of an order which was emptied just before.
+/// Sets the quantities in a `Returned` record to 0, for an order that was emptied just before.
 fn without_units((place, mut record): (ShardIndex, Record)) -> (ShardIndex, Record) {
     if let Record::Returned { lines, .. } = &mut record {
         lines.iter_mut().for_each(|item| item.quantity = 0);
@@ -146,7 +145,7 @@ fn without_units((place, mut record): (ShardIndex, Record)) -> (ShardIndex, Reco
     (place, record)
 }
 
-/// Leaves of `items` what is to remain, and returns what is given back.
+/// Reduces `items` to the quantities in `remaining`, and returns the removed units.
 fn take_out(items: &mut Items, remaining: &Items) -> Result<Items, Rejection> {
     let mut back = Items::new();
     for Item {
@@ -172,7 +171,7 @@ fn take_out(items: &mut Items, remaining: &Items) -> Result<Items, Rejection> {
     Ok(back)
 }
 
-/// An order waits for payment as long as one may that was granted so, and not until it is too late.
+/// Checks that the deadline is in the future and within the longest payment timeout from the grant.
 fn check_pay_by(pay_by: UnixMs, granted_at: UnixMs, now: UnixMs) -> Result<(), Rejection> {
     if pay_by > now && pay_by.ms_since(granted_at) <= PAYMENT_TIMEOUT_MS_MAX {
         Ok(())
@@ -182,20 +181,20 @@ fn check_pay_by(pay_by: UnixMs, granted_at: UnixMs, now: UnixMs) -> Result<(), R
 }
 
 impl Shard {
-    /// Whether an order that was given back is as a change wants it: it has nothing any more, and
-    /// that is all that can still be asked of it.
+    /// Whether a returned order already satisfies `change`, so that the change is a retry. That is
+    /// only possible for a change that keeps no units.
     fn is_done(&self, slot: u32, change: &OrderChange) -> bool {
         let items = self.whole_order(slot);
         let is_named = |item: &Item| {
             let mut named = change.items.iter();
             named.any(|named| named.promotion_id == item.promotion_id)
         };
-        // Whoever keeps nothing has no use for another pin or more time: those had no effect.
+        // If the change keeps no units, its new pin and deadline had no effect.
         let mut had_units = items.iter().filter(|item| item.quantity > 0);
         let keeps_nothing = !change.items.is_empty() && had_units.all(is_named);
         let wants_more = change.pay_by.is_some() || change.pin.is_some();
-        // What went back with the whole order is still listed, and on sale again. Of one that never
-        // came nobody knows what it would have had.
+        // Units that were returned with the whole order are still listed, and were restocked. The
+        // items of a tombstone are unknown.
         let never_came = self.orders.get(slot).tombstone();
         let is_back = |named: &Item| {
             let mut items = items.iter();

@@ -1,5 +1,5 @@
-//! What a shard says to a command about its promotions, and to an item of a grab. It looks and
-//! never changes.
+//! The checks on one shard, for promotion commands and for each item of a grab, and the responses.
+//! Nothing here changes replicated state.
 
 use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, lower_of};
 use crate::ids::{Pin, PromotionId};
@@ -13,7 +13,7 @@ use crate::shard::state::orders::{Line, stored_remaining};
 use crate::shard::state::prices;
 use crate::shard::{DecisionContext, Shard};
 
-/// What a command comes to.
+/// The decision on a promotion command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PromotionDecision {
     /// An accepted change: apply it, commit it, then answer with [`Shard::answer`].
@@ -26,9 +26,9 @@ pub(crate) fn reject<T>(code: Code, promotion_id: Option<&PromotionId>) -> Resul
     Err(Rejection::new(code, promotion_id.cloned()))
 }
 
-/// How many items of a grab count as attempts: those that came as far as the rate check and passed
-/// it, whatever was decided after. `granted` says whether it was granted, or is a replay. A grab
-/// whose order id is known does not come so far.
+/// How many items of a grab count as attempts. An item counts if it passed the rate limit check,
+/// whatever was decided afterwards. `granted` is `Ok(true)` for a new grant and `Ok(false)` for a
+/// replay. A grab with a known order id never reaches the rate limit check.
 pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usize {
     let rejection = match granted {
         Ok(true) => return grab.items.len(),
@@ -77,7 +77,7 @@ pub(crate) fn grant_record(
 }
 
 impl Shard {
-    /// Decides a command about promotions at this moment.
+    /// Decides a promotion command.
     pub(crate) fn decide_about_promotions(
         &self,
         command: &Command,
@@ -135,7 +135,7 @@ impl Shard {
         }
     }
 
-    /// What to answer once `record`, which was decided for a command and applied, is committed.
+    /// The response to the command that produced `record`. The record must be applied already.
     pub fn answer(&self, record: &Record, context: &DecisionContext) -> Answer {
         match record {
             Record::PromotionCreated { promotion } => {
@@ -166,7 +166,7 @@ impl Shard {
         }
     }
 
-    /// Counts an attempt at a promotion, if there is such a one.
+    /// Counts an attempt on a promotion, if the promotion exists.
     pub(crate) fn count_attempt(&self, promotion_id: &PromotionId, context: &DecisionContext) {
         if let Some(number) = self.promotion_number(promotion_id) {
             let terms = &self.promotions[number as usize].terms;
@@ -174,8 +174,8 @@ impl Shard {
         }
     }
 
-    /// The buyer may have the units of an item, and they are there; how long an order of them waits
-    /// for payment at most, in milliseconds.
+    /// Checks the purchase limits and the stock for an item. Returns the promotion's payment
+    /// timeout in milliseconds.
     pub(crate) fn check_units(
         &self,
         number: u32,
@@ -191,12 +191,12 @@ impl Shard {
         Ok(promotion.terms.payment_timeout_ms)
     }
 
-    /// Whether there is room for one more order.
+    /// Whether the shard has capacity for one more order.
     pub(crate) fn has_room(&self) -> bool {
         self.orders.len() < ORDERS_MAX && self.texts.has_room()
     }
 
-    /// Refuses where there is none.
+    /// Rejects with `ShardFull` if the shard has no capacity for another order.
     pub(crate) fn check_room(&self) -> Result<(), Rejection> {
         if self.has_room() {
             Ok(())
@@ -205,7 +205,8 @@ impl Shard {
         }
     }
 
-    /// The promotion exists, is open, is sold on this channel and has attempts left.
+    /// Checks that the promotion exists, is on sale on the grab's channel and is within its rate
+    /// limit. Returns its number.
     pub(crate) fn check_open(
         &self,
         item: &Item,
@@ -228,9 +229,9 @@ impl Shard {
         Ok(number)
     }
 
-    /// Whether the whole order that the part at `slot` speaks for came of the same grab: same pin,
-    /// same items, in whatever sequence. A phone that is tried again may have another address, and
-    /// its owner another device.
+    /// Whether `grab` is a retry of the order whose primary part is at `slot`: the same pin and the
+    /// same items, in any order. The IP address and the channel may differ, because a buyer may
+    /// retry from another network or device.
     pub(crate) fn is_same_grab(&self, slot: u32, grab: &Grab) -> bool {
         let is_same = |pin: &[u8], items: &Items| {
             pin == grab.pin.as_bytes()
@@ -244,7 +245,7 @@ impl Shard {
         is_same(self.pins.key(&self.texts, pin), &self.whole_order(slot))
     }
 
-    /// Limits per order, per pin and per ip, in this order.
+    /// Checks the limits per order, per pin and per IP address, in that order.
     fn check_limits(&self, number: u32, item: &Item, grab: &Grab) -> Result<(), Rejection> {
         let limits = &self.promotions[number as usize].terms.limits;
         let is_over =
@@ -265,8 +266,8 @@ impl Shard {
         Ok(())
     }
 
-    /// The account may have the units of an item, too, also as far as
-    /// its caller allows, and pays for what it takes.
+    /// Checks the pin's limits for an item: the promotion's and the caller's limit on units, then
+    /// the limit on unpaid orders.
     pub(crate) fn check_pin(
         &self,
         number: u32,
@@ -307,8 +308,8 @@ impl Shard {
         Answer::Order(Box::new(self.order_at(slot)))
     }
 
-    /// What the grab that was granted and applied last is answered: the same as
-    /// [`Shard::granted_answer`] says of its order.
+    /// The response to the grab that was just applied. It matches what [`Shard::granted_answer`]
+    /// returns for that order.
     fn just_granted(&self, granted: &record::Granted) -> Granted {
         let granted_item = |item: &Item| {
             let number = self.promotion_number(&item.promotion_id);
@@ -338,8 +339,8 @@ impl Shard {
         }
     }
 
-    /// What a grab is answered: at home the whole order, as it was granted. Its prices are with its
-    /// parts, on all shards.
+    /// The response to a grab: the whole order as it was granted, read from its primary part. The
+    /// caller adds the prices, which are spread over the order's shards.
     pub(crate) fn granted_answer(&self, slot: u32, replayed: bool) -> Answer {
         let granted = self.as_granted.get(&slot);
         Answer::Granted(Granted {
@@ -351,7 +352,7 @@ impl Shard {
         })
     }
 
-    /// The items of the whole order that the part at `slot` speaks for, with what remained.
+    /// All items of the order whose primary part is at `slot`, with their remaining stock.
     pub(crate) fn whole_items(&self, slot: u32) -> GrantedItems {
         match self.cart(slot).map(|cart| &cart.role) {
             Some(CartRole::Home { items, .. }) => items.clone(),
@@ -396,7 +397,7 @@ impl Shard {
         self.lines(slot).map(item).collect()
     }
 
-    /// The items of the whole order that the part at `slot` speaks for.
+    /// All items of the order whose primary part is at `slot`.
     pub(crate) fn whole_order(&self, slot: u32) -> Items {
         match self.cart(slot).map(|cart| &cart.role) {
             Some(CartRole::Home { items, .. }) => items_of(items),
@@ -405,7 +406,7 @@ impl Shard {
     }
 }
 
-/// Granted items without what remained.
+/// Converts granted items to items, dropping the remaining stock.
 fn items_of(granted: &GrantedItems) -> Items {
     let item = |item: &GrantedItem| Item {
         promotion_id: item.promotion_id.clone(),

@@ -13,7 +13,7 @@ use crate::order::{Item, Items, OrderState, ReturnReason};
 use crate::record::{Record, ReturnedFrom};
 use crate::shard::{DecisionContext, Shard};
 
-/// What becomes of an order that was granted, and thereby of all its parts.
+/// How an order is closed. It applies to all parts of the order.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Closing {
     Confirmed,
@@ -21,8 +21,8 @@ pub(crate) enum Closing {
 }
 
 impl Shard {
-    /// The record by which an order's part at `slot` comes to what becomes of the order, if it has
-    /// not yet.
+    /// The record that closes the part at `slot` with `outcome`, or `None` if nothing needs to
+    /// change.
     pub(crate) fn follow(&self, slot: u32, outcome: Closing, at: UnixMs) -> Option<Record> {
         let state = self.orders.get(slot).state();
         match outcome {
@@ -54,8 +54,9 @@ impl Shard {
 }
 
 impl ShardSet<'_> {
-    /// What ends the order of a part whose deadline has passed: the first part found due ends all.
-    /// Where home is further already, as a recovery by force may leave it, the part follows.
+    /// The records that expire an order because the deadline of one part has passed. All parts
+    /// expire together. After a forced recovery, the primary part may be closed already. Then only
+    /// this part is closed, to match it.
     pub fn end_due(&self, place: ShardIndex, slot: u32, now: UnixMs) -> Records {
         let part = Part { place, slot };
         let home = self.home_of(part).unwrap_or(part);
@@ -98,7 +99,7 @@ impl ShardSet<'_> {
     ) -> Result<Decision, Rejection> {
         let shard = self.shard(part.place);
         let order = shard.orders.get(part.slot);
-        // Whoever names a part of it keeps the rest, and a cancel gives all of it back.
+        // A cancel returns the whole order, so reject one that names only some of its promotions.
         let is_named =
             |item: &Item| item.quantity == 0 || promotion_ids.contains(&item.promotion_id);
         if !order.tombstone()
@@ -118,7 +119,8 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Cancels an order that has not come yet, if its promotions are named: it never grabs.
+    /// Cancels an order whose grab has not arrived, by leaving a tombstone. The command must name
+    /// the order's promotions.
     pub(crate) fn decide_cancel_in_advance(
         &self,
         order_id: &OrderId,
@@ -129,7 +131,7 @@ impl ShardSet<'_> {
         let Some(first) = promotion_ids.first() else {
             return reject(Code::OrderNotFound, None);
         };
-        // An id is one order: it is not cancelled for other promotions than it has.
+        // Order ids are unique. This id belongs to an order with other promotions.
         if let Some(part) = self.orders(order_id).next() {
             return Err(self.mismatch(part));
         }
@@ -154,7 +156,7 @@ impl ShardSet<'_> {
         Ok(Decision::Records(smallvec![(place, record)]))
     }
 
-    /// The records that bring these parts, home's first, to what became of their order.
+    /// The records that close these parts with `outcome`. The primary part must come first.
     pub(crate) fn follow(&self, parts: &[Part], outcome: Closing, now: UnixMs) -> Records {
         let home = parts[0];
         let record = |part: &Part| {

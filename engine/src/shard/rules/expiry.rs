@@ -1,4 +1,4 @@
-//! What time alone brings about on one shard: payment deadlines and ends of promotions.
+//! Time-driven changes on one shard: payment deadlines and the ends of promotions.
 
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::CLOCK_TOLERANCE_MS;
@@ -8,13 +8,13 @@ use crate::shard::Shard;
 use crate::shard::state::promotions::Stage;
 
 impl Shard {
-    /// The slot of an order whose payment deadline has passed. Once the order is closed the next
-    /// one comes.
+    /// The slot of an order whose payment deadline has passed. After that order is closed, the next
+    /// call returns another.
     pub fn first_due(&self, now: UnixMs) -> Option<u32> {
         self.deadlines.first_due(now)
     }
 
-    /// Records that close promotions whose end has come, at most `limit`.
+    /// At most `limit` records that close promotions whose end time has passed.
     pub fn ended(&self, now: UnixMs, limit: usize) -> Vec<Record> {
         let over = self.promotions.due(Stage::Open, now);
         let close = |promotion_id: &PromotionId| Record::PromotionClosed {
@@ -28,15 +28,16 @@ impl Shard {
             .collect()
     }
 
-    /// The record that opens a promotion again which a wrong clock has closed: its end is still to
-    /// come, even if it is `latest` by now. Leaders whose clocks are both right undo nothing of
-    /// each other's. Once the record is applied the next one comes.
+    /// The record that reopens a promotion that a fast clock ended too early: its end is after
+    /// `latest`, the latest possible current time. A margin for clock skew keeps leaders with
+    /// correct clocks from undoing each other's work. After the record is applied, the next call
+    /// returns another.
     pub fn ended_early(&self, now: UnixMs, latest: UnixMs) -> Option<Record> {
         let by_any_clock = latest.plus_ms(2 * CLOCK_TOLERANCE_MS);
         let promotion = self.promotions.run_out_after(by_any_clock).next()?;
         let changed = PromotionChanged {
             promotion_id: promotion.id.clone(),
-            // Readers of flows know by its terms that it goes on.
+            // Flow consumers recognise a reopening by the terms in the record.
             terms_before: Some(promotion.terms.clone()),
             terms_after: Some(promotion.terms.clone()),
             add_quantity: 0,

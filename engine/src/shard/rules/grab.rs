@@ -1,9 +1,8 @@
 //! Decides a grab, over all shards that its items are on.
 //!
-//! A grab's order id is looked at first: whoever repeats a granted grab is granted it again,
-//! whatever has become of the promotions since. The other checks run in the order of the public
-//! contract, item by item in the order given: the promotion's state, channel and rate, then the
-//! limits, then what remains.
+//! The order id is checked first. A retry of a granted grab gets the original response, even if the
+//! promotions have changed since. The other checks run item by item, in the documented order: the
+//! promotion's state, the channel, the rate limit, the purchase limits, then the stock.
 
 use super::checks::{attempts_of, grant_record, reject};
 use super::parts::Part;
@@ -34,7 +33,7 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The items of a grab, each with its place; the first is at `home`.
+    /// The items of a grab, each with its shard. The first item is on the primary shard.
     pub(crate) fn placed<'g>(
         &self,
         home: ShardIndex,
@@ -107,7 +106,7 @@ impl ShardSet<'_> {
         }
         let mut whole = Some(whole);
         let part = |(place, items): (ShardIndex, Items)| {
-            // Home comes first.
+            // The first part is the primary.
             let role = match whole.take() {
                 Some(items) => CartRole::Home {
                     items,
@@ -128,7 +127,8 @@ impl ShardSet<'_> {
         Records::from_vec(parts.into_iter().map(part).collect())
     }
 
-    /// The order id is new, or names this same grab.
+    /// Returns `None` for a new order id, and the existing order for a retry. Otherwise rejects the
+    /// grab.
     fn check_order_id(&self, grab: &Grab) -> Result<Option<Part>, Rejection> {
         let mut refused = Ok(None);
         for part in self.orders(&grab.order_id) {

@@ -1,6 +1,6 @@
-//! Finds an order by its id, and the parts that it has on other shards.
+//! Finds an order by its id, and its parts on other shards.
 //!
-//! Invariant: a part is never taken for one of another order with the same id.
+//! Invariant: the parts of two orders with the same id are never mixed up.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -11,7 +11,7 @@ use crate::ids::{OrderId, PromotionId, ShardIndex, TryId};
 use crate::order::{CartPart, CartRole};
 use crate::shard::Shard;
 
-/// What one shard has of an order.
+/// The location of an order's part on one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Part {
     pub(crate) place: ShardIndex,
@@ -22,7 +22,7 @@ pub(crate) struct Part {
 type Parts = SmallVec<[Part; 1]>;
 
 impl Shard {
-    /// The slot of an order, if it belongs to this try.
+    /// The slot of an order, if it belongs to this attempt.
     fn slot_of_try(&self, order_id: &OrderId, try_id: TryId) -> Option<u32> {
         let slot = self.order_slot(order_id);
         slot.filter(|slot| self.cart(*slot).is_some_and(|cart| cart.try_id == try_id))
@@ -30,8 +30,8 @@ impl Shard {
 }
 
 impl ShardSet<'_> {
-    /// The order of an id: the one that has the promotion `lead`, or, where none is named, the only
-    /// one.
+    /// Finds the order with this id that has the given promotion. If no promotion is given, the id
+    /// must be unambiguous.
     pub(crate) fn find(
         &self,
         order_id: &OrderId,
@@ -43,7 +43,7 @@ impl ShardSet<'_> {
         }
         let mut found: Option<Part> = None;
         for part in self.orders(order_id) {
-            // A cancel that came first gives way to the order itself.
+            // Prefer a real order to a tombstone.
             match found {
                 Some(known) if !self.is_tombstone(known) && !self.is_tombstone(part) => {
                     return reject(Code::AmbiguousOrder, None);
@@ -58,14 +58,15 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The order of an id that has this promotion, or the cancel that came before any: it holds for
-    /// the id whatever was wanted. Somebody else's order is never taken for it.
+    /// The order with this id that has the given promotion, or else a tombstone with this id. A
+    /// tombstone applies to the id regardless of promotions. An order of other promotions never
+    /// matches.
     fn find_with(&self, order_id: &OrderId, lead: &PromotionId) -> Option<Part> {
         let cancelled = || self.orders(order_id).find(|part| self.is_tombstone(*part));
         self.order_with(order_id, lead).or_else(cancelled)
     }
 
-    /// The order with this id, if it has the promotion `lead`.
+    /// The order with this id, if it has the given promotion.
     pub(crate) fn order_with(&self, order_id: &OrderId, lead: &PromotionId) -> Option<Part> {
         let place = self.place_of(lead);
         let slot = self.shard(place).order_slot(order_id)?;
@@ -82,7 +83,7 @@ impl ShardSet<'_> {
         self.shard(part.place).orders.get(part.slot).tombstone()
     }
 
-    /// The orders of an id, each by the part that speaks for it.
+    /// The primary part of each order with this id.
     pub(crate) fn orders(&self, order_id: &OrderId) -> impl Iterator<Item = Part> {
         let part = move |place: ShardIndex| {
             let slot = self.shard(place).order_slot(order_id)?;
@@ -92,7 +93,7 @@ impl ShardSet<'_> {
         parts.filter(move |part| self.home_of(*part).is_none())
     }
 
-    /// The home of a guest's part, if it is there.
+    /// The primary part that belongs to a secondary part, if it exists.
     pub(crate) fn home_of(&self, part: Part) -> Option<Part> {
         let shard = self.shard(part.place);
         let CartPart { try_id, role, .. } = shard.cart(part.slot)?;
@@ -105,7 +106,7 @@ impl ShardSet<'_> {
         Some(Part { place, slot })
     }
 
-    /// All parts of the order that this one speaks for, this one first.
+    /// All parts of an order, given its primary part, which comes first.
     pub(crate) fn parts_of(&self, home: Part) -> Parts {
         let mut parts: Parts = smallvec![home];
         let shard = self.shard(home.place);

@@ -1,4 +1,4 @@
-//! Decisions about promotions: their creation, changes and life.
+//! Decides promotion commands: create, change, stop, end, delete and read.
 
 use std::sync::Arc;
 
@@ -92,7 +92,7 @@ impl Shard {
         if counts_anew && self.ips.len() > IPS_RECOUNTED_MAX {
             return reject(Code::AlreadyStarted, Some(promotion_id));
         }
-        // Readers of flows know by its terms that one which had ended goes on.
+        // Flow consumers recognise a reopening by the terms in the record.
         let shows_terms = !same_terms || promotion.closed.is_some();
         let changed = Box::new(PromotionChanged {
             promotion_id: promotion_id.clone(),
@@ -135,7 +135,7 @@ impl Shard {
         )))
     }
 
-    /// The record by which a promotion offers so many units more, or fewer if it is negative.
+    /// The record that adds `units` to a promotion's quantity. `units` may be negative.
     pub(crate) fn quantity_changed(
         &self,
         promotion_id: &PromotionId,
@@ -156,7 +156,7 @@ impl Shard {
         }))
     }
 
-    /// Closes a promotion, unless it was closed so before; a deleted one stays deleted.
+    /// Closes a promotion, unless it is already closed for the same reason or is deleted.
     pub(crate) fn decide_close(
         &self,
         promotion_id: &PromotionId,
@@ -199,10 +199,10 @@ impl Shard {
         Answer::Promotions(first.map(|number| self.view_at(number, context)).collect())
     }
 
-    /// Orders that have units of a promotion, from a slot on, as many as one look should find.
+    /// One page of the orders that hold units of a promotion, starting at the slot `from`.
     pub(crate) fn find_holders(&self, number: u32, paid: bool, from: u32) -> Answer {
         let mut order_ids = Vec::new();
-        // If it goes on again, who has bought since then keeps it.
+        // The promotion may have been reopened. Orders placed since then must not be cancelled.
         if self.promotion_at(number).closed.is_none() {
             let next = None;
             return Answer::Holders { order_ids, next };
@@ -243,8 +243,8 @@ impl Shard {
     }
 }
 
-/// Whether a promotion may be changed so now, to these terms: one that has ended only if it goes on
-/// thereby.
+/// Checks that the promotion may be changed to `terms` now. An ended promotion accepts only a
+/// change that reopens it.
 fn check_change(
     promotion: &Promotion,
     change: &PromotionChange,

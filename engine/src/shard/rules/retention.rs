@@ -1,6 +1,6 @@
-//! Decides what is past its retention: closed orders, and then their closed promotions.
+//! Decides what to purge after its retention: closed orders first, then their closed promotions.
 //!
-//! Invariant: a promotion is there as long as any order has an item of it.
+//! Invariant: a promotion is kept as long as any order has an item of it.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -17,14 +17,16 @@ use crate::shard::state::promotions::Stage;
 /// How long closed orders and promotions are kept, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// After either was closed; a paid order after its promotions were, too.
+    /// The retention after an order or promotion is closed. A paid order is also kept this long
+    /// after its promotions are closed.
     pub closed_ms: u64,
-    /// An order at least, while one of its promotions may sell: one that has ended can go on.
+    /// The minimum retention of an order while one of its promotions can still sell. That includes
+    /// an ended promotion, which can be reopened.
     pub while_open_ms: u64,
 }
 
 impl Retention {
-    /// The same for all.
+    /// The same retention for both cases.
     pub fn of(closed_ms: u64) -> Self {
         Retention {
             closed_ms,
@@ -34,8 +36,8 @@ impl Retention {
 }
 
 impl Shard {
-    /// The record that forgets a promotion which has no orders and is past its retention, if there
-    /// is one. Once it is applied the next one comes.
+    /// The record that purges one promotion that has no orders and is past its retention. After the
+    /// record is applied, the next call returns another.
     pub fn forgettable_promotion(&self, now: UnixMs, retention: Retention) -> Option<Record> {
         let closed_by = UnixMs(now.0.checked_sub(retention.closed_ms)?);
         let first = |stage| self.promotions.due(stage, closed_by).next();
@@ -48,9 +50,10 @@ impl Shard {
 }
 
 impl ShardSet<'_> {
-    /// One bite of forgetting: looks at some order slots of a shard from `cursor` on, and returns
-    /// the records that forget what is past its retention, if anything is, and the next cursor. No
-    /// further order is begun when they hold `orders_max`, parts on all shards counted.
+    /// One step of the purge: scans a limited number of a shard's order slots, starting at
+    /// `cursor`. Returns the records that purge the orders past their retention, and the next
+    /// cursor. The scan stops early once the records hold `orders_max` parts, counted over all
+    /// shards.
     pub fn forgettable(
         &self,
         place: ShardIndex,
@@ -92,9 +95,9 @@ impl ShardSet<'_> {
         (forgotten.into_iter().map(forget).collect(), slot)
     }
 
-    /// Whether an order is past its retention. Its id is not free while its grab may be repeated,
-    /// and the units of one that was paid count for its buyer's limits until its promotions have
-    /// been closed for as long.
+    /// Whether an order is past its retention. An order is kept while its grab may be retried. A
+    /// paid order counts towards its buyer's limits, so it is kept until its promotions have also
+    /// been closed for the retention period.
     fn is_over(&self, part: Part, now: UnixMs, retention: Retention) -> bool {
         let shard = self.shard(part.place);
         let state = shard.orders.get(part.slot).state();
@@ -112,7 +115,7 @@ impl ShardSet<'_> {
         shard.whole_order(part.slot).iter().all(|item| {
             let id = &item.promotion_id;
             let promotion = self.shard(self.place_of(id)).promotion(id);
-            // A recovery by force may have left the order without its part there.
+            // After a forced recovery, the promotion may be missing on that shard.
             let Some(promotion) = promotion else {
                 return true;
             };

@@ -1,13 +1,15 @@
-//! Decisions over all shards: an order is decided whole, at once, wherever its promotions are.
+//! Decides a command over the shards that it requires. An order is decided atomically on all of
+//! them.
 //!
-//! An order has a part on the shard of each of its promotions. *Home*, the shard of its first item,
-//! keeps the list of all items; the others, its *guests*, name a promotion of home. All parts are
-//! granted, paid, given back and forgotten in one log entry.
+//! An order has a part on the shard of each of its promotions. The shard of its first item is the
+//! *primary* and keeps the list of all items. The other shards are *secondaries*, and each refers
+//! to a promotion on the primary. All parts are granted, paid, returned and purged in one log
+//! entry.
 //!
 //! Invariants:
-//! - between two entries all parts of an order are in the same state;
-//! - an order id is one order, whatever its promotions. (Orders from when shards had logs of their
-//!   own may share an id; a promotion tells them apart.)
+//! - Between two log entries, all parts of an order are in the same state.
+//! - An order id is unique across all promotions. Only legacy orders, from when each shard had its
+//!   own log, may share an id. A promotion id tells those apart.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -23,13 +25,13 @@ use crate::shard::state::prefetch::Prefetcher;
 use crate::shard::state::prices;
 use crate::shard::{DecisionContext, Shard};
 
-/// What was decided together: most often one record. Those of an order begin with home's.
+/// The records of one decision, usually just one. For an order, the primary's record comes first.
 pub type Records = SmallVec<[(ShardIndex, Record); 1]>;
 
-/// What a command comes to.
+/// The decision on a command that was not rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// An accepted change: apply all of it, then answer with what home makes of the first.
+    /// An accepted change. Apply all records, then respond with [`ShardSet::answer_to`].
     Records(Records),
     /// Nothing to change.
     Answer(Answer),
@@ -71,8 +73,8 @@ impl<'a> ShardSet<'a> {
         set
     }
 
-    /// Decides a command at this moment. It comes to the place of its promotion, or, if it is a
-    /// grab, of its first item.
+    /// Decides a command. The shard index is that of the command's promotion, or of a grab's first
+    /// item.
     pub fn decide(
         &self,
         place: ShardIndex,
@@ -135,18 +137,18 @@ impl<'a> ShardSet<'a> {
         self.shards[index.index()].expect("a decision reads only the shards that it requires")
     }
 
-    /// The places of all shards.
+    /// The indexes of all shards.
     pub(crate) fn places(&self) -> impl Iterator<Item = ShardIndex> + use<> {
         (0..).map(ShardIndex).take(self.count)
     }
 
-    /// Where a promotion is.
+    /// The shard of a promotion.
     pub(crate) fn place_of(&self, promotion_id: &PromotionId) -> ShardIndex {
         let shard = usize::from(shard_of(promotion_id).0) % self.count;
         ShardIndex(u8::try_from(shard).expect("there are few shards"))
     }
 
-    /// The refusal of what does not fit the order that this part speaks for.
+    /// The rejection of a command that does not match the order with this primary part.
     pub(crate) fn mismatch(&self, part: Part) -> Rejection {
         Rejection {
             code: Code::OrderMismatch,
@@ -160,7 +162,7 @@ impl<'a> ShardSet<'a> {
         Decision::Answer(self.with_prices(answer))
     }
 
-    /// What to answer once these records, home's first, are applied and committed.
+    /// The response for these records, which must be applied already. The primary's comes first.
     pub fn answer_to(&self, records: &[(ShardIndex, Record)], context: &DecisionContext) -> Answer {
         let (home, record) = &records[0];
         let answer = self.shard(*home).answer(record, context);
@@ -170,7 +172,7 @@ impl<'a> ShardSet<'a> {
         self.with_prices(answer)
     }
 
-    /// An answer with what its items cost: each shard knows it of its promotions.
+    /// Adds the unit prices to a response. Each shard knows the prices of its own promotions.
     pub(crate) fn with_prices(&self, mut answer: Answer) -> Answer {
         let prices = |order_id: &OrderId, items: &GrantedItems| {
             let price = |item: &GrantedItem| {

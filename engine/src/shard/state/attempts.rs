@@ -1,5 +1,6 @@
-//! The attempts of each promotion's present rate window: soft state of the node that decides. It is
-//! not replicated, not in snapshots and not in the digest; a new leader starts a fresh window.
+//! Rate limiting: counts the attempts in each promotion's current window. The counts exist only in
+//! the leader's memory. They are not replicated and not part of snapshots or the digest, so a new
+//! leader starts a new window.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,21 +9,21 @@ use crate::promotion::{Rate, Terms};
 use crate::protocol;
 use crate::record::Record;
 
-/// What holds at the moment of a decision besides the shard's own state.
+/// The inputs of a decision other than the command and the shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DecisionContext {
     /// The time, read once for a whole turn.
     pub now: UnixMs,
-    /// Rate of promotions that set none, from the cluster's configuration.
+    /// The rate limit for promotions without their own, from the cluster's configuration.
     pub default_rate: Option<Rate>,
-    /// Percent of every rate that is let through; below 100 while degraded.
+    /// The percentage of each rate limit that applies. It is below 100 in degraded mode.
     pub rate_percent: u32,
-    /// The protocol that the cluster speaks: records of a later one are held back.
+    /// The protocol that the cluster uses. Records of a later protocol are not written.
     pub protocol: u16,
 }
 
 impl DecisionContext {
-    /// This time, with no default rate, undegraded, and in the newest protocol.
+    /// A context for this time, with no default rate, no degradation and the newest protocol.
     pub fn at(now: UnixMs) -> Self {
         DecisionContext {
             now,
@@ -40,17 +41,17 @@ impl DecisionContext {
     }
 }
 
-/// The attempts of one promotion in its present window. The shard's owner counts them and begins
-/// windows; who refuses grabs early counts, too.
+/// The attempts on one promotion in its current window. The shard actor counts attempts and starts
+/// windows. Threads that refuse grabs early also count attempts.
 #[derive(Debug, Default)]
 pub struct Attempts {
-    /// In milliseconds of Unix time.
+    /// The start of the window, in milliseconds of Unix time.
     window_started_at: AtomicU64,
     count: AtomicU64,
 }
 
 impl Attempts {
-    /// The attempts that count at this moment.
+    /// The number of attempts in the current window.
     pub fn at(&self, terms: &Terms, context: &DecisionContext) -> u64 {
         if self.has_passed(terms, context) {
             0
@@ -59,16 +60,16 @@ impl Attempts {
         }
     }
 
-    /// Whether the window is over at this moment: the next attempt that the
-    /// shard's owner counts begins another.
+    /// Whether the window is over. If so, the next attempt that the shard actor counts starts a new
+    /// one.
     pub fn has_passed(&self, terms: &Terms, context: &DecisionContext) -> bool {
         let window_ms = terms.window_ms(context.default_rate);
         let started_at = self.started_at();
         context.now < started_at || context.now.ms_since(started_at) >= window_ms
     }
 
-    /// Milliseconds until the next window if this one is used up, be it
-    /// for a caller that allows only so many attempts itself.
+    /// If the promotion's or the caller's rate limit is reached, returns the milliseconds until the
+    /// next window.
     pub fn used_up(
         &self,
         terms: &Terms,
@@ -76,7 +77,7 @@ impl Attempts {
         context: &DecisionContext,
     ) -> Option<u64> {
         let rate = terms.rate.or(context.default_rate);
-        // However few are left of one, it is not none.
+        // Round up, so that degradation never reduces a limit to zero.
         let allowed = |rate: Rate| {
             let allowed = u128::from(rate.attempts) * u128::from(context.rate_percent);
             allowed.div_ceil(100)
@@ -95,7 +96,7 @@ impl Attempts {
         })
     }
 
-    /// Counts one attempt, for the shard's owner.
+    /// Counts one attempt and starts a new window if needed. Only the shard actor calls this.
     pub(crate) fn count(&self, terms: &Terms, context: &DecisionContext) {
         if self.has_passed(terms, context) {
             self.count.store(0, Ordering::Release);
@@ -105,7 +106,7 @@ impl Attempts {
         self.count.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Begins from nothing, for another promotion.
+    /// Resets the window, so that another promotion can use it.
     pub(crate) fn reset(&self) {
         self.count.store(0, Ordering::Release);
         self.window_started_at.store(0, Ordering::Release);
@@ -116,7 +117,7 @@ impl Attempts {
         self.count.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// A word of them, for the memory alone.
+    /// Loads one word, only to bring this value into the CPU cache.
     pub(crate) fn look(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }

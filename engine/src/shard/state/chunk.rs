@@ -1,16 +1,16 @@
-//! Memory for many places at once, which goes back when the last of them is free: what a large
-//! sale has taken is not kept for ever.
+//! A block of table slots that is freed when its last slot is freed. So the memory of a large sale
+//! is eventually released.
 
-/// Room for some places of a table.
+/// The memory for a fixed number of table slots.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Chunk<T> {
-    /// Empty while no place is taken.
+    /// Empty while no slot is in use.
     pub(crate) items: Box<[T]>,
     taken: u32,
 }
 
 impl<T: Copy + Default> Chunk<T> {
-    /// One more place is taken; the chunk has `length` items from the first on.
+    /// Marks one more slot as used. The first use allocates `length` items.
     pub(crate) fn take_place(&mut self, length: usize) {
         if self.taken == 0 {
             self.items = vec![T::default(); length].into_boxed_slice();
@@ -18,7 +18,7 @@ impl<T: Copy + Default> Chunk<T> {
         self.taken += 1;
     }
 
-    /// One place is free again.
+    /// Marks one slot as free. The last one frees the memory.
     pub(crate) fn free_place(&mut self) {
         self.taken -= 1;
         if self.taken == 0 {

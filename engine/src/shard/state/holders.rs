@@ -1,23 +1,25 @@
-//! Which orders hold the units that count for a pin or an ip: who is refused for them is told.
+//! Tracks which orders count towards the limit of a pin or an IP address, so that a rejection can
+//! list them.
 //!
-//! The orders of each are chained, the latest first. One that comes in goes to the front, for which
-//! no other order is looked at: a grab takes no longer for it. One that is forgotten is looked for
-//! among the latest; if it is not there, the chain ends with these from then on.
+//! The orders of each pin and address form a singly linked list (a *chain*), newest first. A new
+//! order is added at the front without reading any other order, so grabs are not slowed down. To
+//! remove a purged order, only the newest entries are searched. If it is not among them, the chain
+//! is cut off after those entries.
 //!
-//! Invariant: a chain has only orders of its promotion and pin, or ip, and each of them once.
+//! Invariant: a chain holds only orders of its promotion and its pin or address, each once.
 
 use super::orders::{Line, NONE};
 use super::usage::Usages;
 use crate::command::Basis;
 use crate::shard::Shard;
 
-/// Orders named at most.
+/// The most orders that a rejection lists.
 const NAMED_MAX: usize = 10;
 
-/// Orders of a chain that are looked at: a bound on what forgetting one takes.
+/// The most chain entries that are scanned. It bounds the cost of purging one order.
 const LOOKED_AT_MAX: usize = 32;
 
-/// Whose orders.
+/// Selects the chains of pins or the chains of IP addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Of {
     Pin,
@@ -25,7 +27,7 @@ pub(crate) enum Of {
 }
 
 impl Line {
-    /// The usage of its pin or ip.
+    /// The usage slot of the line's pin or IP address.
     fn usage(&self, of: Of) -> u32 {
         match of {
             Of::Pin => self.pin,
@@ -43,7 +45,8 @@ impl Line {
 }
 
 impl Shard {
-    /// Some orders that hold units of a promotion for these usages, the latest of each first.
+    /// Some orders that hold units of a promotion under these usage entries, each entry's newest
+    /// first.
     pub(crate) fn holders(
         &self,
         promotion: u32,
@@ -77,13 +80,13 @@ impl Shard {
         }
     }
 
-    /// Puts an item of the order that is about to take `slot` at the front of both its chains.
+    /// Adds a line of the new order at `slot` to the front of its pin's and its address's chain.
     pub(crate) fn chain_new(&mut self, slot: u32, line: &mut Line) {
         line.earlier_of_pin = self.pins.set_latest(line.pin, slot);
         line.earlier_of_ip = self.ips.set_latest(line.ip, slot);
     }
 
-    /// Puts an order's item at the front of the chain of its pin or ip.
+    /// Adds an order's line to the front of the chain of its pin or IP address.
     pub(crate) fn chain(&mut self, slot: u32, promotion: u32, of: Of) {
         let line = self.line_at(slot, promotion);
         let usage = line.usage(of);
@@ -91,7 +94,7 @@ impl Shard {
         *self.line_at(slot, promotion).earlier(of) = earlier;
     }
 
-    /// Takes an order's item out of it.
+    /// Removes an order's line from the chain of its pin or IP address.
     pub(crate) fn unchain(&mut self, slot: u32, promotion: u32, of: Of) {
         let line = self.line_at(slot, promotion);
         let (usage, earlier) = (line.usage(of), *line.earlier(of));

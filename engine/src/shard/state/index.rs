@@ -1,29 +1,31 @@
-//! Hash tables of slot numbers: eight bytes an entry, keys stay where they are.
+//! A hash index from keys to slot numbers. An entry takes eight bytes, and the keys are stored
+//! elsewhere.
 //!
-//! An index is split by hash into parts. Each part is an array with gaps, sorted by *tag*, the
-//! upper half of the hash. The *home* of an entry is where its tag would stand if all tags
-//! were evenly spread; the entry stands there or further right with no gap in between, so a
-//! search steps right from home until a gap or a greater tag. Since an entry carries its tag,
-//! a part grows by copying it in order, without looking at a single key, and it grows by half:
-//! an entry is copied two to three times on average however many there are, and no request
-//! waits for more than one small part.
+//! The index is partitioned by hash. Each partition uses ordered linear probing: it is an array
+//! with gaps, sorted by *tag*, the upper half of the hash. An entry's *home* is the position that
+//! its tag would have if all tags were evenly spread. The entry is at its home or to the right of
+//! it. So a search scans right from the home until it meets a gap or a greater tag.
 //!
-//! Invariant: a part is sorted by tag, and there is no gap between an entry and its home.
+//! An entry contains its tag, so a partition is resized by copying it in order, without reading any
+//! key. It grows by half each time. An entry is therefore copied two to three times on average, and
+//! no request waits for more than the resize of one small partition.
+//!
+//! Invariant: a partition is sorted by tag, and there is no gap between an entry and its home.
 
-/// Parts of an index of many keys.
+/// The number of partitions of a large index.
 pub(crate) const PARTS: usize = 256;
 
-/// Places behind the last home, for entries pushed right.
+/// Extra positions after the last home, for entries that were pushed right.
 const SPILL: usize = 16;
 
-/// Homes of a part that has any. It grows when less than one in eight is left, and shrinks when
-/// less than one in eight is taken.
+/// The minimum number of homes in an allocated partition. A partition grows when it is seven
+/// eighths full, and shrinks when it is less than one eighth full.
 const HOMES_MIN: usize = 16;
 
-/// Cache lines from an entry's home on that a search or an insertion most often looks at.
+/// The cache lines that a typical search or insertion reads, starting at the entry's home.
 const LINES_AHEAD: usize = 2;
 
-/// An unoccupied place. No tag is greater than a gap's, and no entry equals it: slots are below
+/// Marks an empty position. It sorts after every entry. No entry equals it, because slots are below
 /// `u32::MAX`.
 const GAP: u64 = u64::MAX;
 
@@ -33,7 +35,7 @@ pub(crate) struct Index {
     parts: Vec<Part>,
 }
 
-/// Where a key that is not in an index would be put in.
+/// The position at which a missing key would be inserted.
 #[derive(Debug)]
 pub(crate) struct Vacancy {
     hash: u64,
@@ -43,7 +45,7 @@ pub(crate) struct Vacancy {
 #[derive(Debug, Clone, Default)]
 struct Part {
     entries: Box<[u64]>,
-    /// Places that are homes; a few more follow.
+    /// The number of home positions. A few spill positions follow them.
     homes: usize,
     used: usize,
 }
@@ -65,16 +67,16 @@ fn entry_of(hash: u64, slot: u32) -> u64 {
     hash >> 32 << 32 | u64::from(slot)
 }
 
-/// The part of a hash among so many, by its lower bits. The last part gets twice the share of the
-/// first, and the ones between evenly spread shares: so parts grow one after another, and the
-/// memory that one leaves the next one takes.
+/// Selects a partition by the lower bits of the hash. The shares rise evenly from the first
+/// partition to the last, which gets twice as many keys. So partitions grow at different times, and
+/// each can reuse the memory that the previous one freed.
 fn part_of(hash: u64, parts: usize) -> usize {
     let share = hash & 0xffff;
     let bent = share + ((share * (0x1_0000 - share)) >> 16) / 3;
     usize::try_from((bent * parts as u64) >> 16).expect("few parts")
 }
 
-/// A search for a key, by the part it leads to.
+/// A prepared search: the key's partition and tag.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Search<'a> {
     part: &'a Part,
@@ -82,12 +84,12 @@ pub(crate) struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Looks at the part, which says where its entries are.
+    /// Prefetches the partition's header, which points to its entries.
     pub(crate) fn look_at_part(self) -> u64 {
         self.part.homes as u64
     }
 
-    /// Looks at the entries that the search, or an insertion, most often looks at.
+    /// Prefetches the entries that a typical search or insertion reads.
     pub(crate) fn look_at_entries(self) -> u64 {
         const LINE_ENTRIES: usize = 64 / size_of::<u64>();
         let home = self.part.home(self.tag);
@@ -99,7 +101,7 @@ impl Search<'_> {
 }
 
 impl Index {
-    /// An empty index of so many parts, 1 to [`PARTS`].
+    /// An empty index with the given number of partitions, from 1 to [`PARTS`].
     pub(crate) fn new(parts: usize) -> Self {
         Index {
             parts: vec![Part::default(); parts],
@@ -111,7 +113,7 @@ impl Index {
         self.find_or_vacancy(hash, is).ok()
     }
 
-    /// The slot with this hash for which `is` holds, or where one would be put in.
+    /// The slot with this hash for which `is` holds, or else the position at which to insert one.
     pub(crate) fn find_or_vacancy(
         &self,
         hash: u64,
@@ -124,7 +126,7 @@ impl Index {
         }
     }
 
-    /// A search for the key of this hash, which has not looked at anything yet.
+    /// Prepares a search for this hash without reading the partition.
     pub(crate) fn search(&self, hash: u64) -> Search<'_> {
         Search {
             part: &self.parts[part_of(hash, self.parts.len())],
@@ -139,10 +141,11 @@ impl Index {
         self.fill(Vacancy { hash, place }, slot);
     }
 
-    /// Puts a slot where a search of its key ended.
+    /// Inserts a slot at the position where the search for its key ended.
     ///
     /// # Panics
-    /// If something was put in or removed since, so that the key would not be found here.
+    /// If the index has changed since the search, so that the key would not be found at that
+    /// position.
     pub(crate) fn fill(&mut self, Vacancy { hash, mut place }: Vacancy, slot: u32) {
         let part = self.part_mut(hash);
         let entry = entry_of(hash, slot);
@@ -176,10 +179,10 @@ impl Part {
         usize::try_from((u64::from(tag) * self.homes as u64) >> 32).expect("less than all homes")
     }
 
-    /// The place of the entry with this tag for whose slot `is` holds, or else where an entry
-    /// with this tag would be put in.
+    /// The position of the entry with this tag for whose slot `is` holds, or else the position at
+    /// which to insert one.
     fn find(&self, tag: u32, mut is: impl FnMut(u32) -> bool) -> Result<usize, usize> {
-        // Entries with a lesser tag are less than this, and no gap is.
+        // Entries with a smaller tag are less than this value. A gap never is.
         let least = u64::from(tag) << 32;
         let mut place = self.home(tag);
         while self.entries.get(place).is_some_and(|entry| *entry < least) {
@@ -197,12 +200,12 @@ impl Part {
         Err(place)
     }
 
-    /// Where a further entry with this tag would be put in: behind all with a lesser or the same.
+    /// The position for a new entry with this tag: after all entries with a smaller or equal tag.
     fn place(&self, tag: u32) -> usize {
         self.find(tag, |_| false).unwrap_or_else(|place| place)
     }
 
-    /// Whether a search for this tag that finds nothing ends here.
+    /// Whether an unsuccessful search for this tag ends at this position.
     fn is_place(&self, place: usize, tag: u32) -> bool {
         let is_before = |entry: &u64| tag_of(*entry) <= tag && *entry != GAP;
         let home = self.home(tag);
@@ -210,8 +213,8 @@ impl Part {
         follows && !self.entries.get(place).is_some_and(is_before)
     }
 
-    /// Puts an entry in at its place and pushes those there right, up to the next gap. Where there
-    /// is none, the part gets more places behind its last.
+    /// Inserts an entry and shifts the following entries right, up to the next gap. If there is no
+    /// gap, the array is extended.
     fn insert(&mut self, place: usize, mut entry: u64) {
         self.used += 1;
         for other in &mut self.entries[place..] {
@@ -223,8 +226,8 @@ impl Part {
         self.entries = [&*self.entries, &[entry], &[GAP; SPILL]].concat().into();
     }
 
-    /// Takes an entry out and pulls those behind it, up to the next gap
-    /// or the next one at home, left.
+    /// Removes an entry and shifts the following entries left, up to the next gap or the next entry
+    /// that is at its home.
     fn remove(&mut self, place: usize) {
         let at_home =
             |(place, entry): (usize, &u64)| *entry == GAP || self.home(tag_of(*entry)) == place;
@@ -238,7 +241,8 @@ impl Part {
         }
     }
 
-    /// Gives it so many homes, every entry as near to its new one as order allows.
+    /// Resizes to `homes` home positions. Each entry moves as close to its new home as the order
+    /// allows.
     fn resize(&mut self, homes: usize) {
         self.homes = HOMES_MIN.max(homes);
         let mut entries = vec![GAP; self.homes + SPILL];
@@ -259,7 +263,7 @@ impl Part {
 mod tests {
     use super::*;
 
-    /// A few hashes, many of them alike in their upper or lower half.
+    /// Hashes with many collisions in their upper or lower half.
     fn hash_of(slot: u32) -> u64 {
         let tag = u64::from(slot % 97) * 0x0400_0000 + u64::from(slot / 500);
         tag << 32 | u64::from(slot % 3)
@@ -295,7 +299,7 @@ mod tests {
     #[test]
     fn entries_pushed_beyond_the_last_place_are_found() {
         let mut index = Index::new(1);
-        // All have the last home, and each pushes all before it right.
+        // All entries have the last home, and each new one pushes all earlier ones right.
         let hash = |slot: u32| u64::from(u32::MAX - slot) << 32;
         for slot in 0..200 {
             index.insert(hash(slot), slot);

@@ -1,7 +1,7 @@
-//! Tells the [filters](crate::key_filter) of a shard's orders and buyers.
+//! Inserts a shard's orders and buyers into the [Bloom filters](crate::key_filter).
 //!
-//! Invariant: the filters in use know every order of the shard. The next ones know every order that
-//! came in since they were begun, and those in the slots that they were told of.
+//! Invariant: the current filters contain every order of the shard. The next filters contain every
+//! order added since their rebuild began, and the orders in the slots scanned so far.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::ops::Range;
@@ -22,8 +22,8 @@ pub(crate) struct ShardFilters {
 }
 
 impl Shard {
-    /// Tells `known_keys` of every order there is and of every one that comes in from now on, as those of
-    /// the shard at `place`.
+    /// Inserts all current and future orders of this shard into `known_keys`, under the given shard
+    /// index.
     pub fn register_keys(&mut self, known_keys: &KnownKeys, place: ShardIndex) {
         self.begin_next_filters(&known_keys.filters(), place);
         self.fill_next_filters(0..self.order_slots());
@@ -35,7 +35,7 @@ impl Shard {
         self.orders.end()
     }
 
-    /// Tells these filters, too, of every order that comes in from now on.
+    /// Starts a rebuild: from now on, new orders are also inserted into `filters`.
     pub(crate) fn begin_next_filters(&mut self, filters: &Filters, place: ShardIndex) {
         self.next_key_filters = Some(ShardFilters {
             shard: place,
@@ -44,7 +44,7 @@ impl Shard {
         });
     }
 
-    /// Tells them of the orders in some slots.
+    /// Inserts the orders in `slots` into the next filters.
     pub(crate) fn fill_next_filters(&self, slots: Range<u32>) {
         let Some(next @ ShardFilters { buyers, .. }) = &self.next_key_filters else {
             return;
@@ -65,19 +65,19 @@ impl Shard {
         }
     }
 
-    /// They know all orders, and take the place of those before.
+    /// Switches to the next filters, which must contain all orders.
     pub(crate) fn use_next_filters(&mut self) {
         self.key_filters = self.next_key_filters.take();
     }
 
-    /// Has the filters know an order and its buyer.
+    /// Inserts an order and its buyer into the filters.
     pub(crate) fn register_order(&self, order_id: &OrderId, buyer: Option<(&Pin, IpAddr)>) {
         for filters in self.key_filters.iter().chain(&self.next_key_filters) {
             filters.insert(order_id, buyer);
         }
     }
 
-    /// Has them know a network that has units.
+    /// Inserts an IPv6 network that holds units into the filters.
     pub(crate) fn register_network(&self, network: Ipv6Addr) {
         for ShardFilters { buyers, .. } in self.key_filters.iter().chain(&self.next_key_filters) {
             buyers.insert(buyers.network(network));

@@ -1,7 +1,7 @@
-//! Units by network, where a promotion counts the IPv6 addresses of one household as one.
+//! Usage per IPv6 network, for promotions that count all addresses with the same prefix as one.
 //!
-//! Invariant: of a promotion whose limits say so, and of no other, a network has the units that its
-//! addresses have together in live orders.
+//! Invariant: only such promotions have networks. A network's units are the sum over the live
+//! orders of its addresses.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
@@ -13,14 +13,14 @@ use crate::shard::{Shard, ip_bytes, ip_of};
 /// The addresses of a network that have units of a promotion.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Network {
-    /// What they have together.
+    /// The total units of these addresses.
     units: u32,
-    /// Their entries among the ips.
+    /// Their slots in the table of IP usage.
     ips: BTreeSet<u32>,
 }
 
 impl Limits {
-    /// The network that counts as one with this address, if more than the address does.
+    /// The network of this address, or `None` if the address is counted alone.
     pub(crate) fn network_of(&self, ip: IpAddr) -> Option<Ipv6Addr> {
         let (IpAddr::V6(ip), Some(prefix)) = (ip, self.ipv6_prefix) else {
             return None;
@@ -32,7 +32,7 @@ impl Limits {
 }
 
 impl Shard {
-    /// Counts units of a line for its pin and its ip, or no longer.
+    /// Adds units of a line to the usage of its pin and IP address, or subtracts them.
     pub(crate) fn count_units(&mut self, line: Line, units: u32, add: bool) {
         if add {
             self.pins.add(line.pin, units);
@@ -50,7 +50,7 @@ impl Shard {
         }
     }
 
-    /// Counts units of the ip that has this entry for its network, or no longer.
+    /// Adds units to a network, or subtracts them. `ip` is the usage slot of the address.
     fn count_in_network(&mut self, of: (u32, Ipv6Addr), ip: u32, units: u32, add: bool) {
         let network = self.networks.entry(of).or_default();
         if add {
@@ -68,7 +68,7 @@ impl Shard {
         }
     }
 
-    /// Units in live orders of a promotion from an ip, and from those that count as one with it.
+    /// The units in a promotion's live orders from this address, or from its network if it has one.
     pub(crate) fn units_from(&self, promotion: u32, ip: IpAddr) -> u32 {
         match self.network_from(promotion, ip) {
             Some(network) => {
@@ -79,7 +79,7 @@ impl Shard {
         }
     }
 
-    /// The entries of an ip, and of those that count as one with it.
+    /// The usage slot of this address, or the slots of all addresses in its network if it has one.
     pub(crate) fn entries_from(&self, promotion: u32, ip: IpAddr) -> impl Iterator<Item = u32> {
         let network = self.network_from(promotion, ip);
         let alone = match network {
@@ -91,7 +91,7 @@ impl Shard {
         together.copied().chain(alone)
     }
 
-    /// The network of an ip, if more than the ip counts as one with it.
+    /// The network of this address under a promotion's limits, or `None` if it is counted alone.
     pub(crate) fn network_from(&self, promotion: u32, ip: IpAddr) -> Option<Ipv6Addr> {
         let limits = &self.promotions[promotion as usize].terms.limits;
         limits.network_of(ip)
@@ -103,8 +103,8 @@ impl Shard {
         self.ips.entry(&self.hasher, &self.texts, promotion, bytes)
     }
 
-    /// Counts the networks of a promotion anew, whose limits say another prefix than before. It
-    /// looks at every address of the shard, which operators may ask for now and then.
+    /// Recounts a promotion's networks after its IPv6 prefix has changed. This scans every address
+    /// on the shard, which is acceptable for a rare operator action.
     pub(crate) fn recount_networks(&mut self, promotion: u32) {
         self.networks.retain(|(of, _), _| *of != promotion);
         let limits = self.promotions[promotion as usize].terms.limits;

@@ -1,7 +1,7 @@
-//! Order slots, 56 bytes each, and the lists of orders by deadline that run through them.
+//! Order slots of 56 bytes each, and the intrusive linked lists that group them by deadline.
 //!
-//! An order is in exactly one deadline list while it is tentative or held, and in none otherwise;
-//! the two words that link it there hold the time it was closed afterwards.
+//! An order is in exactly one deadline list while it is tentative or held, and in none otherwise.
+//! Once it is closed, its two link words store the closing time.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -32,15 +32,15 @@ pub(crate) struct Line {
     pub(crate) quantity: u32,
     /// Units of the promotion that remained right after the grant.
     pub(crate) remaining: u32,
-    /// The order before this one of the same pin, or `NONE`: see `holders`.
+    /// The slot of the previous order of the same pin, or `NONE`. See `holders`.
     pub(crate) earlier_of_pin: u32,
-    /// The same of the same ip.
+    /// The slot of the previous order from the same IP address, or `NONE`.
     pub(crate) earlier_of_ip: u32,
-    /// Number of what one unit cost: see `prices`.
+    /// The number of the unit price. See `prices`.
     pub(crate) price: u32,
 }
 
-/// What a line keeps of the units that remained: more than fit are as many as fit.
+/// The remaining units as a line stores them, saturating at `u32::MAX`.
 pub(crate) fn stored_remaining(remaining: u64) -> u32 {
     u32::try_from(remaining).unwrap_or(u32::MAX)
 }
@@ -56,7 +56,7 @@ pub(crate) struct OrderSlot {
     pub(crate) id: Text,
     /// From the grant to the payment deadline, in milliseconds.
     pub(crate) pay_within_ms: u32,
-    /// The first line; further ones are kept aside.
+    /// The first line. Further lines are in `Shard::more_lines`.
     pub(crate) line: Line,
 }
 
@@ -171,16 +171,16 @@ struct Bucket {
     first: u32,
 }
 
-/// Orders by the time at which something is due.
+/// Open orders, in buckets by payment deadline.
 #[derive(Debug, Clone)]
 pub(crate) struct Deadlines {
     by_number: BTreeMap<u64, u32>,
     buckets: Slab<Bucket>,
-    /// The bucket linked last: grabs of one moment share it.
+    /// Caches the last bucket used, because grabs that arrive together usually share it.
     latest: Option<(u64, u32)>,
 }
 
-/// The bucket that is wholly past when `at` has come: an order is never due early.
+/// The bucket for the deadline `at`. It becomes due only after `at`, so no order expires early.
 pub(crate) fn bucket_number(at: UnixMs) -> u64 {
     (at.0 >> DEADLINE_BUCKET_MS_LOG2) + 1
 }
@@ -244,7 +244,7 @@ impl Deadlines {
 
     /// The next bucket that has orders.
     pub(crate) fn next_bucket(&self, after: u64) -> Option<u64> {
-        // Whoever searches may name any number, also the last.
+        // The number comes from a client's cursor and may be `u64::MAX`, so do not add 1 to it.
         let later = (Bound::Excluded(after), Bound::Unbounded);
         let mut later = self.by_number.range(later);
         later.next().map(|(number, _)| *number)
@@ -256,7 +256,7 @@ impl Deadlines {
         (next != NONE).then_some(next)
     }
 
-    /// Whether a slot has an order that is in the list of a bucket.
+    /// Whether `slot` holds an order that is in the list of bucket `number`.
     pub(crate) fn has(orders: &Slab<OrderSlot>, number: u64, slot: u32) -> bool {
         slot < orders.end() && {
             let order = orders.get(slot);
@@ -271,7 +271,7 @@ impl Deadlines {
         self.by_number.is_empty() && self.buckets.len() == 0
     }
 
-    /// An order whose time has come, if there is one.
+    /// An order whose deadline has passed, if there is one.
     pub(crate) fn first_due(&self, now: UnixMs) -> Option<u32> {
         let (number, bucket) = self.by_number.first_key_value()?;
         (number << DEADLINE_BUCKET_MS_LOG2 <= now.0).then(|| self.buckets.get(*bucket).first)

@@ -1,9 +1,8 @@
-//! What commands or records will look at, fetched ahead. A shard of a million orders does not
-//! fit a processor's cache, so each of its tables makes a grab wait for memory. Here the places
-//! that several grabs will look at are gathered first and then looked at one right after the
-//! other, so that all those waits overlap.
+//! Prefetches the memory that commands or records will read. A shard with a million orders does not
+//! fit in the CPU cache, so each table lookup of a grab is a cache miss. The prefetcher collects
+//! the locations for several grabs and then loads them back to back, so that the misses overlap.
 //!
-//! Nothing is decided here: without it every answer would be the same.
+//! This is only an optimisation and does not affect any response.
 
 use std::hint::black_box;
 use std::net::IpAddr;
@@ -45,13 +44,13 @@ impl<'a> Prefetcher<'a> {
         }
     }
 
-    /// Adds what one item of a grab will look at on its shard.
+    /// Adds what one item of a grab will read on its shard.
     pub(crate) fn item(&mut self, shard: &'a Shard, grab: &Grab, item: &Item) {
         let promotion = std::iter::once(&item.promotion_id);
         self.grab(shard, &grab.order_id, &grab.pin, grab.ip, promotion);
     }
 
-    /// Adds what applying `record` to `shard` will look at.
+    /// Adds what applying `record` to `shard` will read.
     pub fn record(&mut self, shard: &'a Shard, record: &Record) {
         match record {
             Record::Granted(granted) | Record::GrantedTogether(granted) => {
@@ -67,15 +66,15 @@ impl<'a> Prefetcher<'a> {
         }
     }
 
-    /// Looks at all of it: at parts of indexes before their entries,
-    /// since they say where those are.
+    /// Loads all collected locations. Index partitions come before their entries, because they
+    /// point to them.
     pub fn fetch(&self) {
         let searches = || self.searches.iter().copied();
         let filters = self.filters.iter();
         let filters = filters.map(|place| place.load(Ordering::Relaxed));
         look(searches().map(Search::look_at_part).chain(filters));
         look(self.promotions.iter().map(|(promotion, attempts)| {
-            // Both are larger than a cache line.
+            // A promotion and its terms each span several cache lines.
             let terms = &promotion.terms;
             let of_terms = terms.payment_timeout_ms
                 ^ u64::from(terms.starts_at.is_some())
@@ -124,7 +123,7 @@ impl<'a> Prefetcher<'a> {
     }
 }
 
-/// Has the processor load all of these words.
+/// Forces the CPU to load all these words.
 fn look(words: impl Iterator<Item = u64>) {
     black_box(words.fold(0, |all, word| all ^ word));
 }

@@ -1,5 +1,5 @@
-//! What units cost when they were granted: a line of an order refers to a price that its promotion
-//! had then, whatever it has become since.
+//! Interned unit prices. An order line refers to the price at the time of its grant, even if the
+//! promotion's price has changed since.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +11,18 @@ use crate::shard::Shard;
 /// No price; others are numbered from 1.
 const NO_PRICE: u32 = 0;
 
-/// All prices that anything of a shard has had, each once.
+/// Every distinct price that a promotion of this shard has had.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Prices {
     /// By number, from 1.
     all: Vec<UnitPrice>,
     numbers: BTreeMap<UnitPrice, u32>,
-    /// By number of the promotion: what its units cost from now on.
+    /// The number of the current price, by promotion number.
     now: Vec<u32>,
 }
 
 impl Prices {
-    /// The number of a price, which may be new.
+    /// The number of a price. A new price is interned.
     pub(crate) fn number_of(&mut self, price: Option<UnitPrice>) -> u32 {
         let Some(price) = price else { return NO_PRICE };
         *self.numbers.entry(price).or_insert_with(|| {
@@ -31,18 +31,19 @@ impl Prices {
         })
     }
 
-    /// The price of a number.
+    /// The price with this number.
     pub(crate) fn get(&self, number: u32) -> Option<UnitPrice> {
         let place = (number as usize).checked_sub(1)?;
         Some(self.all[place])
     }
 
-    /// The number of what units of a promotion cost now.
+    /// The number of a promotion's current price.
     pub(crate) fn now(&self, promotion: u32) -> u32 {
         self.now[promotion as usize]
     }
 
-    /// A promotion, the next or one that there is, has these terms from now on.
+    /// Sets a promotion's current price from its terms. The promotion number must be in use or be
+    /// the next new one.
     pub(crate) fn set(&mut self, promotion: u32, terms: &Terms) {
         let price = self.number_of(terms.price.as_ref().and_then(UnitPrice::of));
         match self.now.get_mut(promotion as usize) {
@@ -52,7 +53,7 @@ impl Prices {
     }
 }
 
-/// Prices as answers and stored orders have them: none at all where no item has one.
+/// Collects prices for a response or a stored order. The list is empty if no item has a price.
 pub(crate) fn listed(prices: impl Iterator<Item = Option<UnitPrice>>) -> crate::order::Prices {
     let prices: crate::order::Prices = prices.collect();
     if prices.iter().any(Option::is_some) {
@@ -63,7 +64,7 @@ pub(crate) fn listed(prices: impl Iterator<Item = Option<UnitPrice>>) -> crate::
 }
 
 impl Shard {
-    /// What one unit of an item of an order cost, as far as it is known here.
+    /// The unit price of an order's item, if the item is on this shard and has a price.
     pub(crate) fn price_in(&self, slot: u32, item: &GrantedItem) -> Option<UnitPrice> {
         let is_it = |line: &Line| {
             let promotion = &self.promotions[line.promotion as usize];

@@ -1,10 +1,10 @@
-//! The promotions of a shard, by number. Those that are open and those that are closed are listed
-//! apart, so that what concerns the ones costs nothing for the others.
+//! The promotions of a shard, by number. Open and closed promotions are indexed separately, so that
+//! many promotions of one kind do not slow down work on the other.
 //!
 //! Invariants:
-//! - a number that became free last is taken first, so reverting gives every promotion the number
-//!   that it had;
-//! - a promotion is in the lists of its stage, and in no others.
+//! - The most recently freed number is reused first, so a revert gives every promotion its old
+//!   number.
+//! - A promotion is in the lists of its stage, and in no others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Index, IndexMut};
@@ -12,7 +12,7 @@ use std::ops::{Bound, Index, IndexMut};
 use crate::ids::{PromotionId, UnixMs};
 use crate::promotion::{CloseReason, Promotion, PromotionState};
 
-/// How far a promotion has come, by its records alone.
+/// The lifecycle stage of a promotion according to its records, regardless of the clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
     Open,
@@ -21,11 +21,11 @@ pub(crate) enum Stage {
 }
 
 impl Stage {
-    /// The stages of promotions that may be in this state, or in any.
+    /// The stages that a promotion in this state can have. `None` means any state.
     pub(crate) fn of_state(state: Option<PromotionState>) -> &'static [Stage] {
         match state {
             None => &[Stage::Open, Stage::Ended, Stage::Deleted],
-            // Its end comes a moment before the record that closes it.
+            // A promotion is past its end time shortly before the record that closes it is written.
             Some(PromotionState::Ended) => &[Stage::Open, Stage::Ended],
             Some(PromotionState::Deleted) => &[Stage::Deleted],
             Some(_) => &[Stage::Open],
@@ -33,22 +33,22 @@ impl Stage {
     }
 }
 
-/// All promotions of a shard. Whoever changes the end of one, or closes or opens it, does so
-/// between [`Promotions::unlist`] and [`Promotions::list`].
+/// All promotions of a shard. To change a promotion's end time, or to close or reopen it, call
+/// [`Promotions::unlist`] before and [`Promotions::list`] afterwards.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Promotions {
     slots: Vec<Slot>,
     free: Vec<u32>,
     /// By stage.
     lists: [Lists; 3],
-    /// Those that were closed because their end had come, by that end.
+    /// Promotions that were closed because they reached their end time, sorted by that time.
     run_out: BTreeSet<(UnixMs, u32)>,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Slot {
     promotion: Option<Promotion>,
-    /// Orders in any state that have an item of it.
+    /// The number of orders, in any state, that have an item of this promotion.
     orders: u32,
     /// Tells apart the promotions that have had this number.
     generation: u32,
@@ -58,7 +58,8 @@ struct Slot {
 #[derive(Debug, Clone, Default)]
 struct Lists {
     by_id: BTreeMap<PromotionId, u32>,
-    /// Open ones that have an end, by that; closed ones without orders, by when they were closed.
+    /// Open promotions that have an end, by end time. Closed promotions without orders, by closing
+    /// time.
     by_time: BTreeSet<(UnixMs, u32)>,
 }
 
@@ -83,7 +84,7 @@ impl Promotions {
         slots.filter_map(|(number, slot)| Some((number, slot.promotion.as_ref()?)))
     }
 
-    /// The numbers of a stage in the order of ids, from behind an id on.
+    /// The promotion numbers of a stage, sorted by id, starting after `id`.
     pub(crate) fn after(
         &self,
         stage: Stage,
@@ -95,19 +96,20 @@ impl Promotions {
         after.map(|(_, number)| *number)
     }
 
-    /// Open promotions that end by this time, or those without orders that were closed by then.
+    /// For the open stage, the promotions that end at or before `by`. For a closed stage, the
+    /// promotions without orders that were closed by then.
     pub(crate) fn due(&self, stage: Stage, by: UnixMs) -> impl Iterator<Item = &Promotion> {
         let due = self.lists[stage as usize].by_time.range(..=(by, u32::MAX));
         due.map(|(_, number)| &self[*number as usize])
     }
 
-    /// Promotions that were closed because their end had come, and whose end is after this time.
+    /// Promotions that were closed for reaching their end time, although that is after `time`.
     pub(crate) fn run_out_after(&self, time: UnixMs) -> impl Iterator<Item = &Promotion> {
         let after = self.run_out.range((time.plus_ms(1), 0)..);
         after.map(|(_, number)| &self[*number as usize])
     }
 
-    /// Puts a promotion in and returns its number.
+    /// Inserts a promotion and returns its number.
     pub(crate) fn insert(&mut self, promotion: Promotion) -> u32 {
         let number = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::default());
@@ -120,7 +122,7 @@ impl Promotions {
         number
     }
 
-    /// Takes out a promotion that has no orders.
+    /// Removes a promotion that has no orders.
     pub(crate) fn remove(&mut self, number: u32) {
         self.unlist(number);
         self.slots[number as usize].promotion = None;
@@ -131,7 +133,7 @@ impl Promotions {
         self.slots[number as usize].orders > 0
     }
 
-    /// One more order has an item of a promotion, or one fewer.
+    /// Increments or decrements a promotion's order count.
     pub(crate) fn count_order(&mut self, number: u32, add: bool) {
         let before = self.slots[number as usize].orders;
         let after = if add { before + 1 } else { before - 1 };
@@ -145,7 +147,7 @@ impl Promotions {
         }
     }
 
-    /// Puts a promotion into the lists that it belongs to as it is.
+    /// Adds a promotion to the lists for its current state.
     pub(crate) fn list(&mut self, number: u32) {
         let (lists, id, time) = self.listing(number);
         lists.by_id.insert(id, number);
@@ -153,7 +155,7 @@ impl Promotions {
         self.run_out.extend(self.ran_out(number));
     }
 
-    /// Takes it out of them.
+    /// Removes a promotion from its lists.
     pub(crate) fn unlist(&mut self, number: u32) {
         let (lists, id, time) = self.listing(number);
         lists.by_id.remove(&id);
@@ -165,7 +167,7 @@ impl Promotions {
         }
     }
 
-    /// Its place among those that ran out. One that was closed before its end was called off.
+    /// The promotion's key in `run_out`. `None` unless it was closed at or after its end time.
     fn ran_out(&self, number: u32) -> Option<(UnixMs, u32)> {
         let promotion = &self[number as usize];
         let (ends_at, (reason, at)) = promotion.terms.ends_at.zip(promotion.closed)?;

@@ -1,4 +1,5 @@
-//! Short byte strings packed by length, addressed by 32 bits: an id of 16 bytes costs 16 bytes.
+//! An arena for short byte strings, with size classes and 32-bit addresses. An id of 16 bytes takes
+//! 16 bytes.
 
 use super::chunk::Chunk;
 
@@ -8,14 +9,14 @@ const STEP: usize = 4;
 /// Classes of texts of up to 4, 8, … 60 bytes.
 const SHORT_CLASSES: usize = 15;
 
-/// Longest texts of the classes after those. There are few such ids, so these classes are wider
-/// apart, and each text lies behind its length.
+/// The maximum lengths of the long classes. Long ids are rare, so these classes are further apart,
+/// and each string is preceded by its length.
 const LONG_TEXTS: [usize; 4] = [64, 80, 104, 128];
 
-/// Texts of one chunk.
+/// Strings per chunk.
 const CHUNK_TEXTS: usize = 1024;
 
-/// Texts that one record adds at most: an order id, and a pin and an ip for every item.
+/// The most strings that one record adds: an order id, and a pin and an IP address per item.
 const RECORD_TEXTS_MAX: usize = 1 + 2 * crate::limits::ITEMS_MAX;
 
 const _: () = assert!(RECORD_TEXTS_MAX < CHUNK_TEXTS);
@@ -27,8 +28,8 @@ const _: () = assert!(LONG_TEXTS[LONG_TEXTS.len() - 1] >= crate::limits::ID_BYTE
 const _: () = assert!(crate::limits::ID_BYTES_MAX <= u8::MAX as usize);
 const _: () = assert!(crate::limits::ORDERS_MAX <= 1 << INDEX_BITS);
 
-/// Address of a text: its class (4 bits), its padding (2 bits) and its number in the class. After
-/// the short classes it is 15, and the two bits say which of the long ones.
+/// The address of a string: its class (4 bits), its padding (2 bits) and its index in the class.
+/// For a long string, the class is 15 and the padding bits select the long class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Text(u32);
 
@@ -39,13 +40,13 @@ struct Class {
     free: Vec<u32>,
 }
 
-/// The texts of one shard.
+/// The strings of one shard.
 #[derive(Debug, Clone)]
 pub(crate) struct Texts {
     classes: Vec<Class>,
-    /// Texts of one class at most.
+    /// The capacity of one class, in strings.
     class_texts_max: usize,
-    /// Whether any class has begun its last chunk.
+    /// Whether any class has allocated its last chunk.
     crowded: bool,
 }
 
@@ -68,7 +69,7 @@ impl Text {
     }
 }
 
-/// The class of texts of so many bytes.
+/// The size class for a string of this length.
 fn class_of(bytes: usize) -> usize {
     if bytes <= SHORT_CLASSES * STEP {
         return bytes.div_ceil(STEP) - 1;
@@ -103,8 +104,9 @@ impl Texts {
         }
     }
 
-    /// Whether the texts of one more record fit, whatever their lengths. Order ids, pins and ips of
-    /// one length share a class, so it may be full while the shard still has room for orders.
+    /// Whether the strings of one more record fit, whatever their lengths. Order ids, pins and
+    /// addresses of the same length share a class, so a class can fill up before the shard reaches
+    /// its order limit.
     pub(crate) fn has_room(&self) -> bool {
         let room = |class: &Class| {
             self.class_texts_max - class.used as usize + class.free.len() >= RECORD_TEXTS_MAX
@@ -112,7 +114,7 @@ impl Texts {
         !self.crowded || self.classes.iter().all(room)
     }
 
-    /// Keeps `bytes`, as many as an id has.
+    /// Stores `bytes`, which must be no longer than an id.
     pub(crate) fn insert(&mut self, bytes: &[u8]) -> Text {
         assert!(!bytes.is_empty(), "ids were checked when they were made");
         let number = class_of(bytes.len());
@@ -170,7 +172,7 @@ impl Texts {
         }
     }
 
-    /// Frees the place of `text`.
+    /// Frees a string.
     pub(crate) fn remove(&mut self, text: Text) {
         let index = u32::try_from(text.index()).expect("an index has 26 bits");
         let class = &mut self.classes[text.class()];

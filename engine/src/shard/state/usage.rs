@@ -1,9 +1,9 @@
-//! How many units a pin or an ip has in live orders of each promotion, and how many orders a pin
-//! has let run out.
+//! Usage per promotion and pin or IP address: the units in live orders, and the number of orders
+//! that expired unpaid.
 //!
-//! Invariant: `units` of an entry equals the sum over live orders of that promotion and key, and
-//! `unpaid` the number of those that were not paid in time and are not forgotten; the entry lives
-//! as long as any order, live or not, refers to it, because orders keep their pin and ip here.
+//! Invariant: an entry's `units` is the sum over the live orders of its promotion and key. `unpaid`
+//! is the number of its expired orders that are not purged yet. The entry exists while any order
+//! refers to it, live or not, because orders store their pin and address here.
 
 use std::hash::{BuildHasher, Hasher};
 
@@ -15,7 +15,7 @@ use super::orders::NONE;
 use super::slab::Slab;
 use super::texts::{Text, Texts};
 
-/// Hashes keys that strangers choose, with a seed they do not know.
+/// Hashes client-chosen keys with a secret seed, to prevent hash flooding.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyHasher(SeedableRandomState);
 
@@ -101,7 +101,7 @@ impl Usages {
         self.slots.get(slot).latest
     }
 
-    /// Another order is the latest of an entry; returns the one before.
+    /// Sets the newest order of an entry and returns the previous one.
     pub(crate) fn set_latest(&mut self, slot: u32, order: u32) -> u32 {
         std::mem::replace(&mut self.slots.get_mut(slot).latest, order)
     }
@@ -111,7 +111,8 @@ impl Usages {
         self.index.search(hasher.hash_in(promotion, key))
     }
 
-    /// One more order refers to `key`; returns the entry's slot.
+    /// Increments the reference count of `key`, creating its entry if needed. Returns the entry's
+    /// slot.
     pub(crate) fn refer(
         &mut self,
         hasher: &KeyHasher,
@@ -140,7 +141,7 @@ impl Usages {
         slot
     }
 
-    /// One order fewer refers to the entry; the last one takes it along.
+    /// Decrements the entry's reference count, and removes the entry at zero.
     pub(crate) fn release(&mut self, hasher: &KeyHasher, texts: &mut Texts, slot: u32) {
         let usage = self.slots.get_mut(slot);
         usage.orders -= 1;
@@ -168,7 +169,7 @@ impl Usages {
         self.slots.get_mut(slot).units -= units;
     }
 
-    /// One more order of the entry was not paid in time, or one fewer.
+    /// Increments or decrements the entry's count of expired orders.
     pub(crate) fn count_unpaid(&mut self, slot: u32, add: bool) {
         let unpaid = &mut self.slots.get_mut(slot).unpaid;
         *unpaid = if add { *unpaid + 1 } else { *unpaid - 1 };
