@@ -1,9 +1,10 @@
-//! What one shard does on one core: `cargo bench -p engine`. An argument runs the rows whose
+//! Benchmarks of one shard on one core: `cargo bench -p engine`. An argument selects the rows whose
 //! name contains it.
 //!
-//! Every row is run five times on a state built anew outside the clock, after one round to warm up;
-//! the table shows the slowest, the median and the fastest. Order ids have 16 bytes, pins 10, every
-//! pin has one order and every ip eight, unless the row says otherwise.
+//! Every row runs once to warm up and then five times. Its state is rebuilt for each run, outside
+//! the timed section. The table shows the slowest, the median and the fastest run. Unless a row
+//! says otherwise, order ids have 16 bytes and pins 10, and there is one order per pin and eight
+//! per IP address.
 
 use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr};
@@ -25,15 +26,15 @@ use qiang_engine::{
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Orders present before the clock runs.
+/// The orders that exist before timing starts.
 const ORDERS: usize = 1_000_000;
 
-/// Operations of one round, where the row does not take all orders.
+/// Operations per run, for rows that do not process all orders.
 const ROUND: usize = 500_000;
 
 const ROUNDS: usize = 5;
 
-/// Records of one batch, as a busy actor makes them.
+/// Records per batch, as under heavy load.
 const BATCH: usize = 1_000;
 
 const NOW: UnixMs = UnixMs(1_750_000_000_000);
@@ -121,7 +122,7 @@ fn measure(name: &str, target: &str, round: &dyn Fn() -> (usize, Duration)) {
     );
 }
 
-/// How long `work` keeps this thread's core busy. Where Linux does not tell, how long it takes.
+/// The CPU time that `work` takes on this thread, or the elapsed time if that is not available.
 #[expect(clippy::disallowed_methods, reason = "a bench is about time")]
 fn clock(work: impl FnOnce()) -> Duration {
     let (begun, busy) = (Instant::now(), busy());
@@ -132,7 +133,7 @@ fn clock(work: impl FnOnce()) -> Duration {
     }
 }
 
-/// Time that this thread has spent on a core: other programs on a busy machine do not count.
+/// This thread's CPU time, which excludes other processes on a busy machine.
 fn busy() -> Option<Duration> {
     let status = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     let ns = status.split_whitespace().next()?.parse().ok()?;
@@ -174,7 +175,7 @@ fn grabs(from: usize, count: usize, promotion: &PromotionId) -> Vec<Command> {
         .collect()
 }
 
-/// Places in `0..ORDERS` in an order that no cache foresees: steps by a number prime to it.
+/// The indexes `0..ORDERS` in a cache-unfriendly order, using a stride that is coprime to `ORDERS`.
 fn scattered() -> impl Iterator<Item = usize> {
     (0..ROUND).map(|number| number * 611_953 % ORDERS)
 }
@@ -191,7 +192,7 @@ fn create(name: &str, quantity: u64, limits: Limits) -> Command {
     }
 }
 
-/// Limits that every grab is checked against and that only a second one of a pin exceeds.
+/// Limits that every grab is checked against. Only a pin's second grab exceeds them.
 fn limits() -> Limits {
     Limits {
         per_order: Some(2),
@@ -268,8 +269,8 @@ impl Full {
         }
     }
 
-    /// Decides and applies these commands on `shard`, the records in
-    /// batches as an actor keeps them.
+    /// Times deciding and applying these commands on `shard`, collecting the records in batches as
+    /// an actor does.
     fn clock_accepted(shard: &mut Shard, commands: &[Command]) -> (usize, Duration) {
         let context = DecisionContext::at(NOW);
         let mut records = Vec::with_capacity(BATCH);
@@ -460,9 +461,8 @@ fn bare_maps(capacity: usize) -> (usize, Duration) {
     (ORDERS, took)
 }
 
-/// Resident bytes of an order, measured in a process that does nothing else. Where the
-/// system backs memory with huge pages, as the allocator asks it to, whole megabytes
-/// are resident that nobody uses.
+/// Resident bytes per order, measured in a dedicated process. With huge pages, which the allocator
+/// requests, this includes megabytes of unused memory.
 fn memory(orders_per_ip: &str, huge_pages: &str) -> String {
     let measured = std::env::current_exe().and_then(|program| {
         let mut process = Process::new(program);
@@ -500,7 +500,7 @@ fn report_memory(orders_per_ip: usize) {
     println!("{:.1}", after.saturating_sub(before) as f64 / ORDERS as f64);
 }
 
-/// Bytes of this process in memory; known on Linux.
+/// The resident memory of this process in bytes. Available only on Linux.
 fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find(|line| line.starts_with("VmRSS:"))?;

@@ -1,5 +1,5 @@
-//! How a node is started: its settings, what surrounds it, the policy that the cluster's
-//! configuration sets, and why it may not start.
+//! A node's start options, its environment, the policy from the cluster's configuration, and the
+//! errors at startup.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -18,25 +18,25 @@ use crate::runtime::{Clock, TICK};
 /// How a node is started.
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
-    /// Its number, by which people know it.
+    /// The node's number, which operators use to refer to it.
     pub node_id: u64,
-    /// What others know of it.
+    /// The information that the node advertises to its peers.
     pub info: NodeInfo,
-    /// Where its data lies.
+    /// The data directory.
     pub data_dir: PathBuf,
     /// What to do if the data directory is empty or absent.
     pub start_mode: StartMode,
-    /// Entries of a group after which its next snapshot is built.
+    /// The number of log entries after which a group's next snapshot is built.
     pub snapshot_entries: u64,
-    /// Entries that Raft keeps behind a snapshot, for followers that are a little behind.
+    /// The number of entries that Raft keeps before a snapshot, for followers that lag slightly.
     pub entries_kept: u64,
     /// How many threads may run the shard actors, from 1 to 16.
     pub shard_threads: usize,
-    /// How long nodes wait for each other.
+    /// The timeouts between nodes.
     pub timing: Timing,
-    /// The version of the binary, for others to know.
+    /// The version of the binary, which is reported to peers.
     pub version: String,
-    /// The protocols that it speaks with others.
+    /// The protocol versions that the node supports.
     pub protocols: RangeInclusive<u16>,
     /// How the store is opened.
     pub storage: qiang_storage::Options,
@@ -45,15 +45,15 @@ pub struct NodeOptions {
 /// What a node without data does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StartMode {
-    /// Nothing: there must be data.
+    /// Fail, because existing data is required.
     Existing,
-    /// It is the first node of a new cluster.
+    /// Become the first node of a new cluster.
     Bootstrap,
-    /// It joins the cluster that the node at this peer address belongs to, and waits to be added.
+    /// Join the cluster of the node at this peer address, and wait to be added.
     Join(String),
 }
 
-/// How long nodes wait for each other. Everything follows from the shortest election timeout.
+/// The timeouts between nodes. All derive from the shortest election timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
     /// The shortest election timeout, in milliseconds.
@@ -74,47 +74,48 @@ impl Timing {
         self.election_ms_min * 3 / 2
     }
 
-    /// Interval of heartbeats in milliseconds: the third one missed is still within the
-    /// shortest timeout. It is a little shorter than a number of beats: what is due just
-    /// after a beat waits for the next.
+    /// The Raft heartbeat interval in milliseconds. Three intervals fit in the shortest election
+    /// timeout. It is slightly below a multiple of the timer tick, because a timer that is due just
+    /// after a tick waits for the next one.
     pub fn heartbeat_ms(self) -> u64 {
         let beat_ms = u64::try_from(TICK.as_millis()).expect("a beat is short");
         let beats = (self.election_ms_min * 3 / 8 / beat_ms).max(1);
         beats * beat_ms - beat_ms / 5
     }
 
-    /// Interval in which nodes say that they are there: as with heartbeats, several may be
-    /// lost before that has consequences.
+    /// The interval of node heartbeats. As with Raft's heartbeats, several may be lost without
+    /// consequences.
     pub fn node_heartbeat_interval(self) -> Duration {
         Duration::from_millis((self.election_ms_min / 2).max(1))
     }
 
-    /// How long followers trust a leader that they do not hear, and nodes each other.
+    /// How long a leader or a peer counts as alive after its last message.
     pub fn liveness_timeout(self) -> Duration {
         Duration::from_millis(self.election_ms_max())
     }
 
-    /// How long a leader trusts the answers of a quorum: shorter than its followers trust it.
+    /// How long a quorum's acknowledgement confirms the leader. It is shorter than the time for
+    /// which followers trust the leader.
     pub fn lease(self) -> Duration {
         Duration::from_millis(self.election_ms_min)
     }
 }
 
-/// What surrounds a node: the network, the clock, and, in a simulation, the disk.
+/// A node's environment: the network, the clock and, in a simulation, the disk.
 #[derive(Clone)]
 pub struct Environment {
     /// How connections to peers are opened.
     pub dial: Arc<dyn Dial>,
-    /// What peers that connect are to show; nothing without TLS.
+    /// The TLS configuration for incoming peer connections. `None` without TLS.
     pub tls: Option<Tls>,
-    /// The time that decisions are made by.
+    /// The clock for decisions.
     pub clock: Clock,
     /// A store that is already open, instead of the one in the data directory.
     pub store: Option<Store>,
 }
 
 impl Environment {
-    /// The machine's own network, clock and disk, with TLS between nodes if there is any.
+    /// The real network, clock and disk, with TLS between nodes if it is configured.
     pub fn with_tls(tls: Option<Tls>) -> Self {
         let environment = Environment::default();
         match tls {
@@ -139,22 +140,22 @@ impl Default for Environment {
     }
 }
 
-/// What the cluster's configuration asks of shards.
+/// The settings from the cluster's configuration that apply to the shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
-    /// Rate of promotions that set none.
+    /// The rate limit for promotions without their own.
     pub default_rate: Option<Rate>,
-    /// Percent of every rate that is let through.
+    /// The percentage of each rate limit that applies.
     pub rate_percent: u32,
-    /// How long closed orders are kept, in milliseconds: those that were paid after their
-    /// promotions closed, and those that were given back for at least a day while one of theirs
-    /// sells.
+    /// The retention of closed orders, in milliseconds. For a paid order, it starts when its
+    /// promotions are closed. A returned order is kept for at least a day while one of its
+    /// promotions can still sell.
     pub order_retention_ms: u64,
     /// How long flows are kept, in milliseconds.
     pub flow_retention_ms: u64,
 }
 
-/// The policy in force, shared by all who go by it.
+/// A shared handle to the current policy.
 #[derive(Debug, Clone)]
 pub struct PolicyCell(Arc<AtomicCell<Policy>>);
 
@@ -178,7 +179,7 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// There is no data yet, and nobody said to begin.
+    /// The data directory is empty, and neither `--bootstrap` nor `--join` was given.
     #[error(
         "{} holds no node yet: to begin a new one-node cluster there, start once with --bootstrap; to join a cluster, with --join and the peer address of one of its nodes",
         .dir.display()
@@ -187,23 +188,24 @@ pub enum StartError {
         /// The data directory.
         dir: PathBuf,
     },
-    /// The node to join by does not answer as one.
+    /// The join address did not respond as a qiang node.
     #[error("cannot join by the node at {address}: {source}")]
     Join {
         /// Its peer address.
         address: String,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// The node to join by has this node's number.
+    /// The node at the join address has this node's number.
     #[error("the node at {address} is node {node_id} itself: give this one another --node-id")]
     SameNode {
         /// Its peer address.
         address: String,
-        /// The number of both.
+        /// The duplicate number.
         node_id: u64,
     },
-    /// An earlier version made the directory for a node that was to join, or had lost its disk.
+    /// An earlier version created the directory for a node that was about to join or had lost its
+    /// disk.
     #[error(
         "{} was made by an earlier version for node {node_id}, and holds nothing yet: delete it, then start the node with --join and the peer address of a node of its cluster",
         .dir.display()
@@ -214,29 +216,29 @@ pub enum StartError {
         /// The node.
         node_id: u64,
     },
-    /// A node that joins has no room for this number in its id.
+    /// The number is too large for the id of a joining node.
     #[error("a node that joins a cluster has a number up to {max}, not {0}: give it another --node-id", max = u32::MAX)]
     NumberTooGreat(u64),
-    /// All nodes were upgraded, and write what this program does not know.
+    /// The cluster has been upgraded to a protocol that this binary does not support.
     #[error(
         "the cluster speaks protocol {active} since all of its nodes know it, and this program speaks {newest} at most: run a newer one"
     )]
     OlderProgram {
-        /// What the cluster speaks.
+        /// The protocol that the cluster uses.
         active: u16,
-        /// The newest protocol of this program.
+        /// The newest protocol that this binary supports.
         newest: u16,
     },
-    /// The node is in another data centre, and others count on that.
+    /// The node is registered in another data centre, and replica placement depends on that.
     #[error(
         "node {node_id} is in data centre {known:?}, not {given:?}: start it with --dc {known}. A node does not move: to have one in {given:?}, add another there, then remove this one"
     )]
     OtherDc {
         /// The node.
         node_id: u64,
-        /// Where the cluster knows it.
+        /// The registered data centre.
         known: String,
-        /// Where it was said to be.
+        /// The data centre given at this start.
         given: String,
     },
     /// A group's log, vote or snapshot cannot be used.
@@ -244,18 +246,18 @@ pub enum StartError {
     Group {
         /// The shard's number, or `meta`.
         group: String,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// The shards' logs cannot be joined to one.
+    /// The legacy per-shard logs cannot be merged into one.
     #[error("the logs of the shards cannot be joined: {0}")]
     Logs(String),
-    /// The system refused something.
+    /// An operating system call failed.
     #[error("cannot {doing}: {source}")]
     System {
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
 }

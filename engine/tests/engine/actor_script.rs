@@ -1,8 +1,8 @@
-//! Plays transcripts of one sequencer. The script is the log: it says which of the actor's proposals
-//! are committed, refused or of unknown outcome, and which entries of other nodes come between.
+//! Runs transcripts against a sequencer. The script acts as the log. It decides which proposals are
+//! committed, refused or of unknown outcome, and which entries of other nodes come in between.
 //!
-//! Beside the actor a follower folds the same log. Whenever nothing is pending the actor's state
-//! must be the follower's, to the last order.
+//! A follower applies the same log. Whenever nothing is pending, the sequencer's state must equal
+//! the follower's.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub struct ActorScript {
     sequencer: Sequencer<String>,
     context: DecisionContext,
     lease: bool,
-    /// What the actor proposed and the script has not yet done anything about.
+    /// The proposals that the script has not resolved yet.
     proposed: BTreeMap<(u64, u64), Bytes>,
     follower: Replica,
     index: u64,
@@ -83,7 +83,7 @@ impl ActorScript {
         }
     }
 
-    /// Another node decides a command on what is committed.
+    /// Another node decides a command on the committed state.
     fn foreign(&self, me: Tag, command: &str) -> Bytes {
         let command = Words::of(command).command();
         let all = ShardSet::new(self.follower.shards());
@@ -253,7 +253,7 @@ impl Script for ActorScript {
     }
 }
 
-/// `7.2` is the second batch of stint 7.
+/// `7.2` is the second batch of leader period 7.
 fn tag(name: &str) -> Tag {
     let (period, seq) = name.split_once('.').expect("stint.seq");
     Tag {

@@ -1,4 +1,5 @@
-//! Any story told to the engine and to the naive model: the same answers, the same counters.
+//! Runs random scenarios against the engine and the reference model. Responses and counters must
+//! match.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -16,7 +17,7 @@ use qiang_engine::{Answer, Command, OrderId, PromotionId, Record, Rejection, Sha
 use crate::model::Model;
 use crate::story::{self, Listener, RETENTION_MS};
 
-/// An order is looked at within one deadline bucket, 64 ms, of its time.
+/// An order expires within one deadline bucket, 64 ms, of its deadline.
 const SLACK_MS: u64 = 64;
 
 #[derive(Default)]
@@ -165,7 +166,7 @@ proptest! {
     }
 }
 
-/// Counts what stories reach, so that a story that reaches nothing cannot pass for a proof.
+/// Counts the cases that scenarios cover, so that the test cannot pass without exercising them.
 #[derive(Default)]
 struct Reached(BTreeMap<String, u32>);
 

@@ -1,4 +1,4 @@
-//! What is refused early is what the shard would have said, attempts and all.
+//! An early refusal must match the shard's own decision, including the attempt count.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,11 @@ use qiang_engine::{Answer, Command, PromotionId, Rejection, Shard, ShardIndex};
 
 use crate::story::{self, Listener};
 
-/// Refuses early what can be, and holds it against what the shard then says.
+/// Refuses grabs early where possible, and compares that with the shard's decision.
 #[derive(Default)]
 struct Early {
     refused: Option<Refused>,
-    /// The promotion asked for, and its attempts before.
+    /// The requested promotion, and its attempt count before the command.
     attempts: Option<(PromotionId, u64)>,
     /// Early refusals by code.
     reached: BTreeMap<String, u32>,

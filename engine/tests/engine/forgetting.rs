@@ -1,5 +1,5 @@
-//! What an actor forgets is gone for readers, followers and filters too, and not before it is
-//! committed.
+//! Purged data also disappears from the read view, followers and Bloom filters, but only once the
+//! purge is committed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use qiang_engine::{Command, PromotionId, Replica, Shard, ShardIndex, UnixMs};
 use crate::support::OneByOne;
 use crate::support::{Driven, create, grab, order_id, pin, promotion_id};
 
-/// An actor of one shard, with what it shows and what it has proposed.
+/// A sequencer for one shard, with its read view and its proposals.
 struct Host {
     sequencer: Sequencer<()>,
     known_keys: KnownKeys,
@@ -53,7 +53,7 @@ impl Host {
         host
     }
 
-    /// All that is pending is taken back.
+    /// Starts a new leader period, which reverts all pending batches.
     fn begin_stint(&mut self) {
         let index = self.sequencer.applied_index() + 1;
         self.sequencer.handle_blank(index, Some(index)).unwrap();
@@ -64,8 +64,8 @@ impl Host {
         self.sequencer.replica().shard(ShardIndex(0))
     }
 
-    /// A turn of commands, and for each `None` of chores that keep nothing; whether these have more
-    /// to forget.
+    /// Runs one turn. Each `None` runs maintenance with a retention of zero. Returns whether there
+    /// is more to purge.
     fn turn(&mut self, steps: impl IntoIterator<Item = Option<Command>>) -> bool {
         let mut has_more = false;
         self.sequencer.begin_turn(self.context);
@@ -132,7 +132,7 @@ impl Host {
         }
     }
 
-    /// Has so many orders granted and given back.
+    /// Grants and cancels `count` orders.
     fn close_orders(&mut self, count: usize) {
         let orders = (0..count).map(|number| format!("o-{number}"));
         self.turn([Some(create("A", 1_000))]);
@@ -175,7 +175,7 @@ enum Event {
     Turn(Vec<Option<Command>>),
     Commit,
     TakeBack,
-    /// A replica that hears nothing else gets what is committed.
+    /// A new replica loads a snapshot of the committed state.
     Snapshot,
 }
 

@@ -1,5 +1,5 @@
-//! Searches for orders end: also where they begin at what is not there, and as soon as nothing that
-//! follows fits.
+//! Order searches terminate, even from a position that does not exist, and stop as soon as no later
+//! order can match.
 
 use qiang_engine::command::{OrderFilter, OrderSearch, Position};
 use qiang_engine::limits::ORDERS_LOOKED_AT;
@@ -7,7 +7,7 @@ use qiang_engine::{Answer, Command, ShardIndex, UnixMs};
 
 use crate::support::{Driven, create, grab};
 
-/// The ids of the orders that one question finds, and where to go on.
+/// The order ids on one page, and the position at which to continue.
 fn find(
     driven: &mut Driven,
     from: Option<Position>,

@@ -1,5 +1,5 @@
-//! The engine's tests, as one program: what a shard decides, that it can be undone and replayed,
-//! and that the bytes and places of released versions stay what they are.
+//! The engine's integration tests, in one binary. They cover decisions, revert and replay, and
+//! check that the stored formats and shard routing of released versions do not change.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,7 +1,7 @@
-//! The naive model: what the contract says, in the plainest words that can be executed. Maps of
-//! whole orders; what a pin, an ip or a promotion has is summed up anew for every question.
+//! The reference model: the simplest executable form of the specification. It keeps maps of whole
+//! orders, and recomputes the totals of a pin, IP address or promotion for every command.
 //!
-//! It shares with the engine the types of commands and answers, and nothing else.
+//! It shares only the command and response types with the engine.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ use qiang_engine::promotion::{
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Rejection, UnixMs};
 
-/// A promotion and the little that its orders do not tell.
+/// A promotion, with the few values that cannot be derived from its orders.
 #[derive(Debug)]
 struct Sale {
     terms: Terms,
@@ -32,7 +32,7 @@ struct Sale {
     created_at: UnixMs,
     granted: u64,
     returned: u64,
-    /// Units of paid orders that were forgotten.
+    /// Units of paid orders that were purged.
     forgotten: u64,
     window: Option<(UnixMs, u64)>,
 }
@@ -320,7 +320,7 @@ impl Model {
         Ok(self.view_answer(promotion_id, false, context))
     }
 
-    /// The promotion's end came and was recorded.
+    /// Records that the promotion has ended.
     pub fn end(&mut self, promotion_id: &PromotionId, now: UnixMs) {
         let sale = self.sales.get_mut(promotion_id).unwrap();
         assert!(sale.closed.is_none(), "{promotion_id} was closed before");
@@ -329,7 +329,7 @@ impl Model {
         sale.version += 1;
     }
 
-    /// Promotions whose end has come and is not recorded yet.
+    /// The number of promotions that are past their end time but not closed yet.
     pub fn overdue(&self, now: UnixMs) -> usize {
         let open = self.sales.values().filter(|sale| sale.closed.is_none());
         open.filter(|sale| sale.terms.ends_at.is_some_and(|end| end <= now))
@@ -341,7 +341,7 @@ impl Model {
         orders.map(|order| units_of(order, promotion_id)).sum()
     }
 
-    /// What is offered less what is out. Panics when more was granted than was offered.
+    /// The offered units minus the reserved and paid ones. Panics on overselling.
     fn remaining(&self, promotion_id: &PromotionId) -> u64 {
         let sale = &self.sales[promotion_id];
         let offered = i128::from(sale.original) + i128::from(sale.added);
@@ -558,7 +558,7 @@ impl Model {
         })
     }
 
-    /// Live orders of a promotion that a buyer like this has.
+    /// The live orders of a promotion whose buyer satisfies `is`.
     fn holders(&self, promotion_id: &PromotionId, is: impl Fn(&Buyer) -> bool) -> Vec<OrderId> {
         let holds = |order: &&Order| {
             live(order)
@@ -586,7 +586,7 @@ impl Model {
         })
     }
 
-    /// Units of an ip and of those that count as one with it.
+    /// The units of an IP address, or of its network if addresses are grouped.
     fn units_from(&self, promotion_id: &PromotionId, ip: IpAddr) -> u64 {
         let prefix = self.sales[promotion_id].terms.limits.ipv6_prefix;
         self.units(promotion_id, |order| {
@@ -806,13 +806,13 @@ impl Model {
         self.set(order_id, OrderState::Returned { at: now, reason });
     }
 
-    /// Open orders that should have been looked at, `slack_ms` granted.
+    /// Open orders that are more than `slack_ms` past their deadline.
     pub fn late(&self, now: UnixMs, slack_ms: u64) -> Vec<&Order> {
         let late = |order: &&Order| open(order) && order.pay_by.0 + slack_ms <= now.0;
         self.orders.values().filter(late).collect()
     }
 
-    /// Forgets what is past its retention; returns it, ascending.
+    /// Purges the orders past their retention, and returns them sorted.
     pub fn forget(&mut self, now: UnixMs, retention_ms: u64) -> Vec<Order> {
         let closed = |promotion_id: &PromotionId| {
             let closed = self.sales[promotion_id].closed;
@@ -836,7 +836,7 @@ impl Model {
         orders
     }
 
-    /// Forgets the promotions that were closed long enough ago and that no order names.
+    /// Purges the promotions that are past their retention and have no orders.
     pub fn forget_promotions(&mut self, now: UnixMs, retention_ms: u64) -> Vec<PromotionId> {
         let mut forgotten = Vec::new();
         self.sales.retain(|id, sale| {
@@ -854,7 +854,7 @@ impl Model {
     }
 }
 
-/// The refusal for what these orders hold.
+/// A limit rejection that lists these orders.
 fn refused_for(holders: Vec<OrderId>, code: Code, promotion_id: &PromotionId) -> Rejection {
     let mut rejection = Rejection::new(code, Some(promotion_id.clone()));
     if !holders.is_empty() {
@@ -863,7 +863,7 @@ fn refused_for(holders: Vec<OrderId>, code: Code, promotion_id: &PromotionId) ->
     rejection
 }
 
-/// The refusal of what does not fit an order.
+/// The rejection of a command that does not match the existing order.
 fn mismatch(order: &Order) -> Rejection {
     Rejection {
         basis: Basis::Order(Box::new(order.clone())),
@@ -871,7 +871,7 @@ fn mismatch(order: &Order) -> Rejection {
     }
 }
 
-/// What a grab is told whose order id is known.
+/// The outcome of a grab with a known order id.
 fn known(order: &Order, grab: &Grab) -> Outcome {
     let Some(buyer) = &order.buyer else {
         return refuse(Code::OrderReturned, None);
@@ -892,7 +892,7 @@ fn known(order: &Order, grab: &Grab) -> Outcome {
     }
 }
 
-/// Whether two addresses have as many leading bits in common as make them one.
+/// Whether two addresses share the prefix, and so count as one.
 fn counts_as_one(one: IpAddr, other: IpAddr, prefix: Option<u8>) -> bool {
     match (one, other, prefix) {
         (IpAddr::V6(one), IpAddr::V6(other), Some(prefix)) => {

@@ -1,6 +1,5 @@
-//! Orders that shards with logs of their own have left behind, in every state that the messages
-//! between them could leave: the first leader of one log settles them before it decides anything
-//! else.
+//! Orders left by the former two-phase commit, in every state that it could produce. The first
+//! leader of the merged log settles them before it decides anything else.
 
 use std::sync::Arc;
 
@@ -33,10 +32,10 @@ const OFFERED: u64 = 100;
 
 const AT: UnixMs = UnixMs(1_750_000_000_000);
 
-/// Promotions of each order, home's first.
+/// The promotions of each order. The first is on the primary shard.
 const CARTS: [&[usize]; 5] = [&[0, 1], &[1, 0, 2], &[2, 0], &[0, 2], &[2, 1, 0]];
 
-/// How far an order has come on one shard. A guest is as far as home, or behind.
+/// An order's progress on one shard. A secondary is never ahead of the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Absent,
@@ -54,7 +53,7 @@ const STAGES: [Stage; 5] = [
     Stage::Refunded,
 ];
 
-/// What home has done of one order, and how far each guest is behind.
+/// The primary's progress on one order, and how far each secondary lags.
 #[derive(Debug, Clone)]
 struct Left {
     home: usize,
@@ -72,7 +71,7 @@ impl Left {
         STAGES[self.home]
     }
 
-    /// Where a guest is: home seals only what every guest has set aside.
+    /// A secondary's stage. The primary commits only after every secondary has reserved its units.
     fn guest(&self, number: usize) -> Stage {
         let drawn = STAGES[self.guests[number]];
         match self.home() {
@@ -100,8 +99,8 @@ fn items_of(order: usize) -> GrantedItems {
     CARTS[order].iter().map(item).collect()
 }
 
-/// The records by which the part of an order at a place of its promotions came to a stage. Each
-/// part was paid when its shard was told.
+/// The records that bring the part of `order` for its promotion number `at` to `stage`. Each part's
+/// payment time is when its shard was notified.
 fn records(order: usize, at: usize, stage: Stage) -> Vec<Record> {
     let paid_at = AT.plus_ms(at as u64);
     let (order_id, is_home) = (id(order), at == 0);
@@ -164,7 +163,7 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<Record> {
     all.into_iter().take(stage as usize).collect()
 }
 
-/// All shards with what was left behind.
+/// All shards, loaded with the legacy orders.
 fn shards(left: &[Left]) -> Vec<Shard> {
     let mut shards = vec![Shard::new(1); usize::from(SHARDS)];
     for (number, name) in PROMOTIONS.iter().enumerate() {
@@ -214,7 +213,8 @@ fn what_was_settled_or_decided_since_no_later_leader_looks_at_again() {
     let mut sequencer: Sequencer<()> =
         Sequencer::new(before, 0, known_keys, Arc::new(SingleThread));
     let mut index = 0;
-    // The first leader settles them, the second has them paid, and the third finds nothing to do.
+    // The first leader settles the orders, the second confirms them, and the third has nothing to
+    // do.
     for (confirms, decides) in [(false, true), (true, true), (false, false)] {
         index += 1;
         sequencer.handle_blank(index, Some(index)).unwrap();
@@ -257,7 +257,7 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
                 promotion_id: promotion_id(PROMOTIONS[*promotion]),
                 quantity: 0,
             };
-            // Handed on, then a part is refunded, then the rest, which cannot be sold again.
+            // Transfer the order, refund a part, then refund the rest without restocking.
             for (back, restock, to) in [(0, true, Some("bob")), (1, true, None), (3, false, None)] {
                 let change = Command::ChangeOrder(Box::new(OrderChange {
                     order_id: id(order),
@@ -296,7 +296,7 @@ proptest! {
     #[test]
     fn whatever_was_left_undecided_is_settled_before_anything_else(left in left()) {
         let before = Replica::from_shards(shards(&left));
-        // As a start finds it.
+        // Save and load the state, as a restart does.
         let mut saved = Vec::new();
         before.clone().save(&mut saved, &SingleThread).unwrap();
         let mut follower = Replica::load(&mut saved.as_slice(), 2, &SingleThread).unwrap();
@@ -308,7 +308,7 @@ proptest! {
             prop_assert!(sequencer.settle().unwrap());
             let Some((tag, bytes)) = end_turn(&mut sequencer) else { continue };
             if period == 1 {
-                // Refused, it is taken back exactly, and done again.
+                // A refused batch is reverted exactly, and then decided again.
                 sequencer.handle_refused(tag).unwrap();
                 prop_assert!(sequencer.replica().shards().eq(before.shards()));
             } else {

@@ -1,9 +1,7 @@
-//! The stored form of records, version 1, and of batches, versions 1 and 2: one file of each
-//! kind under `tests/golden/records`, as hex. Whatever a later version writes, these bytes must
-//! decode to these values for ever.
+//! The stored format of records (version 1) and batches (versions 1 and 2). Each kind has one hex
+//! file under `tests/golden/records`. Every later version must decode these bytes to these values.
 //!
-//! A test never changes a file. `QIANG_GOLDEN=write` adds one that is
-//! missing, for a new kind of record.
+//! A test never changes a file. `QIANG_GOLDEN=write` adds a missing file for a new kind of record.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -83,7 +81,7 @@ fn home() -> CartPart {
     }
 }
 
-/// Home's part of an order that was decided over all of its shards at once.
+/// The primary part of an order that was decided on all its shards at once.
 fn together() -> CartPart {
     CartPart {
         try_id: DECIDED_WHOLE,
@@ -132,7 +130,7 @@ fn lines() -> Items {
     [item("A", 1), item("B", 300)].into_iter().collect()
 }
 
-/// One record of each kind, and of each kind of what it holds.
+/// One example of each kind of record, and of each variant of its fields.
 pub fn examples() -> Vec<(&'static str, Record)> {
     let promotion = Promotion {
         id: promotion_id("A"),
@@ -310,7 +308,7 @@ pub fn examples() -> Vec<(&'static str, Record)> {
     ]
 }
 
-/// Kinds of records, and of what they hold, that came later than those above.
+/// Examples of the kinds and variants that were added later.
 fn later_examples() -> Vec<(&'static str, Record)> {
     let mut with_unpaid = terms();
     with_unpaid.limits.unpaid_per_pin = Some(2);

@@ -1,5 +1,6 @@
-//! Any story's records: each can be undone, all of them can, and folding them anew gives the same
-//! state at every prefix, also through bytes, through saved states and under another hash seed.
+//! The records of any scenario can be reverted, one at a time or all together. Replaying them gives
+//! the same state at every prefix, also after encoding, after a snapshot and with another hash
+//! seed.
 
 use proptest::prelude::*;
 
@@ -31,12 +32,12 @@ impl Listener for Reverting {
         assert!(reverted == self.before, "state without {record:?}");
         reverted.apply(record).unwrap();
         assert!(reverted == *after, "state with {record:?} once more");
-        // From here on what lies in memory is what was put there, taken away and put there again.
+        // Continue with the reverted state, so that later steps see its changed memory layout.
         self.before = reverted;
     }
 }
 
-/// A follower, fed through bytes in batches of uneven sizes and now and then restarted.
+/// A follower that receives encoded batches of varying sizes and restarts occasionally.
 struct Following {
     replica: Replica,
     waiting: Vec<Record>,
@@ -44,7 +45,7 @@ struct Following {
     restarts: u64,
 }
 
-/// The part of a batch of the only shard.
+/// A batch part for the only shard.
 fn of_one(records: Vec<Record>) -> Part {
     let place = ShardIndex(0);
     Part { place, records }
@@ -102,7 +103,7 @@ impl Following {
 impl Listener for Following {
     fn on_record(&mut self, record: &Record, after: &Shard) {
         self.waiting.push(record.clone());
-        // Batches of one, two and three records, by the digest: as good as random.
+        // The digest serves as a pseudo-random batch size of one to three records.
         if self.waiting.len() as u64 > after.digest() % 3 {
             self.fold();
             assert_eq!(
@@ -132,7 +133,7 @@ proptest! {
     #[test]
     fn all_records_are_undone_newest_first(steps in story::steps(), every in 1..20usize) {
         let Driven { mut shard, records } = story::tell(&steps, None, &mut ());
-        // The states at some places of the story, oldest first.
+        // The states at some points of the scenario, oldest first.
         let mut anew = Shard::new(11);
         let mut marks = vec![(0, anew.clone())];
         for (place, record) in records.iter().enumerate() {
@@ -260,7 +261,8 @@ fn a_saved_state_that_was_cut_or_changed_does_not_load() {
             "cut to {length} bytes"
         );
     }
-    // The file's own checksum is storage's matter; what loads here must at least be consistent.
+    // The storage crate checks the file's checksum. Here, any state that loads must at least be
+    // consistent.
     let at = saved.windows(3).position(|bytes| bytes == b"o-2").unwrap();
     saved[at + 2] = b'9';
     assert!(Replica::load(&mut saved.as_slice(), 0, &SingleThread).is_err());

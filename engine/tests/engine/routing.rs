@@ -1,4 +1,4 @@
-//! Where promotions live: the hash against vectors that this code had no part in, and its spread.
+//! Shard routing: the hash matches independent test vectors and spreads ids evenly.
 
 use qiang_engine::PromotionId;
 use qiang_engine::routing::{SHARDS, murmur_hash_64a, shard_of};

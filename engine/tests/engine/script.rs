@@ -1,5 +1,5 @@
-//! The words of the golden transcripts: commands as people would type them, answers as people would
-//! say them. Times are milliseconds after the script's beginning, written `+N`.
+//! The language of the golden transcripts: parses commands and formats responses. `+N` means N
+//! milliseconds after the start of the script.
 
 use std::str::FromStr;
 
@@ -33,7 +33,7 @@ impl<'l> Words<'l> {
         }
     }
 
-    /// The plain word at a place.
+    /// The plain word at this position.
     pub fn word(&self, place: usize) -> &'l str {
         self.plain
             .get(place)
@@ -114,7 +114,7 @@ impl<'l> Words<'l> {
         }
     }
 
-    /// The command that the line says.
+    /// Parses the line as a command.
     pub fn command(&self) -> Command {
         let named = || promotion_id(self.word(0));
         let order = || order_id(self.word(0));
@@ -216,7 +216,7 @@ pub fn time(at: UnixMs) -> String {
     format!("+{}", at.ms_since(BEGINNING))
 }
 
-/// An answer as people would say it.
+/// Formats a response for a transcript.
 pub fn answer(answer: &Answer, now: UnixMs) -> String {
     match answer {
         Answer::Granted(granted) => say_granted(granted),

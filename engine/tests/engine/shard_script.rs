@@ -1,4 +1,4 @@
-//! Plays transcripts of one shard. Behind `|` stands the flow that was written, if one was.
+//! Runs transcripts against one shard. The text after `|` is the flow that was written, if any.
 
 use qiang_engine::ShardIndex;
 use qiang_engine::limits::FORGET_BITE;
@@ -25,7 +25,7 @@ impl ShardScript {
         }
     }
 
-    /// Everything that is due by now, done.
+    /// Performs all time-driven changes that are due.
     fn pass_time(&mut self) -> Vec<String> {
         let now = self.context.now;
         let mut said = Vec::new();
@@ -78,7 +78,7 @@ impl Script for ShardScript {
     }
 }
 
-/// What time brought about.
+/// Formats a time-driven record.
 fn say_record(record: &Record) -> String {
     match record {
         Record::Returned {

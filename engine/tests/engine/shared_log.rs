@@ -1,5 +1,5 @@
-//! Shards that share a log: one actor decides for all of them, and each of them is what it
-//! would be with a log of its own.
+//! Shards that share a log: one sequencer orders their commands, and each shard reaches the same
+//! state as it would with its own log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,18 +24,18 @@ use crate::support::{Driven, create, grab, promotion_id};
 
 const SHARED_BY: usize = 4;
 
-/// What happens to the actor next.
+/// The next event for the sequencer.
 #[derive(Debug, Clone)]
 enum Event {
-    /// A turn with grabs: each of a place, by a buyer, of so many units.
+    /// A turn of grabs, each as shard, buyer and quantity.
     Turn(Vec<(u8, u8, u32)>),
-    /// A turn that stops the promotion of a place, or resumes it.
+    /// A turn that stops or resumes a shard's promotion.
     Stop(u8, bool),
     /// The oldest proposal is committed.
     Commit,
-    /// The newest is refused: it and nothing else is taken back, and a new stint begins.
+    /// The newest proposal is refused. Only it is reverted, and a new leader period starts.
     Refuse,
-    /// So much time passes, and deadlines with it.
+    /// Time passes, and orders may expire.
     Wait(u64),
 }
 
@@ -53,7 +53,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     proptest::collection::vec(event, 1..40)
 }
 
-/// The sequencer, its log, and each of its shards once more by itself, fed with what was committed.
+/// The sequencer, its log, and a separate copy of each shard that applies the committed records.
 struct Shared {
     sequencer: Sequencer<()>,
     now: u64,
@@ -66,8 +66,7 @@ struct Shared {
     apart: Vec<Driven>,
     /// What readers see.
     shown: BTreeMap<PromotionId, Arc<PublishedPromotion>>,
-    /// What grabs are refused for, as each proposal under way makes it: version and
-    /// units left of every promotion.
+    /// For each pending proposal, the resulting version and remaining units of every promotion.
     grounds: Vec<BTreeMap<PromotionId, (u64, u64)>>,
 }
 
@@ -149,8 +148,7 @@ impl Shared {
         });
     }
 
-    /// A promotion is settled exactly while nothing under way makes
-    /// anything else of it than is shown.
+    /// A promotion is settled exactly when no pending batch makes it differ from the read view.
     fn check_settled(&self) {
         for (id, shown) in &self.shown {
             let mut before = ground(&shown.promotion());
@@ -275,8 +273,8 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
 
-    /// As a snapshot is built from the one before it: some shards at a time,
-    /// each time with all entries since.
+    /// Mirrors how a snapshot is built: a few shards at a time, each set with all entries since the
+    /// last snapshot.
     #[test]
     fn a_state_that_is_made_part_by_part_is_the_state_made_at_once(
         events in events(),
@@ -365,7 +363,7 @@ fn nobody_is_refused_early_for_what_may_have_changed() {
         refused.map(|refused| refused.rejection.code)
     };
     assert_eq!(refuse(&shared), Some(Code::Stopped));
-    // Once it is decided it may be committed, and seen on another node, before it is shown here.
+    // Once decided, it may be committed and visible on another node before it is published here.
     shared.turn(vec![(0, stop(false))]);
     assert_eq!(refuse(&shared), None);
     shared.turn(vec![(0, stop(true))]);
@@ -447,7 +445,7 @@ fn a_turn_is_full_early_where_its_records_hold_terms() {
             .handle_command(ShardIndex(0), &create, ())
             .unwrap();
     }
-    // Their terms are in a record twice.
+    // Each record holds the terms twice.
     assert_eq!(created, BATCH_TERMS_BYTES.div_ceil(2 * terms.bytes()));
     sequencer.end_turn(true);
     sequencer.begin_turn(DecisionContext::at(UnixMs(1_001)));

@@ -1,5 +1,5 @@
-//! Short words for ids and commands, and a shard that is driven as its owner drives it: decide,
-//! count the attempt, apply, answer. It keeps every record it applied, in order.
+//! Test helpers: constructors for ids and commands, and a shard that is driven as its actor drives
+//! it (decide, count the attempt, apply, respond). It keeps every applied record, in order.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ impl<R> OneByOne<R> for Sequencer<R> {
     }
 }
 
-/// A shard, driven as its owner drives it.
+/// A shard, driven as its actor drives it.
 pub struct Driven {
     pub shard: Shard,
     pub records: Vec<Record>,
@@ -108,7 +108,7 @@ impl Driven {
         }
     }
 
-    /// The shard as the only one.
+    /// A shard set with only this shard.
     pub fn alone(&self) -> ShardSet<'_> {
         ShardSet::new(std::slice::from_ref(&self.shard))
     }
@@ -120,7 +120,7 @@ impl Driven {
         }
     }
 
-    /// Executes a command at a time, with no default rate.
+    /// Executes a command at the time `now`, with no default rate.
     pub fn at(&mut self, now: u64, command: &Command) -> Result<Answer, Rejection> {
         self.execute(command, &DecisionContext::at(UnixMs(now)))
     }

@@ -1,7 +1,6 @@
-//! Orders over all shards of one log, held against a naive model: a map of orders and a count of
-//! units left. Every order is granted, paid, given back and expired whole, also where the log
-//! refuses what was decided; a follower that folds the same log has the same state after every
-//! entry.
+//! Multi-shard orders, compared with a reference model: a map of orders and the remaining units.
+//! Every order is granted, paid, returned and expired atomically, even if the log refuses a batch.
+//! A follower that applies the same log has the same state after every entry.
 
 use std::sync::Arc;
 
@@ -24,13 +23,13 @@ use qiang_engine::{Answer, Command, Record, Refusal, Replica, ShardIndex, UnixMs
 use crate::support::OneByOne;
 use crate::support::{self, create, grab, order_id, promotion_id};
 
-/// On four shards, the first two on the same.
+/// The promotions are on four shards. The first two share one.
 const PROMOTIONS: [&str; 5] = ["A", "B", "C", "D", "E"];
 
-/// Units of each: scarce.
+/// The quantity of each promotion. It is small, so that they sell out.
 const OFFERED: u32 = 5;
 
-/// Units that a buyer may have of the last.
+/// The per-pin limit of the last promotion.
 const PER_PIN: u32 = 2;
 
 const PAY_MS: u64 = 1_000;
@@ -48,7 +47,7 @@ fn place_of(promotion: &str) -> ShardIndex {
     ShardIndex(u8::try_from(shard_of(&promotion_id(promotion)).0).unwrap())
 }
 
-/// Items as drawn: places in `PROMOTIONS`, each once, with quantities.
+/// Generated items: distinct indexes into `PROMOTIONS`, with quantities.
 type Drawn = Vec<(usize, u32)>;
 
 #[derive(Debug, Clone)]
@@ -57,11 +56,11 @@ enum Step {
     Confirm(usize),
     Cancel(usize, bool, Vec<usize>),
     Read(usize),
-    /// An order keeps so much of some items, and somebody else may have it.
+    /// Reduces some items of an order, and may transfer it to another pin.
     Change(usize, Drawn, bool, Option<usize>),
     Wait(u64),
     Delete(usize),
-    /// What is decided next is refused by the log.
+    /// The log refuses the next batch.
     Refuse,
 }
 
@@ -162,7 +161,7 @@ impl Shop {
             .unwrap();
     }
 
-    /// Lets time do its work, and has a command decided, if there is one.
+    /// Runs maintenance and decides the command, if there is one.
     fn turn(&mut self, command: Option<(ShardIndex, &Command)>) -> Option<Result<Answer, Refusal>> {
         self.sequencer
             .begin_turn(DecisionContext::at(UnixMs(self.now)));
@@ -200,7 +199,7 @@ impl Shop {
         })
     }
 
-    /// A turn for many grabs, and for what is due.
+    /// Runs one turn with many grabs and with maintenance.
     fn grab_all(&mut self, grabs: impl Iterator<Item = Grab>) {
         self.sequencer
             .begin_turn(DecisionContext::at(UnixMs(self.now)));
@@ -444,7 +443,7 @@ impl Shop {
         }
     }
 
-    /// What becomes of an order that is to keep so much, or why it is refused.
+    /// The expected result of reducing an order's items, or the rejection code.
     fn expect_change(
         &self,
         order: usize,
@@ -510,7 +509,7 @@ impl Shop {
         Ok(known)
     }
 
-    /// An order is closed as expected, or was before.
+    /// Checks that the command closes the order as expected, or that it was closed already.
     fn close(&mut self, order: usize, command: &Command, expected: Result<OrderState, Code>) {
         let refuses = self.refuses;
         let answer = self.ask(ShardIndex(7), command);
@@ -539,10 +538,10 @@ impl Shop {
     fn wait(&mut self, ms: u64) {
         self.now += ms;
         self.refuses = false;
-        // What is to be forgotten is looked for from where the last look ended.
+        // The purge scan continues where the last one stopped.
         self.turn(None);
         self.turn(None);
-        // A promotion goes after its last order, whose home may be looked at later.
+        // A promotion is purged after its last order, whose primary shard may be scanned later.
         self.turn(None);
         for known in self.orders.values_mut() {
             let due = (known.pay_by / BUCKET_MS + 1) * BUCKET_MS;
@@ -568,7 +567,7 @@ impl Shop {
         });
     }
 
-    /// Whether a promotion was deleted long enough ago, and no order names it.
+    /// Whether a deleted promotion is past its retention and has no orders.
     fn is_forgotten(&self, at: usize) -> bool {
         let mut items = self.orders.values().flat_map(|known| &known.items);
         let deleted = self.deleted.get(&at);
@@ -689,7 +688,7 @@ fn a_cancel_that_came_first_is_found_by_each_promotion_that_it_named() {
     }
 }
 
-/// Has an order keep so much, and be somebody else's.
+/// A command that reduces an order to the `kept` items and may transfer it.
 fn change(order: usize, kept: &[(&str, u32)], restock: bool, pin: Option<&str>) -> Command {
     let item = |(name, quantity): &(&str, u32)| Item {
         promotion_id: promotion_id(name),
@@ -763,12 +762,12 @@ fn a_change_is_answered_again_when_the_rest_of_the_order_went_back_since() {
     shop.ask(ShardIndex(0), &without("A", false)).unwrap();
     let returned = shop.ask(ShardIndex(0), &cancel(0, &[])).unwrap();
     assert_eq!(shop.ask(ShardIndex(0), &without("A", false)), Ok(returned));
-    // That one is on sale again, and the order never had this one.
+    // The first item was restocked, and the order never had the other.
     assert!(shop.ask(ShardIndex(0), &without("C", false)).is_err());
     assert!(shop.ask(ShardIndex(0), &without("D", true)).is_err());
 }
 
-/// How many parts of orders are forgotten after so long, looking from the shard of `A`.
+/// How many order parts a scan of `A`'s shard purges after `ms` milliseconds.
 fn forgotten_after(shop: &Shop, ms: u64, orders_max: usize) -> usize {
     let retention = Retention {
         closed_ms: 1_000,
@@ -784,7 +783,7 @@ fn forgotten_after(shop: &Shop, ms: u64, orders_max: usize) -> usize {
     orders.sum()
 }
 
-/// Cancels an order, also one that has not come yet.
+/// Cancels an order, even one whose grab has not arrived.
 fn cancel(order: usize, promotions: &[&str]) -> Command {
     Command::Cancel {
         order_id: order_id(&id(order)),
@@ -800,7 +799,7 @@ fn the_id_of_a_cancelled_order_is_kept_for_longer_while_its_promotion_sells() {
     let mut shop = Shop::new();
     let of_a = Command::Grab(grab(&id(0), "alice", "1.2.3.4", &[("A", 1)]));
     shop.ask(place_of("A"), &of_a).unwrap();
-    // The grab of the second has not come yet.
+    // The second order's grab has not arrived yet.
     for order in [0, 1] {
         shop.ask(ShardIndex(0), &cancel(order, &["A"])).unwrap();
     }
@@ -811,7 +810,7 @@ fn the_id_of_a_cancelled_order_is_kept_for_longer_while_its_promotion_sells() {
     let delete = Command::DeletePromotion { promotion_id };
     assert_eq!(forgotten_after(&shop, 9_999, 10), 0);
     assert_eq!(forgotten_after(&shop, 10_000, 10), 2);
-    // It may go on.
+    // An ended promotion can be reopened.
     shop.ask(place_of("A"), &end).unwrap();
     assert_eq!(forgotten_after(&shop, 9_999, 10), 0);
     assert_eq!(forgotten_after(&shop, 10_000, 10), 2);

@@ -1,16 +1,16 @@
-//! Golden transcripts: scripts under `tests/golden/transcripts`, each line after `> ` a
-//! command, the lines behind it what came of it. A transcript is played anew and must
-//! come out the same to the byte.
+//! Golden transcripts: the scripts under `tests/golden/transcripts`. A line that starts with `> `
+//! is a command, and the following lines are its output. Running a transcript must reproduce it
+//! byte for byte.
 //!
-//! A test never changes a transcript. `QIANG_GOLDEN=write` does, for one that is new or whose
-//! behaviour was changed on purpose; read the difference before it is committed.
+//! A test never changes a transcript. `QIANG_GOLDEN=write` does, for a new transcript or an
+//! intended change of behaviour. Review the diff before you commit it.
 
 use std::path::{Path, PathBuf};
 
 use crate::actor_script::ActorScript;
 use crate::shard_script::ShardScript;
 
-/// Plays one line and says what came of it, a line each.
+/// Runs one command line and returns its output lines.
 pub trait Script {
     fn play(&mut self, line: &str) -> Vec<String>;
 }
@@ -52,7 +52,7 @@ fn excerpt(text: &str, line: usize) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// The transcript that the commands of `golden` lead to; comments and blank lines stay.
+/// Runs the commands of `golden` and returns the new transcript. Comments and blank lines are kept.
 fn play(golden: &str, script: &mut impl Script) -> String {
     let mut played = String::new();
     for line in golden.lines() {

@@ -1,5 +1,4 @@
-//! The small values: ids, times, channels, sums of items, and the
-//! bounds of deadlines and forgetting.
+//! Tests of ids, times, channels and item sums, and of the bounds on expiry and purging.
 
 use qiang_engine::command::sum_items;
 use qiang_engine::ids::{IdError, NameError, check_id, check_name};
@@ -139,8 +138,8 @@ fn a_sum_beyond_what_an_order_holds_is_refused_by_name() {
     assert_eq!(sum(u32::MAX, u32::MAX), Err(promotion_id("B")));
 }
 
-/// Orders granted at odd moments with odd timeouts, looked at every millisecond: none is due early,
-/// and none later than one bucket after its time.
+/// Orders with irregular grant times and timeouts are checked every millisecond. None is due early,
+/// and none is more than one bucket late.
 #[test]
 fn no_deadline_is_early_and_none_is_later_than_its_bucket() {
     let bucket_ms = 1 << DEADLINE_BUCKET_MS_LOG2;
@@ -272,7 +271,7 @@ fn open_orders_of_a_closed_promotion_are_not_forgotten() {
     assert!(driven.shard.order(&order_id("held")).is_some());
 }
 
-/// The same promotion twice on one order id, again and again: slots and texts are used anew.
+/// Repeatedly names the same promotion twice under one order id. Slots and strings must be reused.
 #[test]
 fn memory_of_forgotten_orders_is_used_again() {
     let mut driven = Driven::new(1);

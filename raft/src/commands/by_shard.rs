@@ -1,6 +1,6 @@
-//! Grabs of any shards, sorted for an older leader, who must be told the shard of each question.
+//! Sorts grabs by shard, for a leader that runs an older version and needs one request per shard.
 //!
-//! Invariant: the grabs of one shard keep their order, and each grab is given its own answer.
+//! Invariant: the grabs of one shard keep their order, and each grab gets its own result.
 
 use std::iter::zip;
 
@@ -9,10 +9,10 @@ use qiang_engine::{Command, ShardId};
 use crate::commands::retry::AttemptResult;
 use crate::mailbox::command_batch::own_shard;
 
-/// Grabs, shard after shard.
+/// Grabs, sorted by shard.
 pub struct ByShard {
     grabs: Vec<Command>,
-    /// Where each of them stood before.
+    /// The original position of each grab.
     positions: Vec<usize>,
 }
 
@@ -24,14 +24,14 @@ impl ByShard {
         ByShard { grabs, positions }
     }
 
-    /// All of them, in pieces of one shard and at most so many grabs.
+    /// Splits the grabs into chunks of one shard and at most `grabs_max` grabs.
     pub fn chunks(&self, grabs_max: usize) -> Vec<(ShardId, &[Command])> {
         let of_shards = self.grabs.chunk_by(|a, b| own_shard(a) == own_shard(b));
         let chunks = of_shards.flat_map(|grabs| grabs.chunks(grabs_max));
         chunks.map(|chunk| (own_shard(&chunk[0]), chunk)).collect()
     }
 
-    /// What the pieces came to, in the order that the grabs had before.
+    /// Puts the results of the chunks back into the original order of the grabs.
     pub fn in_order(&self, result: AttemptResult) -> AttemptResult {
         let AttemptResult::Completed(outcomes) = result else {
             return result;
@@ -67,7 +67,7 @@ mod tests {
         })
     }
 
-    /// An answer that names the promotion of its grab.
+    /// A result that names the promotion of its grab.
     fn answer(command: &Command) -> CommandResult {
         let Command::Grab(grab) = command else {
             panic!("only grabs were given");

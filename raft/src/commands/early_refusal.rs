@@ -1,12 +1,15 @@
-//! Grabs that are refused from the board, without waking their shard: the stampede after the last
-//! unit, and the one before the start.
+//! Early refusal: rejects grabs from the read view, without waking the sequencer. It absorbs the
+//! rush before a sale starts and after it sells out.
 //!
-//! Invariant: an early refusal is what the actor would have answered at some moment since it
-//! was asked for. The board holds what is committed, and shows it before anybody is told, and
-//! all that was committed before this stint before that is known to have begun; what is on its way
-//! may be committed, and seen on other nodes, before the board shows it, so an unsettled promotion
-//! goes to the actor; the lease says that nobody else has committed more; and what the shard has
-//! met, pending or not, goes to the actor.
+//! Invariant: an early refusal is the response that the shard actor would have given at some point
+//! after the request arrived. This holds because:
+//!
+//! - The read view holds only committed state, and is updated before any reply is sent.
+//! - The read view has all earlier commits before a new leader period is announced.
+//! - An uncommitted batch may become visible on other nodes first, so grabs of an unsettled
+//!   promotion go to the sequencer.
+//! - The lease proves that no other leader has committed anything newer.
+//! - Grabs with keys that a shard may know, committed or pending, go to the sequencer.
 
 use std::sync::atomic::Ordering;
 
@@ -20,28 +23,28 @@ use crate::group::shard_group::ShardGroup;
 use crate::lease::liveness::Lease;
 use crate::options::PolicyCell;
 
-/// What early refusals rest on.
+/// The inputs of an early refusal.
 #[derive(Clone)]
 pub struct EarlyRefusals {
     pub read_view: ReadView,
     pub policy: PolicyCell,
     pub clock: AgreedTime,
-    /// How long a quorum's answer is trusted.
+    /// The duration of the leader lease.
     pub lease: Lease,
 }
 
 impl EarlyRefusals {
-    /// Refuses a grab on the shard at `place` at once, if that is certain; otherwise
-    /// the actor is to decide.
+    /// Refuses a grab at once if the rejection is certain. `None` means that the grab must go to
+    /// the sequencer.
     pub fn refuse(&self, group: &ShardGroup, place: ShardIndex, grab: &Grab) -> Option<Rejection> {
-        // What waits came first. One of it may be the same grab.
+        // Queued commands arrived first, and one of them may be this same grab.
         let term = group.leader_term()?;
         if group.mailbox.depth() > 0 {
             return None;
         }
         let item = grab.items.first()?;
         let policy = self.policy.get();
-        // An actor's time stands still while its clock goes back a little.
+        // The sequencer's time does not follow a small backward step of the clock.
         let decided_at = UnixMs(group.decided_at.load(Ordering::Acquire));
         let moment = DecisionContext {
             now: self.clock.now().max(decided_at),
@@ -51,8 +54,8 @@ impl EarlyRefusals {
         };
         self.read_view.with_promotion(&item.promotion_id, |shown| {
             let refused = early::refuse(shown, grab, (&group.known_keys, place), &moment)?;
-            // Asked after the board was read, of the term that was seen before:
-            // nobody else has led in between.
+            // Check the lease after reading the view, and for the term that was read before. That
+            // proves that no other node was leader in between.
             if !group.is_confirmed_leader(term, self.lease.get()) {
                 return None;
             }

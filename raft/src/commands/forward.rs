@@ -1,36 +1,36 @@
-//! Commands on their way to the leader, and its answers.
+//! The messages that forward commands to the leader and return its results.
 
 use qiang_engine::ShardId;
 use serde::{Deserialize, Serialize};
 
 use crate::mailbox::command_batch::{CommandResult, PerCommand};
 
-/// Added to a shard's number by nodes that do not reach the leader. Nodes of before know no such
-/// shard, and say that it is elsewhere.
+/// Added to the shard number by a node that cannot reach the leader, to request a relay. Older
+/// nodes treat the result as an unknown shard and respond with `NotLeader`.
 pub const RELAY_FLAG: u16 = 1 << 15;
 
-/// Stands for the shard of grabs that each go to their own. Nodes of before know no such shard
-/// either, and are then asked shard by shard.
+/// The shard number for grabs that each go to their own shard. Older nodes treat it as an unknown
+/// shard, and the grabs are then sent again shard by shard.
 pub const ANY_SHARD: ShardId = ShardId(1 << 14);
 
-/// Clients' commands on their way to a leader. `C` is a list of commands, or on the
-/// asking side a reference to one.
+/// Client commands that are forwarded to the leader. `C` is a list of commands, or a reference to
+/// one on the sending side.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Forwarded<C> {
-    /// The shard; with [`RELAY_FLAG`] whoever is asked may ask the leader in turn.
+    /// The shard. With [`RELAY_FLAG`], the receiver may relay the commands to the leader.
     pub shard: u16,
-    /// What is asked.
+    /// The commands.
     pub commands: C,
 }
 
-/// What became of forwarded commands.
+/// The response to forwarded commands.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ForwardResponse {
-    /// The shard's answers, in the order of the commands.
+    /// The results, in the order of the commands.
     Decided(PerCommand<CommandResult>),
-    /// This node does not lead; nothing was done.
+    /// This node is not the leader. Nothing was executed.
     NotLeader {
-        /// The node that does, if known.
+        /// The leader, if known.
         leader: Option<u64>,
     },
 }

@@ -1,4 +1,5 @@
-//! The way of a command: to the leader, into a turn of the actor, and as a proposal into the log.
+//! The path of a command: to the leader, into a turn of the sequencer, and into the log as a
+//! proposal.
 
 mod by_shard;
 pub mod early_refusal;

@@ -1,7 +1,7 @@
-//! A batch on its way into the log.
+//! Proposes a batch to the Raft log.
 //!
-//! Invariant: its actor hears of every proposal: the entry itself, once it is committed; that it
-//! was refused, if it is certain not to be in the log; or that what became of it is not known.
+//! Invariant: the sequencer learns the result of every proposal. It receives the committed entry,
+//! or a refusal if the batch is certainly not in the log, or a notice that the outcome is unknown.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -20,7 +20,7 @@ pub fn propose(group: &ShardGroup, leadership: Option<LogId>, tag: Tag, bytes: B
     let callback =
         ProposalCallback::new(
             move |result: Option<ClientWriteResult<TypeConfig>>| match result {
-                // Committed: the entry itself has said so, in its place in the log.
+                // Committed. The sequencer learns that from the entry itself, in log order.
                 Some(Ok(_)) => {}
                 Some(Err(ClientWriteError::ForwardToLeader(_))) => {
                     mailbox.push_log(LogEvent::Refused { tag });
@@ -36,7 +36,7 @@ pub fn propose(group: &ShardGroup, leadership: Option<LogId>, tag: Tag, bytes: B
         .write(Payload(bytes))
         .with_leader(leadership.leader_id)
         .responder(callback);
-    // Handing over needs no waiting unless Raft's queue is full; what was not handed over was
+    // Submitting does not wait unless Raft's queue is full. A write that was not submitted was
     // never appended.
     match write.into_future().now_or_never() {
         Some(Ok(())) => {}

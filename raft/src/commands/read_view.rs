@@ -1,6 +1,6 @@
-//! The board: every promotion's committed counters, where any thread can read them without asking
-//! an actor. Shards publish to it before they answer, so it is never behind an answer, and never
-//! shows what a failover could take back.
+//! The read view: the committed state of every promotion, which any thread can read without going
+//! through the sequencer. It is updated before replies are sent. So it is never older than a reply,
+//! and it never shows a state that a failover could undo.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,8 @@ use qiang_engine::promotion::Promotion;
 use qiang_engine::shard::{PublishedPromotion, ViewUpdate, Visibility};
 use qiang_engine::{PromotionId, UnixMs};
 
-/// Closed promotions that are still news: a listener that goes on at another node hears of them.
+/// How many recently closed promotions are remembered, so that an event subscriber that reconnects
+/// to another node still learns of them.
 const CLOSED_LAST_MAX: usize = 1_000;
 
 type ById = DashMap<PromotionId, Arc<PublishedPromotion>, FxBuildHasher>;
@@ -21,14 +22,14 @@ type ByClosing = BTreeMap<(UnixMs, PromotionId), Arc<PublishedPromotion>>;
 #[derive(Debug, Clone, Default)]
 pub struct ReadView {
     promotions: Arc<ById>,
-    /// Those of them that are not closed.
+    /// The promotions that are not closed.
     open: Arc<ById>,
-    /// Those that were closed last.
+    /// The most recently closed promotions.
     closed_last: Arc<Mutex<ByClosing>>,
 }
 
 impl ReadView {
-    /// Shows what was committed.
+    /// Publishes a committed change.
     pub fn publish(&self, change: ViewUpdate) {
         change.publish(|shown, showing| match showing {
             Visibility::Begins => self.put(shown),
@@ -36,7 +37,7 @@ impl ReadView {
         });
     }
 
-    /// Takes away what was shown: the shards begin from nothing.
+    /// Removes all promotions, when the shards are reset.
     pub fn clear(&self) {
         self.promotions.clear();
         self.open.clear();
@@ -58,7 +59,8 @@ impl ReadView {
         self.with_promotion(promotion_id, PublishedPromotion::promotion)
     }
 
-    /// Looks at a promotion as it was last committed. Nothing takes its place meanwhile.
+    /// Calls `inspect` with a promotion's committed state. The promotion cannot be replaced during
+    /// the call.
     pub fn with_promotion<T>(
         &self,
         promotion_id: &PromotionId,
@@ -68,21 +70,21 @@ impl ReadView {
         Some(inspect(&shown))
     }
 
-    /// Looks at every promotion, in no particular order.
+    /// Visits every promotion, in no particular order.
     pub fn for_each(&self, mut inspect: impl FnMut(&Promotion)) {
         self.promotions
             .iter()
             .for_each(|shown| inspect(&shown.promotion()));
     }
 
-    /// Looks at those that are not closed, however many others there are.
+    /// Visits the promotions that are not closed. The cost does not depend on the closed ones.
     pub fn for_each_open(&self, mut inspect: impl FnMut(&Promotion)) {
         self.open
             .iter()
             .for_each(|shown| inspect(&shown.promotion()));
     }
 
-    /// Looks at those that were closed last, the earliest first.
+    /// Visits the most recently closed promotions, oldest first.
     pub(crate) fn for_each_closed_last(&self, mut inspect: impl FnMut(&Promotion)) {
         let last: Vec<_> = self.closed_last().values().cloned().collect();
         for shown in last {

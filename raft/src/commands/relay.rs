@@ -1,7 +1,7 @@
-//! The way around a cut link: where this node does not reach the leader, another that does passes
-//! its commands on.
+//! Routes around a partial network partition. If this node cannot reach the leader, another node
+//! that can reach it relays the commands.
 //!
-//! Invariant: looking for such a node holds up no command, and is done by one task at a time.
+//! Invariant: probing for a relay node delays no command, and only one task probes at a time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,19 +18,19 @@ use crate::peer::Lane;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::spawn;
 
-/// How long it is believed that a node reaches the leader, or that none does.
+/// How long the result of a probe is cached, whether or not it found a node.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a node may take to say whom it follows.
+/// The timeout for a node's response to a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Who else reaches the leader. Clones share it.
+/// Tracks which other node can reach the leader. Clones share the state.
 #[derive(Clone, Default)]
 pub struct Relay(Arc<RelayState>);
 
 #[derive(Default)]
 struct RelayState {
-    /// A node that does; 0 for none.
+    /// The relay node, or 0 for none.
     node: AtomicU64,
     probed_at: Mutex<Option<Instant>>,
 }
@@ -42,12 +42,12 @@ impl Relay {
         (node != 0).then_some(node)
     }
 
-    /// None is needed any more.
+    /// Stops using the relay node.
     pub fn clear(&self) {
         self.0.node.store(0, Ordering::Relaxed);
     }
 
-    /// A node that reaches the leader, as far as is known. What is known is soon looked for anew.
+    /// The last known relay node. Starts a new probe in the background if the last one is too old.
     pub fn find(&self, groups: &Arc<Groups>) -> Option<u64> {
         let probed_at = self.0.probed_at.lock();
         let mut probed_at = probed_at.unwrap_or_else(PoisonError::into_inner);
@@ -63,7 +63,7 @@ impl Relay {
     }
 }
 
-/// The first of the other nodes that says who leads. It is asked to pass on nothing.
+/// Sends an empty relay request to all other nodes. Returns the first that knows a leader.
 async fn probe(groups: &Groups) -> Option<u64> {
     let cluster = groups.meta_state.borrow().cluster.clone();
     let others = cluster.nodes.keys().copied();

@@ -1,7 +1,7 @@
-//! Commands that are tried more than once, and what they have come to so far.
+//! Retries of commands, and their results so far.
 //!
-//! Invariant: a command whose outcome is unknown is repeated only if once more is the same as once,
-//! and however such a repeat is refused, the outcome stays unknown: the first may still take
+//! Invariant: a command with an unknown outcome is retried only if it is idempotent. If that retry
+//! is refused for any reason, the outcome stays unknown, because the first attempt may still take
 //! effect.
 
 use std::iter::zip;
@@ -11,21 +11,21 @@ use smallvec::smallvec;
 
 use crate::mailbox::command_batch::{CommandResult, PerCommand};
 
-/// What asking one node came to.
+/// The result of sending commands to one node.
 pub enum AttemptResult {
-    /// An answer to each command.
+    /// One result per command.
     Completed(PerCommand<CommandResult>),
-    /// Nothing was done; somebody else may lead.
+    /// Nothing was executed, because the node is not the leader.
     NotLeader {
         leader: Option<u64>,
     },
-    /// Nothing was done: it cannot be reached.
+    /// Nothing was executed, because the node is unreachable.
     NotSent,
     Unknown,
 }
 
 impl AttemptResult {
-    /// What pieces of so many commands each came to together.
+    /// Merges the results of several chunks, each given with its number of commands.
     pub fn merge(mut chunks: Vec<(usize, AttemptResult)>) -> AttemptResult {
         let is_undone = |result: &AttemptResult| {
             matches!(
@@ -49,12 +49,12 @@ impl AttemptResult {
     }
 }
 
-/// Whether none of the commands is to be tried again.
+/// Whether none of the commands needs a retry.
 pub fn are_final(commands: &[Command], outcomes: &[CommandResult]) -> bool {
     zip(commands, outcomes).all(|(command, outcome)| is_final(command, outcome))
 }
 
-/// Whether `outcome` is what the caller of `command` is to be told: it is not to be tried again.
+/// Whether `outcome` should be returned to the caller, rather than retried.
 fn is_final(command: &Command, outcome: &CommandResult) -> bool {
     match outcome {
         Err(Refusal::Unavailable) => false,
@@ -63,11 +63,11 @@ fn is_final(command: &Command, outcome: &CommandResult) -> bool {
     }
 }
 
-/// Commands that a first attempt did not bring to their end, and what they came to so far.
+/// The commands of a request whose first attempt was not final, with their results so far.
 pub struct RetryState<'a> {
     commands: &'a [Command],
     outcomes: PerCommand<Option<CommandResult>>,
-    /// Whether an attempt may have taken effect, by command.
+    /// For each command, whether an earlier attempt may have taken effect.
     unknown: PerCommand<bool>,
 }
 
@@ -88,8 +88,8 @@ impl<'a> RetryState<'a> {
             .collect()
     }
 
-    /// Takes what an attempt at the commands at `open` came to; who
-    /// leads instead, if that was learnt.
+    /// Records the result of an attempt for the commands at the positions `unresolved`. Returns the
+    /// leader if the response named one.
     pub fn record_attempt(
         &mut self,
         unresolved: PerCommand<usize>,
@@ -107,11 +107,10 @@ impl<'a> RetryState<'a> {
         None
     }
 
-    /// Takes what the attempt at the command at `position` came to; it stays
-    /// open if it is to be tried again.
+    /// Records one command's outcome. The command stays unresolved if it needs a retry.
     fn record(&mut self, position: usize, outcome: CommandResult) {
         if is_final(&self.commands[position], &outcome) {
-            // The attempt before may still take effect where this one did not.
+            // This attempt failed, but an earlier one may still take effect.
             let in_doubt = outcome.is_err() && self.may_have_happened(position);
             self.outcomes[position] = Some(if in_doubt {
                 Err(Refusal::OutcomeUnknown)
@@ -127,7 +126,7 @@ impl<'a> RetryState<'a> {
         self.unknown[position] && !self.commands[position].is_read()
     }
 
-    /// The time is over: what is still open ends with what is known of it.
+    /// Ends the retries. Each unresolved command fails as unavailable or with an unknown outcome.
     pub fn finish(mut self) -> PerCommand<CommandResult> {
         for position in self.unresolved() {
             self.outcomes[position] = Some(Err(if self.may_have_happened(position) {
@@ -152,7 +151,7 @@ mod tests {
         PromotionId::new("A").expect("an id")
     }
 
-    /// A command that may be repeated, and may take effect.
+    /// An idempotent write.
     fn delete() -> Command {
         Command::DeletePromotion {
             promotion_id: promotion(),
@@ -169,7 +168,8 @@ mod tests {
         Refusal::Rejected(Rejection::new(Code::PromotionNotFound, Some(promotion())))
     }
 
-    /// What `command` comes to whose attempts come to these; the time is over after them.
+    /// The final result of `command` if its attempts have these results and then the deadline
+    /// passes.
     fn final_result(
         command: Command,
         attempts: impl IntoIterator<Item = CommandResult>,

@@ -1,7 +1,7 @@
-//! The way of commands to the leader, wherever that is: here, or forwarded, many to a frame; and
-//! again, until the deadline, while leaders change.
+//! Routes commands to the leader: to the local mailbox, or in batches to another node. During a
+//! leader change, it retries until the deadline.
 //!
-//! Invariant: what another node is to pass on goes from there to the leader, and no further.
+//! Invariant: a relay node forwards only to the leader, so a command is relayed at most once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,32 +29,32 @@ use crate::peer::rpc::{self, MessageKind};
 use crate::peer::{CallError, Lane, Responder};
 use crate::runtime::spawn;
 
-/// The pause before a leader is looked for again: the first, and the longest.
+/// The first and the longest backoff before a retry.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 const BACKOFF_MAX: Duration = Duration::from_millis(40);
 
-/// How long the leader is waited for on behalf of another node: longer than anybody waits there.
+/// How long a relay node waits for the leader. It exceeds any timeout on the originating node.
 const RELAY_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Commands that are forwarded as one question. A refusal may show an order of some 15 KB, and all
-/// answers must fit a frame.
+/// The most commands in one forwarded request. A rejection may include an order of about 15 KB, and
+/// all results must fit in one frame.
 const FORWARDED_MAX: usize = 1024;
 
-/// Whom commands are given to.
+/// The node to which commands are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Target {
-    /// The node that leads.
+    /// The leader.
     Leader(u64),
-    /// A node that reaches it where this one does not.
+    /// A node that can reach the leader when this one cannot.
     Relay(u64),
 }
 
-/// The place of a shard; none for [`ANY_SHARD`].
+/// The index of a shard, or `None` for [`ANY_SHARD`].
 fn place(shard: ShardId) -> Option<ShardIndex> {
     (shard != ANY_SHARD).then(|| shard.place())
 }
 
-/// Finds leaders.
+/// Sends commands to the leader.
 #[derive(Clone)]
 pub struct Router {
     groups: Arc<Groups>,
@@ -72,7 +72,7 @@ impl Router {
         }
     }
 
-    /// Has the leader answer each command of `question`, which are for `shard`, in their order.
+    /// Executes the commands of `batch` on the leader, in order. All are for `shard`.
     pub async fn execute(
         &self,
         shard: ShardId,
@@ -96,7 +96,7 @@ impl Router {
         }
     }
 
-    /// Has the leader answer grabs of any shards, in their order.
+    /// Executes grabs for any shards on the leader, in order.
     pub async fn execute_grabs(
         &self,
         grabs: Vec<Command>,
@@ -114,10 +114,11 @@ impl Router {
         }
     }
 
-    /// The same without a task that waits: `told` is given all outcomes on whatever thread has the
-    /// last.
+    /// Like [`Router::execute_grabs`], but without a waiting task. `on_complete` receives all
+    /// outcomes, on the thread that produces the last one.
     ///
-    /// If the actor never answers, nor does this: the caller has to keep the deadline, too.
+    /// If the sequencer never replies, `on_complete` is never called. So the caller must also
+    /// enforce the deadline.
     pub fn submit(
         self: &Arc<Self>,
         grabs: Vec<Command>,
@@ -149,7 +150,7 @@ impl Router {
         mailbox.wake();
     }
 
-    /// Asks anew, until the deadline, what the first attempt did not bring to its end.
+    /// Retries the commands that the first attempt left unresolved, until the deadline.
     async fn retry(
         &self,
         shard: ShardId,
@@ -186,7 +187,7 @@ impl Router {
         }
     }
 
-    /// Asks whoever stands on this way.
+    /// Sends the batch to `target` once.
     async fn attempt(
         &self,
         target: Option<Target>,
@@ -207,14 +208,14 @@ impl Router {
         }
     }
 
-    /// Refuses a grab without asking the actor, if this node is where it is decided and it is
+    /// Refuses a grab without the sequencer, if this node is the leader and the rejection is
     /// certain.
     pub fn refuse_early(&self, grab: &Grab) -> Option<Rejection> {
         let place = shard_of_grab(grab).place();
         self.early.refuse(&self.groups.shards, place, grab)
     }
 
-    /// The same of a command that `shard` is asked.
+    /// Like [`Router::refuse_early`], for any command that is addressed to `shard`.
     fn refuse_command(&self, shard: ShardId, command: &Command) -> Option<CommandResult> {
         let Command::Grab(grab) = command else {
             return None;
@@ -224,7 +225,7 @@ impl Router {
         Some(Err(Refusal::Rejected(rejection)))
     }
 
-    /// Answers another node's question; it believes that this one leads.
+    /// Handles commands from a node that takes this one for the leader, or that requests a relay.
     pub fn handle_forwarded(&self, forwarded: Forwarded<PerCommand<Command>>, to: Responder) {
         let Forwarded {
             shard,
@@ -246,7 +247,7 @@ impl Router {
                 .flatten();
             let mut leader = leader.filter(|leader| *leader != self.groups.node_id);
             if should_relay {
-                // A follower does not forget a leader that is gone.
+                // Raft keeps reporting the last leader even after it has become unreachable.
                 leader = leader.filter(|_| !self.has_lost_leader());
                 if let Some(leader) = leader.filter(|_| !commands.is_empty()) {
                     let router = self.clone();
@@ -263,7 +264,7 @@ impl Router {
             let leader = Some(self.groups.node_id);
             return answer(to, ForwardResponse::NotLeader { leader });
         }
-        // What follows a command that goes to the actor may rest on it.
+        // Refuse only a prefix early. A later command may depend on one that goes to the sequencer.
         let refuse = |command| self.refuse_command(shard, command);
         let refused: PerCommand<CommandResult> = commands.iter().map_while(refuse).collect();
         commands.drain(..refused.len());
@@ -278,8 +279,8 @@ impl Router {
         group.mailbox.submit(place(shard), &batch);
     }
 
-    /// Whom commands are given to: the leader, or, once another node was needed to reach it, that
-    /// one until the leader is heard again.
+    /// The node to send commands to. It is the leader, or the relay node if one is in use and the
+    /// leader is still unreachable.
     fn target(&self, attempt: usize) -> Option<Target> {
         let leader = self.leader(attempt);
         if self.relay.current().is_some() {
@@ -292,14 +293,14 @@ impl Router {
         leader.map(Target::Leader)
     }
 
-    /// Whether no leader's word has come for longer than it takes to elect one: the others may well
-    /// have one.
+    /// Whether this node has had no contact with a leader for longer than an election takes. The
+    /// other nodes may still have a leader.
     fn has_lost_leader(&self) -> bool {
         let elapsed = self.groups.since_leader_contact(SALES);
         elapsed.is_none_or(|elapsed| elapsed >= 2 * self.groups.liveness.liveness_timeout())
     }
 
-    /// Asks the leader on behalf of a node that does not reach it.
+    /// Forwards commands to the leader on behalf of a node that cannot reach it.
     async fn relay_to_leader(
         &self,
         leader: u64,
@@ -320,7 +321,7 @@ impl Router {
         }
     }
 
-    /// Who leads, as far as this node knows; where it runs no replica, another that has one.
+    /// The leader, as far as this node knows. If this node runs no replica, a node that does.
     fn leader(&self, attempt: usize) -> Option<u64> {
         let leader = |metrics: &RaftMetrics<TypeConfig>| {
             let runs = metrics.running_state.is_ok();
@@ -339,8 +340,8 @@ impl Router {
         others.get(attempt % others.len().max(1)).copied()
     }
 
-    /// Whether waiting for a leader is in vain: the cluster goes on without this node, or the
-    /// shards or the whole store stopped here and nobody else has them.
+    /// Whether waiting for a leader is pointless: this node was excluded from the cluster, or its
+    /// shards or store have stopped and there is no other voter.
     fn is_permanently_unavailable(&self) -> bool {
         if self.groups.peers.credentials().exclusion().is_some() {
             return true;
@@ -373,7 +374,7 @@ impl Router {
         if shard != ANY_SHARD || !matches!(result, AttemptResult::NotLeader { leader: None }) {
             return result;
         }
-        // So answers an older leader, too, who needs the shard named.
+        // An older leader responds like this to `ANY_SHARD`, so retry shard by shard.
         let grabs = ByShard::of(commands);
         let chunks = grabs.chunks(FORWARDED_MAX);
         grabs.in_order(self.forward_chunks(target, chunks, deadline).await)

@@ -1,9 +1,8 @@
-//! The keeper: now and then it has a group's next snapshot built by replay, lets
-//! Raft purge what the snapshot holds, and deletes flows past their retention. One
-//! group at a time, in the background.
+//! The compactor: a background task that builds snapshots, lets Raft purge the entries that they
+//! cover, and deletes flows past their retention. It handles one group at a time.
 //!
-//! A snapshot is due when the log has grown enough, or when old flows wait for one: so time alone
-//! deletes them, however quiet a shop is.
+//! A snapshot is due when the log has grown enough, or when expired flows cannot be deleted without
+//! one. So flows expire on time even in an idle cluster.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,38 +27,39 @@ use crate::options::PolicyCell;
 use crate::runtime::{blocking, spawn};
 use crate::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
 
-/// How often the keeper looks at all groups.
+/// How often the compactor checks all groups.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Bytes of log for which no snapshot is made yet: folding as much takes some five seconds, as
-/// measured in docs/operations/performance.md.
+/// The minimum log growth, in bytes, that triggers a snapshot. Replaying this much takes about five
+/// seconds, as measured in docs/operations/performance.md.
 const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Bytes of a snapshot that load about as fast as one small entry is replayed.
 const SNAPSHOT_BYTES_PER_ENTRY: u64 = 512;
 
-/// The pause after a snapshot that could not be written, as where the disk is full.
+/// The delay after a failed snapshot, for example on a full disk.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// Bytes of the disk that stay free for the log while a snapshot is written, or received.
+/// Disk space that must stay free for the log while a snapshot is written or received.
 pub const LOG_RESERVE_BYTES: u64 = 64 << 20;
 
-/// The pause between two looks whether a snapshot is made.
+/// How often to check whether Raft has adopted a snapshot.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// When Raft is told once more of a snapshot that it has not taken over.
+/// How long to wait before notifying Raft again of a snapshot that it has not adopted.
 const RENOTIFY_AFTER: Duration = Duration::from_secs(1);
 
-/// How long Raft may take to hear of a snapshot before the keeper goes on to the next group.
+/// How long Raft may take to adopt a snapshot before the compactor moves to the next group.
 const SNAPSHOT_WAIT: Duration = Duration::from_mins(1);
 
-/// Times in a row that a log may not give its state. Once, it can be for want of file handles.
+/// Consecutive replay failures after which a group is stopped. A single failure may be transient,
+/// such as running out of file descriptors.
 const REPLAYS_MAX: u32 = 3;
 
-/// Why a group has no new snapshot.
+/// A group's last failed snapshot.
 struct SnapshotFailure {
     at: Instant,
-    /// Times in a row that its log did not give its state.
+    /// The number of consecutive replay failures.
     replays: u32,
 }
 
@@ -75,7 +75,7 @@ impl SnapshotFailure {
     }
 }
 
-/// Looks after a node's groups until the task is dropped.
+/// Compacts a node's groups until the task is dropped.
 pub async fn run_compactor(
     groups: Arc<Groups>,
     snapshot_entries: u64,
@@ -145,7 +145,7 @@ async fn snapshot_if_due(
     let newest = newest(&groups.store.snapshots(group));
     let newest_bytes = newest.as_ref().map_or(0, |newest| newest.bytes);
     let due = SnapshotThreshold::after(newest_bytes, snapshot_entries);
-    // The one that Raft counts on was damaged, and is set aside.
+    // The snapshot that Raft relies on was damaged and has been quarantined.
     let is_lost = newest.map_or(0, |newest| newest.index) < snapshot;
     let is_due = applied >= snapshot + due.entries
         || grown >= due.bytes
@@ -157,15 +157,15 @@ async fn snapshot_if_due(
     make_snapshot(groups, group, raft, bytes).await
 }
 
-/// Does what it takes for the old entries of the sales, those before `end`, to be deleted: two
-/// snapshots must hold them, and Raft must have purged them.
+/// Prepares the entries of the sales log before `end` for deletion. Two snapshots must cover them,
+/// and Raft must have purged them.
 async fn release_old_entries(
     groups: &Groups,
     raft: &GroupRaft,
     end: u64,
 ) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
-    // What went while there was a single snapshot still asks for a second.
+    // Entries that were deleted while only one snapshot existed still need a second one.
     let end = end.max(groups.shards.deleted().end());
     let Some(last_old) = end.checked_sub(1) else {
         return Ok(());
@@ -184,7 +184,7 @@ async fn release_old_entries(
             let log = groups.store.log(SALES);
             let log = LogStore::new(log.map_err(|error| fail(error.to_string()))?);
             let before_last = log.id_at(applied - 1).map_err(BuildError::Replay)?;
-            // A snapshot from the leader has taken its place meanwhile.
+            // A snapshot from the leader has replaced that entry in the meantime.
             if before_last.is_none() {
                 return Ok(());
             }
@@ -193,7 +193,7 @@ async fn release_old_entries(
         make_snapshot(groups, SALES, raft, bytes).await?;
     } else if !is_held {
         write_blank_if_idle(groups, raft);
-        // The last entry is old itself, so the leader goes on, whoever that is.
+        // The last entry has itself expired, so wait for the leader to append a new one.
         if applied <= last_old {
             return Ok(());
         }
@@ -205,8 +205,8 @@ async fn release_old_entries(
     Ok(())
 }
 
-/// Has a leader whose log stands still write a blank entry: two snapshots need two entries to end
-/// at, on every node.
+/// Makes an idle leader write a no-op entry. Every node needs two different entries for its two
+/// snapshots to end at.
 fn write_blank_if_idle(groups: &Groups, raft: &GroupRaft) {
     let is_idle = raft.with_metrics(|metrics| {
         metrics.last_log_index == metrics.last_applied.map(|applied| applied.index)
@@ -231,8 +231,8 @@ fn bytes_since_snapshot(groups: &Groups, group: GroupId) -> u64 {
     })
 }
 
-/// Whether a group has a single snapshot that no flows can make again, because several logs were
-/// joined to its own: if it went bad, a node that is alone would have lost everything.
+/// Whether a group has only one snapshot and cannot rebuild it from flows, because its log was
+/// merged from several legacy logs. If that file were damaged, a single node would lose all data.
 fn is_irreplaceable(store: &Store, group: GroupId) -> bool {
     let log = store.log(group);
     let is_joined = log.is_ok_and(|log| log.joined_up_to().is_some());
@@ -240,7 +240,7 @@ fn is_irreplaceable(store: &Store, group: GroupId) -> bool {
     is_joined && kept.is_ok_and(|kept| kept.len() < SNAPSHOTS_KEPT)
 }
 
-/// Writes a group's snapshot up to an entry that is applied, likely of about so many bytes.
+/// Writes a group's snapshot up to an applied entry. `bytes` is its estimated size.
 async fn write_snapshot(
     groups: &Groups,
     group: GroupId,
@@ -248,7 +248,7 @@ async fn write_snapshot(
     bytes: u64,
 ) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
-    // It must not take from the log what that needs to go on.
+    // Leave enough disk space for the log to keep growing.
     let needed = bytes + LOG_RESERVE_BYTES;
     let free = groups.store.disk_free_bytes().unwrap_or(u64::MAX);
     if free < needed {
@@ -270,8 +270,8 @@ async fn write_snapshot(
     built.map_err(BuildError::Write)?
 }
 
-/// Writes a snapshot, likely of about so many bytes, of all that a group has applied by now, and
-/// has its Raft take that over.
+/// Writes a snapshot of everything that the group has applied, and waits for Raft to adopt it.
+/// `bytes` is its estimated size.
 pub async fn make_snapshot(
     groups: &Groups,
     group: GroupId,
@@ -295,7 +295,7 @@ pub async fn make_snapshot(
             return Err(fail(format!("it took longer than {SNAPSHOT_WAIT:?}")));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        // Raft does not listen while it takes over the one before.
+        // Raft ignores the trigger while it is still adopting the previous snapshot.
         if told_at.elapsed() > RENOTIFY_AFTER {
             told_at = Instant::now();
             let told = raft.trigger().snapshot().await;
@@ -308,8 +308,8 @@ pub async fn make_snapshot(
     Ok(())
 }
 
-/// Stops a group on this node, loudly: its log does not give the state that it has in memory, and
-/// would give none after a restart.
+/// Stops a group on this node and logs an error. Its log cannot reproduce the state in memory, so a
+/// restart would fail.
 async fn stop(groups: &Groups, group: GroupId, raft: &GroupRaft, why: &str) {
     if raft.with_metrics(|metrics| metrics.running_state.is_err()) {
         return;
@@ -318,11 +318,11 @@ async fn stop(groups: &Groups, group: GroupId, raft: &GroupRaft, why: &str) {
     if let Some(shard) = groups.shard_group(group) {
         shard.set_stopped(Some(why.to_owned()));
     }
-    // It may have stopped meanwhile, for a fault.
+    // It may already have stopped because of a fault.
     let _ = raft.shutdown().await;
 }
 
-/// What a log has to grow by before its next snapshot is due, whichever comes first.
+/// The log growth that triggers the next snapshot: bytes or entries, whichever is reached first.
 #[derive(Debug, PartialEq, Eq)]
 struct SnapshotThreshold {
     bytes: u64,
@@ -330,10 +330,12 @@ struct SnapshotThreshold {
 }
 
 impl SnapshotThreshold {
-    /// After a snapshot of so many bytes. As many bytes again, so that snapshots at most
-    /// double what is written, and a start replays at most about as much as it loads; and as
-    /// many entries as are replayed while that is loaded, so that few small ones do not have a
-    /// large state written over and over.
+    /// The threshold after a snapshot of `snapshot_bytes`.
+    ///
+    /// The log must grow by the snapshot's size. So snapshots at most double the bytes written, and
+    /// a restart replays at most about as much as it loads. The entry threshold is the number of
+    /// entries that replay in the time the snapshot loads. So a few small entries do not cause a
+    /// large state to be rewritten repeatedly.
     fn after(snapshot_bytes: u64, snapshot_entries: u64) -> Self {
         SnapshotThreshold {
             bytes: snapshot_bytes.max(SNAPSHOT_LOG_BYTES_MIN),
@@ -347,7 +349,7 @@ fn newest(snapshots: &SnapshotDir) -> Option<SnapshotInfo> {
     snapshots.list().ok()?.pop()
 }
 
-/// Deletes what is old in a group's log and may go.
+/// Deletes the expired flows of a group that are safe to delete.
 async fn delete_expired_flows(
     groups: &Arc<Groups>,
     id: GroupId,

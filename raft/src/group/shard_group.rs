@@ -1,4 +1,4 @@
-//! The group of all shards on this node: its Raft instance, and what its actor shows others.
+//! The Raft group of all shards on this node, and the status that its sequencer publishes.
 
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -24,42 +24,42 @@ use crate::mailbox::{LogEvent, Mailbox};
 use crate::runtime::{random_u64, watch};
 use crate::shard_threads::ShardThreads;
 
-/// The group of all shards on this node: they share a log, and thereby its Raft instance and its
-/// actor.
+/// The Raft group of all shards on this node. The shards share one log, one Raft instance and one
+/// sequencer.
 pub struct ShardGroup {
-    /// What is shown of each shard, by their numbers.
+    /// The published statistics, by shard number.
     shards: Vec<ShardStats>,
-    /// What they may have met, for who refuses without asking them.
+    /// The Bloom filters of known keys, for early refusal.
     pub known_keys: KnownKeys,
     pub mailbox: Mailbox,
     /// The threads that run the shard actors.
     pub threads: ShardThreads,
     pub follower_acks: Arc<FollowerAcks>,
-    /// Present while the group runs on this node. Threads that read it do not
-    /// write to the same memory for it.
+    /// Present while the group runs on this node. The lock is sharded, so that readers do not
+    /// contend for one cache line.
     raft: ShardedLock<Option<GroupRaft>>,
-    /// Set while the leadership is being handed over: commands wait, nothing new is decided.
+    /// Set during a leadership transfer. Commands wait in the mailbox and nothing new is decided.
     pub paused: AtomicBool,
-    /// The last term whose leadership was given away, whether anybody took it or not.
+    /// The last term in which this node started a leadership transfer, successful or not.
     revoked_term: AtomicU64,
-    /// The protocol that the cluster is known to speak.
+    /// The protocol that the cluster is known to use.
     protocol: AtomicU16,
-    /// Log index up to which the actor has taken committed entries.
+    /// The log index of the last committed entry that the sequencer has handled.
     pub applied: watch::Sender<u64>,
-    /// Which shards the applied entries have flows of.
+    /// Tracks which shards have flows in the applied entries.
     pub notifier: FlowNotifier,
-    /// The same of those that retention has deleted.
+    /// Tracks which shards had flows in the entries that retention deleted.
     deleted: Mutex<DeletedFlows>,
     /// Log indexes of void batches, ascending.
     pub voids: RwLock<Vec<u64>>,
-    /// Why the shard was stopped, if it was.
+    /// Why the group was stopped, if it was.
     stopped: RwLock<Option<String>>,
     pub deciding: AtomicBool,
     pub pending: AtomicUsize,
-    /// The term whose leader this node's actor decides as; 0 while it does not decide, or the board
-    /// is not yet as its stint found it.
+    /// The term of the sequencer's leader period. It is 0 outside a period, and until the read view
+    /// has all commits from before the period.
     leader_term: AtomicU64,
-    /// The time of the actor's last decision, in milliseconds of Unix time.
+    /// The time of the sequencer's last decision, in milliseconds of Unix time.
     pub decided_at: AtomicU64,
     /// Bytes of entries applied since the process started.
     pub log_bytes: Arc<AtomicU64>,
@@ -67,13 +67,13 @@ pub struct ShardGroup {
     pub snapshot_bytes: AtomicU64,
 }
 
-/// What is shown of one shard.
+/// The published statistics of one shard.
 #[derive(Default)]
 struct ShardStats {
     orders: AtomicU64,
     /// Commands that the shard has decided since the process started.
     decisions: AtomicU64,
-    /// A log index and the digest of the state there, the last with nothing pending.
+    /// The last log index at which no batch was pending, and the digest at that index.
     digest: Mutex<Option<(u64, u64)>>,
 }
 
@@ -117,13 +117,12 @@ impl ShardGroup {
         self.read_raft().clone()
     }
 
-    /// Puts a started instance in its place, or takes it away.
+    /// Sets or removes the running Raft instance.
     pub fn set_raft(&self, raft: Option<GroupRaft>) {
         *self.raft.write().unwrap_or_else(PoisonError::into_inner) = raft;
     }
 
-    /// Looks for a moment at what the group's Raft instance shows of
-    /// itself, while it runs on this node.
+    /// Calls `inspect` with the Raft metrics, if the group runs on this node. Keep the call short.
     pub fn with_metrics<T>(
         &self,
         inspect: impl FnOnce(&RaftMetrics<TypeConfig>) -> T,
@@ -137,14 +136,14 @@ impl ShardGroup {
         self.raft.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The term whose leader the actor decides as, whoever vouches for it, if it decides. The board
-    /// shows at least all that was committed before it began to.
+    /// The term of the current leader period, if any. The lease is not checked. The read view has
+    /// at least all commits from before the period.
     pub fn leader_term(&self) -> Option<u64> {
         let term = self.leader_term.load(Ordering::Acquire);
         (term != 0).then_some(term)
     }
 
-    /// The protocol that the cluster is known to speak: records of a later one are held back.
+    /// The protocol that the cluster is known to use. Records of a later protocol are not written.
     pub fn protocol(&self) -> u16 {
         self.protocol.load(Ordering::Relaxed)
     }
@@ -154,15 +153,15 @@ impl ShardGroup {
         self.protocol.fetch_max(protocol, Ordering::Relaxed);
     }
 
-    /// Nothing vouches for this node's leadership of `term` from now on: the next leader comes
-    /// without waiting for the lease, and may come late.
+    /// Revokes this node's lease for `term`. After a leadership transfer, the next leader does not
+    /// wait for the lease to expire, and it may take over at any later time.
     pub fn revoke_lease(&self, term: u64) {
         self.revoked_term.fetch_max(term, Ordering::AcqRel);
     }
 
-    /// Whether a quorum vouches for this node's leadership of `term`, which was not given away.
+    /// Whether a quorum confirms this node's leadership of `term`, and the lease was not revoked.
     pub fn is_confirmed_leader(&self, term: u64, lease: Duration) -> bool {
-        // A hand-over passes over the lease, and stands still before.
+        // A leadership transfer bypasses the lease, and pauses the group first.
         let is_paused = self.paused.load(Ordering::Acquire);
         if is_paused || self.revoked_term.load(Ordering::Acquire) == term {
             return false;
@@ -172,18 +171,19 @@ impl ShardGroup {
         }) == Some(true)
     }
 
-    /// Whether this node has a replica that goes on: not one that has stopped.
+    /// Whether this node has a running replica.
     pub fn is_alive(&self) -> bool {
         self.with_metrics(|metrics| metrics.running_state.is_ok()) == Some(true)
     }
 
-    /// Why the shard was stopped, if it was.
+    /// Why the group was stopped, if it was.
     pub fn stopped(&self) -> Option<String> {
         let stopped = self.stopped.read().unwrap_or_else(PoisonError::into_inner);
         stopped.clone()
     }
 
-    /// Says why the shard was stopped; only the first reason is kept. `None` when it begins anew.
+    /// Records why the group was stopped, keeping only the first reason. `None` clears it on a
+    /// restart.
     pub fn set_stopped(&self, why: Option<String>) {
         let mut stopped = self.stopped.write().unwrap_or_else(PoisonError::into_inner);
         *stopped = match why {
@@ -192,7 +192,7 @@ impl ShardGroup {
         };
     }
 
-    /// Notes for readers of flows what the actor is about to hear of the log.
+    /// Notifies flow readers of a log event, before the sequencer handles it.
     pub fn record_event(&self, event: &LogEvent) {
         match event {
             LogEvent::Batch { index, bytes } => self.notifier.record_batch(*index, bytes),
@@ -202,7 +202,7 @@ impl ShardGroup {
         }
     }
 
-    /// Shows others how far the actor is.
+    /// Publishes the sequencer's progress and statistics.
     pub fn publish(&self, sequencer: &mut Sequencer<ReplySender>) {
         let index = sequencer.applied_index();
         let voids = &sequencer.replica().voids;
@@ -210,8 +210,8 @@ impl ShardGroup {
             self.applied
                 .send_if_modified(|shown| std::mem::replace(shown, index) != index)
         };
-        // A reader goes by the void entries of up to what is applied. A group that begins anew
-        // forgets them, and first that it had come so far.
+        // Readers rely on `voids` being complete up to the applied index. So when the group is
+        // reset, lower the applied index before clearing `voids`.
         if index < *self.applied.borrow() {
             show_applied();
         }
@@ -243,8 +243,8 @@ impl ShardGroup {
         self.pending.store(sequencer.pending(), Ordering::Relaxed);
     }
 
-    /// Shows the term whose leader the actor decides as, if it decides. The board shows
-    /// all that was committed before.
+    /// Publishes the term of the current leader period, if any. The read view must already have all
+    /// earlier commits.
     pub fn publish_leader_term(&self, term: Option<u64>) {
         self.leader_term
             .store(term.unwrap_or_default(), Ordering::Release);
@@ -259,7 +259,7 @@ impl ShardGroup {
             .is_ok()
     }
 
-    /// What is known of the entries that retention has deleted, for a moment.
+    /// Locks the summary of the entries that retention has deleted. Hold the guard only briefly.
     pub fn deleted(&self) -> MutexGuard<'_, DeletedFlows> {
         self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -275,7 +275,7 @@ impl ShardGroup {
             })
     }
 
-    /// Its shards, in order, by one look at Raft.
+    /// The status of each shard, in order, from one reading of the Raft metrics.
     pub fn statuses(&self, lease: Duration) -> impl Iterator<Item = GroupStatus> {
         let status = self.with_metrics(|metrics| raft_status(metrics, lease));
         let mut status = status.unwrap_or_else(GroupStatus::unknown);
@@ -299,7 +299,7 @@ impl ShardStats {
         self.digest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shows the digest of the state at `index`.
+    /// Publishes the digest of the state at `index`.
     fn publish_digest(&self, index: u64, digest: u64) {
         *self.lock_digest() = Some((index, digest));
     }

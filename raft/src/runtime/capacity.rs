@@ -1,7 +1,7 @@
-//! How little room there is in a simulation: limits that no story would reach are drawn small, so
-//! that what happens at them happens.
+//! Randomly shrinks capacity limits in a simulation, so that it exercises the behaviour at limits
+//! that it would never reach otherwise.
 //!
-//! Invariant: outside a simulation a limit is what it is.
+//! Invariant: outside a simulation, every limit keeps its value.
 
 use std::ops::RangeInclusive;
 
@@ -9,12 +9,12 @@ use rand::RngExt;
 
 use super::{Random, is_simulated};
 
-/// One place in so many is scarce, and holds so much: no less than the parts of a simulation's
-/// carts, which come together, or none would ever find room.
+/// How often a limit is shrunk, and to what range. The minimum must hold all parts of a simulated
+/// cart, which arrive together.
 const SMALL_CAPACITY_ONE_IN: u32 = 3;
 const SMALL_CAPACITY: RangeInclusive<usize> = 3..=8;
 
-/// The room of a place that holds `limit`.
+/// The capacity to use for `limit`.
 pub(crate) fn capacity(limit: usize) -> usize {
     if is_simulated() && Random.random_range(0..SMALL_CAPACITY_ONE_IN) == 0 {
         Random.random_range(SMALL_CAPACITY).min(limit)

@@ -1,9 +1,8 @@
-//! The channels between Raft's tasks. In a simulation, whose only thread lets a task go
-//! on until it waits, what is sent may come a little late, as if the thread of its
-//! sender had been held up just before.
+//! The channels between Raft's tasks. A simulation runs on one thread and never preempts a task. So
+//! these channels delay some messages, as if the sending thread had been descheduled.
 //!
-//! Invariant: what goes through one channel comes in the order in which it was sent, late or not;
-//! outside a simulation a channel is tokio's.
+//! Invariant: a channel delivers its messages in order, even with delays. Outside a simulation, it
+//! is a plain tokio channel.
 
 use futures::TryFutureExt;
 use openraft::OptionalSend;
@@ -15,25 +14,25 @@ use tokio::time::{Instant, sleep_until};
 
 use super::injected_delays::ThreadDelay;
 
-/// The channel.
+/// The channel implementation for openraft.
 pub struct DelayedMpsc;
 
-/// Sends.
+/// The sending half.
 pub struct Sender<T>(mpsc::Sender<T>);
 
-/// Sends while another sender is left.
+/// A sender that does not keep the channel open.
 pub struct WeakSender<T>(mpsc::WeakSender<T>);
 
-/// Receives.
+/// The receiving half.
 pub struct Receiver<T> {
     inner: mpsc::Receiver<T>,
     /// Present in a simulation.
     held_back: Option<Box<HeldBack<T>>>,
 }
 
-/// What a simulated channel holds back.
+/// The delay state of a simulated channel.
 struct HeldBack<T> {
-    /// The message that is next, and when it comes.
+    /// The next message and its delivery time.
     next: Option<(T, Instant)>,
     delay: ThreadDelay,
 }

@@ -1,8 +1,8 @@
-//! How late a simulated thread is. A real one may be descheduled between any two instructions,
-//! while the others go on; a simulation's only thread lets a task go on until it waits, so what may
-//! come in between is drawn here.
+//! Injects scheduling delays into a simulation. A real thread can be descheduled between any two
+//! instructions while other threads continue. A simulation runs on one thread and never preempts a
+//! task, so random delays produce those interleavings.
 //!
-//! Invariant: outside a simulation nobody is late.
+//! Invariant: no delay is injected outside a simulation.
 
 use std::time::Duration;
 
@@ -12,32 +12,33 @@ use tokio::time::{Instant, sleep};
 use super::sim_process::{SimProcess, current};
 use super::{Random, is_simulated, random_below};
 
-/// Spells of lateness come after so many milliseconds at most, and last so
-/// many at most: a fifth of the time.
+/// Delays occur in slow periods, a fifth of the time. These are the longest gap between two periods
+/// and the longest period, in milliseconds.
 const PERIOD_GAP_MS_MAX: u64 = 800;
 const PERIOD_MS_MAX: u64 = 200;
 
-/// How long the threads of a process that stood still come back one by one.
+/// For this long after a paused process resumes, its threads are in a slow period.
 const RESUME_WINDOW: Duration = Duration::from_millis(100);
 
-/// In a spell a thread is late once in so many times, and so late at most: long beside a commit.
+/// How often a thread is delayed in a slow period, and the longest delay. That is much longer than
+/// a commit takes.
 const DELAY_ONE_IN: u32 = 3;
 const DELAY_MAX: Duration = Duration::from_millis(60);
 
-/// How long an actor is held up at most while its node leads without a lease: long
-/// enough for the lease to come back.
+/// The longest stall of the sequencer while its node leads without a lease. It is long enough for
+/// the lease to be renewed.
 const STALL_MAX: Duration = Duration::from_millis(150);
 
-/// When one thread is late, in a simulation.
+/// The delay schedule of one simulated thread.
 pub(super) struct ThreadDelay {
-    /// When it begins to be late, and when it no longer is.
+    /// The start and the end of the current or next slow period.
     period: (Instant, Instant),
     /// Its process, if it is known.
     process: Option<SimProcess>,
 }
 
 impl ThreadDelay {
-    /// That of a thread of this task's process; `None` outside a simulation.
+    /// A schedule for a thread of the current process. `None` outside a simulation.
     pub fn new() -> Option<Self> {
         is_simulated().then(|| ThreadDelay {
             period: period_after(Instant::now()),
@@ -45,7 +46,7 @@ impl ThreadDelay {
         })
     }
 
-    /// How late it is this time.
+    /// Draws the next delay, which is often zero.
     pub fn draw(&mut self) -> Duration {
         let now = Instant::now();
         if self.period.1 <= now {
@@ -68,14 +69,15 @@ fn period_after(now: Instant) -> (Instant, Instant) {
     (begins, begins + lasts)
 }
 
-/// When an actor's thread is held up in a simulation: in spells, between hearing the
-/// log and deciding and between deciding and acting; and before deciding every other
-/// time while its node leads without a lease, since a proposal may be refused then
-/// while the next is decided on top of it.
+/// The delays of the sequencer's thread in a simulation.
+///
+/// In slow periods, it is delayed between reading the log and deciding, and between deciding and
+/// performing the effects. While its node leads without a lease, it also stalls before half of its
+/// turns. In that state, one proposal may be refused while the next is decided on top of it.
 pub(crate) struct InjectedDelays {
     /// Absent outside a simulation.
     delay: Option<ThreadDelay>,
-    /// How long the next hold-up before deciding lasts.
+    /// The next delay before deciding.
     next: Duration,
 }
 
@@ -87,9 +89,9 @@ impl InjectedDelays {
         }
     }
 
-    /// Between two rounds: whoever is ready to speak goes first, so that what comes together is
-    /// decided together. Not where a hold-up is next: that thread was quick, and has heard before
-    /// anybody took what it proposed.
+    /// Ends a loop iteration by yielding to other tasks, so that commands that arrive together
+    /// share a turn. It does not yield if a delay comes next. That simulates a fast thread that
+    /// reads the log before Raft has taken its proposal.
     pub async fn end_round(&mut self, in_doubt: impl FnOnce() -> bool) {
         if let Some(delay) = &mut self.delay {
             self.next = if in_doubt() && Random.random_range(0..2) == 0 {
@@ -103,12 +105,12 @@ impl InjectedDelays {
         }
     }
 
-    /// Within a round, between hearing and deciding.
+    /// The delay between reading the log and deciding.
     pub async fn before_deciding(&mut self) {
         wait_for(std::mem::take(&mut self.next)).await;
     }
 
-    /// Within a round, between deciding and saying what came of it.
+    /// The delay between deciding and performing the effects.
     pub async fn before_acting(&mut self) {
         if let Some(delay) = &mut self.delay {
             wait_for(delay.draw()).await;

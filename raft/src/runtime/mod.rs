@@ -1,8 +1,8 @@
-//! What comes from outside: randomness, the wall clock, and threads that may block.
+//! The runtime abstraction: randomness, the wall clock and blocking work.
 //!
-//! Everything in this crate that could make two runs differ comes through here, so that a
-//! simulation of a whole cluster in one thread, under tokio's paused time, is a function of its
-//! seed. Outside a simulation each call is the system's own.
+//! All nondeterminism in this crate goes through this module. So a simulation of a whole cluster,
+//! on one thread and with tokio's paused time, depends only on its seed. Outside a simulation, each
+//! call uses the real system.
 
 mod capacity;
 mod channel;
@@ -41,8 +41,8 @@ thread_local! {
     static SEEDED: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
 }
 
-/// Makes all randomness on this thread a function of `seed`, and has blocking work run inline: for
-/// simulations, which live on one thread. `None` ends that.
+/// Starts simulation mode on this thread: all randomness derives from `seed`, and blocking work
+/// runs inline. `None` ends simulation mode.
 pub fn seed_this_thread(seed: Option<u64>) {
     SEEDED.with(|seeded| *seeded.borrow_mut() = seed.map(SmallRng::seed_from_u64));
 }
@@ -108,12 +108,12 @@ pub(crate) async fn blocking<T: Send + 'static>(
         .map_err(io::Error::other)
 }
 
-/// Lets everybody who is ready go first, so that what they say can be sent together.
+/// Yields to all ready tasks, so that their messages can be sent in one batch.
 pub(crate) async fn yield_to_others() {
     tokio::task::yield_now().await;
 }
 
-/// Waits for `duration`, and outside a simulation for the next of the process's beats.
+/// Sleeps for `duration`. Outside a simulation, the wake-up is aligned to the next timer tick.
 pub(crate) async fn sleep_to_tick(duration: Duration) {
     let wait = if is_simulated() {
         duration
@@ -135,8 +135,7 @@ struct SimulatedClock {
 }
 
 impl Clock {
-    /// A clock that goes with tokio's time and shows `began_at` at the moment
-    /// `began` of it, for simulations.
+    /// A simulated clock that follows tokio's time and reads `began_at` at the instant `began`.
     pub fn simulated(began: Instant, began_at: UnixMs) -> Self {
         Clock(Some(Arc::new(SimulatedClock {
             began,
@@ -145,8 +144,7 @@ impl Clock {
         })))
     }
 
-    /// Sets a simulated clock to be this much ahead of the others, in
-    /// milliseconds; nothing else has an effect.
+    /// Sets the skew of a simulated clock, in milliseconds. It has no effect on a real clock.
     pub fn set_ahead_ms(&self, ahead_ms: i64) {
         if let Some(simulated) = &self.0 {
             simulated.ahead_ms.store(ahead_ms, Ordering::Relaxed);
@@ -172,7 +170,7 @@ fn wall_clock() -> UnixMs {
     UnixMs(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// tokio with this module's randomness and timers: what openraft runs on.
+/// The async runtime for openraft: tokio with this module's randomness and timers.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 

@@ -1,17 +1,17 @@
-//! Where a node's own tasks run, whoever begins them.
+//! Keeps a node's background tasks on the node's runtime, regardless of which thread spawns them.
 
 use std::future::poll_fn;
 use std::pin::pin;
 
 use tokio::runtime::Handle;
 
-/// The runtime that a node was started in. Requests are served in others, and what they begin
-/// that outlives them belongs here.
+/// The runtime in which a node was started. Requests are served in other runtimes, and any task
+/// that outlives a request must run in this one.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeRuntime(Handle);
 
 impl NodeRuntime {
-    /// The present runtime.
+    /// The current runtime.
     ///
     /// # Panics
     /// Outside a runtime.
@@ -19,13 +19,13 @@ impl NodeRuntime {
         NodeRuntime(Handle::current())
     }
 
-    /// Does `work`; what it spawns, runs here.
+    /// Runs `work`. Tasks that it spawns run in this runtime.
     pub fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
         let _entered = self.0.enter();
         work()
     }
 
-    /// Waits for `work`; what it spawns, runs here.
+    /// Awaits `work`. Tasks that it spawns run in this runtime.
     pub async fn enter_async<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
         poll_fn(|context| self.enter(|| work.as_mut().poll(context))).await

@@ -1,8 +1,8 @@
-//! Simulated processes: all tasks of one can be killed at once, as by `kill -9`, or stand still, as
-//! under SIGSTOP, while the clocks go on.
+//! Simulated processes. All tasks of a process can be killed at once, as by `kill -9`, or paused
+//! while the clocks keep running, as by SIGSTOP.
 //!
-//! Invariant: a task belongs to the life of the task that spawned it; outside any
-//! life, spawning is tokio's own.
+//! Invariant: a task belongs to the process of the task that spawned it. Outside a simulated
+//! process, spawning is a plain `tokio::spawn`.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -26,14 +26,14 @@ struct Inner {
     paused: AtomicBool,
     dead: AtomicBool,
     tasks: Mutex<Vec<AbortHandle>>,
-    /// Tasks that were to run while the process stood still.
+    /// The wakers of tasks that were polled while the process was paused.
     waiting: Mutex<Vec<Waker>>,
-    /// When it last went on.
+    /// When the process last resumed.
     resumed_at: Mutex<Option<Instant>>,
 }
 
 impl SimProcess {
-    /// Spawns the process's first task, or one that comes to it from outside.
+    /// Spawns a task in this process from outside it, such as its first task.
     pub fn spawn<F>(&self, future: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
@@ -60,7 +60,7 @@ impl SimProcess {
         task
     }
 
-    /// Ends every task where it stands.
+    /// Aborts all tasks.
     pub fn kill(&self) {
         self.0.dead.store(true, Ordering::Release);
         for task in lock(&self.0.tasks).drain(..) {
@@ -69,7 +69,7 @@ impl SimProcess {
         self.resume();
     }
 
-    /// Has every task stand still.
+    /// Pauses all tasks.
     pub fn pause(&self) {
         self.0.paused.store(true, Ordering::Release);
     }
@@ -82,7 +82,7 @@ impl SimProcess {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// When its last pause ended, if it ever stood still.
+    /// When the last pause ended, if there was one.
     pub(super) fn last_resumed_at(&self) -> Option<Instant> {
         *lock(&self.0.resumed_at)
     }
@@ -102,8 +102,8 @@ pub(super) fn current() -> Option<SimProcess> {
     CURRENT.try_with(SimProcess::clone).ok()
 }
 
-/// A task as it is spawned. In a box, so that tokio's part is compiled once for each output and
-/// not once for each of some hundred tasks.
+/// A boxed task. Boxing makes tokio's spawn code compile once per output type, rather than once for
+/// each of several hundred future types.
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Spawns a task that belongs to the same process as this one.

@@ -1,29 +1,29 @@
-//! When Raft's timers go off: all groups of a process on one beat, so that an idle node wakes a few
-//! times a second and not once for every group and timer.
+//! Aligns Raft's timers to one tick per process. So an idle node wakes once per tick, rather than
+//! once for every group and timer.
 //!
-//! Invariant: a timer goes off no earlier than asked, and less than a beat later; a wait that is
-//! shorter than a timer can measure is no wait.
+//! Invariant: a timer fires less than one tick late and never early. The exception is a wait below
+//! the timer resolution, which is skipped.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Width of a beat. Raft looks at its clocks this often, which is what an election may be late by.
+/// The tick interval. Raft checks its timeouts this often, so an election may start this much late.
 pub const TICK: Duration = Duration::from_millis(25);
 
-/// What tokio's timers can measure. openraft waits for a microsecond to gather what has reached the
-/// disk; as a timer that would hold up every commit for a thousand times as long.
+/// The resolution of tokio's timers. openraft waits one microsecond to batch disk completions. As a
+/// real timer, that would delay every commit a thousand times as long.
 const SHORTEST: Duration = Duration::from_millis(1);
 
-/// How long a timer that is to go off after `wait` waits.
+/// Extends `wait` so that it ends on a tick.
 pub fn align_to_tick(wait: Duration) -> Duration {
     static BEGAN: OnceLock<Instant> = OnceLock::new();
     let passed = BEGAN.get_or_init(Instant::now).elapsed();
     until_tick(passed, wait)
 }
 
-/// The same, so long after the first beat.
+/// Like [`align_to_tick`], at the time `passed` after the first tick.
 fn until_tick(passed: Duration, wait: Duration) -> Duration {
     if wait < SHORTEST {
         return Duration::ZERO;

@@ -1,12 +1,11 @@
-//! A value that others watch: its last state, and a word to whoever waits for the next.
+//! A watch channel: it holds the latest value and notifies receivers of changes.
 //!
-//! openraft shows its state through several of these after every step, mostly to nobody who
-//! waits. tokio's own spreads waiters over several lists, each with its lock, and wakes them in
-//! random order; here there is one list, first come, first woken, which is cheaper and makes
-//! two runs of a simulation equal.
+//! openraft publishes its state through several of these after every step, usually with no receiver
+//! waiting. tokio's watch channel spreads waiters over several locked lists and wakes them in
+//! random order. This one has a single FIFO list, which is cheaper and keeps simulations
+//! deterministic.
 //!
-//! Invariant: a change is seen by every receiver that asks after it, before it learns that
-//! nobody is left to make another.
+//! Invariant: a receiver sees the last change before it learns that all senders are gone.
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -16,20 +15,20 @@ use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver,
 use openraft::{OptionalSend, OptionalSync};
 use tokio::sync::Notify;
 
-/// The channel.
+/// The channel implementation for openraft.
 pub struct OrderedWatch;
 
-/// Changes the value.
+/// The sending half.
 pub struct Sender<T>(Arc<Shared<T>>);
 
-/// Sees the value and waits for the next.
+/// The receiving half.
 pub struct Receiver<T> {
     shared: Arc<Shared<T>>,
     /// The version that was seen last.
     seen: u64,
 }
 
-/// The value for as long as it is looked at; it cannot change meanwhile.
+/// A read guard. The value cannot change while it is held.
 pub struct Ref<'a, T>(RwLockReadGuard<'a, T>);
 
 struct Shared<T> {
@@ -50,8 +49,7 @@ impl<T> Shared<T> {
         self.value.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the value as `modify` does, and wakes who waits if it
-    /// says that there is something new.
+    /// Applies `modify` to the value, and wakes the receivers if it returns true.
     fn change(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
         let mut value = self.write();
         let modified = modify(&mut value);
@@ -75,7 +73,7 @@ impl<T> Deref for Ref<'_, T> {
 }
 
 impl<T> Sender<T> {
-    /// A channel with this first value.
+    /// A channel with this initial value.
     pub fn new(init: T) -> Self {
         Sender(Arc::new(Shared {
             value: RwLock::new(init),
@@ -86,7 +84,7 @@ impl<T> Sender<T> {
         }))
     }
 
-    /// Looks at the value.
+    /// Borrows the current value.
     pub fn borrow(&self) -> Ref<'_, T> {
         self.0.read()
     }
@@ -99,7 +97,7 @@ impl<T> Clone for Sender<T> {
     }
 }
 
-/// Who waits learns that nobody is left to change the value.
+/// Dropping the last sender wakes all waiting receivers.
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
         if self.0.senders.fetch_sub(1, Ordering::AcqRel) == 1 {
@@ -117,12 +115,12 @@ impl<T> Receiver<T> {
         }
     }
 
-    /// Looks at the value.
+    /// Borrows the current value.
     pub fn borrow(&self) -> Ref<'_, T> {
         self.shared.read()
     }
 
-    /// Waits for the next value; false if nobody is left to change it.
+    /// Waits for the next change. Returns false if all senders are gone.
     pub async fn next(&mut self) -> bool
     where
         T: OptionalSend + OptionalSync,
@@ -130,7 +128,7 @@ impl<T> Receiver<T> {
         self.changed().await.is_ok()
     }
 
-    /// Whether there is a value that was not seen; it counts as seen from now on.
+    /// Whether there is an unseen change. Marks it as seen.
     fn take_change(&mut self) -> bool {
         let version = self.shared.version.load(Ordering::Acquire);
         std::mem::replace(&mut self.seen, version) != version
@@ -196,7 +194,7 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<OrderedWatch, T> for Receiver
         loop {
             let notified = shared.changed.notified();
             tokio::pin!(notified);
-            // Enlisted before the look, so that no change falls in between.
+            // Register before checking, so that no change is missed in between.
             notified.as_mut().enable();
             let gone = shared.senders.load(Ordering::Acquire) == 0;
             if self.take_change() {

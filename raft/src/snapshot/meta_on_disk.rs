@@ -1,4 +1,4 @@
-//! The cluster's own state as a disk has it: a snapshot, and the log behind it.
+//! Reads the meta group's state from disk: a snapshot and the log entries after it.
 
 use std::io;
 use std::ops::Range;
@@ -23,8 +23,7 @@ impl MetaState {
         blocking(move || Self::on_disk(&log, &snapshots)).await?
     }
 
-    /// The state as it would be if all were committed that is on this disk, where the group may
-    /// stand still or not have begun yet.
+    /// The state if every entry on disk were committed. The group need not be running.
     pub fn on_disk(log: &GroupLog, snapshots: &SnapshotDir) -> io::Result<Self> {
         let newest = snapshots.newest_good().map_err(io::Error::other)?;
         let reached = newest.as_ref().map(SnapshotReader::index);
@@ -33,8 +32,8 @@ impl MetaState {
         Ok(Self::replay(newest, log, from..to)?.0)
     }
 
-    /// The state after a snapshot, or none, and these entries behind it, and the group's membership
-    /// as of then.
+    /// Replays `entries` on top of the snapshot, if there is one. Returns the resulting state and
+    /// membership.
     pub fn replay(
         snapshot: Option<SnapshotReader>,
         log: &GroupLog,
@@ -93,7 +92,7 @@ mod tests {
     use crate::log::types::{Entry, Payload, encode_entry};
     use crate::testing::{empty_store, log_id};
 
-    /// A document of this revision.
+    /// A command that writes a desired state with this revision.
     fn put(revision: u64) -> MetaCommand {
         let next = Cluster {
             revision,
@@ -121,7 +120,7 @@ mod tests {
             log_id: log_id(0),
             payload: EntryPayload::Blank,
         });
-        // The third comes too late: another has taken its place.
+        // The third command loses the compare-and-set, because its revision is already taken.
         let entries = vec![
             blank,
             entry(1, &put(1)),

@@ -1,11 +1,12 @@
-//! Snapshots by replay: load the last one, fold the committed entries after it, write the next.
+//! Builds snapshots by replay: load the last snapshot, apply the committed entries after it, and
+//! write the result.
 //!
-//! The actor is not involved and never pauses, and the recovery path runs with every snapshot. A
-//! few shards are folded at a time, so that only theirs are in memory twice. A snapshot file's
-//! header holds the log id and the membership it reaches up to.
+//! The live shards are not involved and never pause, and every snapshot exercises the recovery
+//! path. Only a few shards are replayed at a time, so only those are in memory twice. A snapshot
+//! file's header holds its last log id and the membership at that point.
 //!
-//! The keeper has them written, and Raft only takes them over: a snapshot is the largest thing that
-//! a node writes, and Raft would stop the group for good where all that lacks is room on the disk.
+//! The compactor writes snapshots, and Raft only adopts them. A snapshot is the largest file that a
+//! node writes, and Raft would stop the group permanently if its own write hit a full disk.
 
 mod meta_on_disk;
 
@@ -31,16 +32,16 @@ use crate::log::log_store::{LogStore, encode_log_id};
 use crate::log::types::{LogId, StoredMembership, TypeConfig, batch_in, membership_in};
 use crate::runtime::{blocking, capacity, random_u64};
 
-/// Bytes of entries read at once while folding.
+/// Bytes of entries read at once during a replay.
 const REPLAY_READ_BYTES: usize = 4 << 20;
 
-/// Shards whose state is in memory a second time while a snapshot is built.
-/// The log is read once for so many.
+/// How many shards are replayed at a time while a snapshot is built. The log is read once for each
+/// such set.
 const SHARDS_AT_ONCE: usize = 4;
 
 const _: () = assert!((SHARDS as usize).is_multiple_of(SHARDS_AT_ONCE));
 
-/// Snapshots kept per group: the newest, and one to fall back to if its file goes bad.
+/// Snapshots kept per group: the newest, and a fallback in case its file is damaged.
 pub const SNAPSHOTS_KEPT: usize = 2;
 
 /// A snapshot file: in this node's snapshot directory, or received and to be moved there.
@@ -48,14 +49,15 @@ pub const SNAPSHOTS_KEPT: usize = 2;
 pub struct SnapshotFile {
     /// Last log index it contains.
     pub index: u64,
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
 }
 
-/// Takes a snapshot file into the snapshot directory, unless it is there already, and reads it.
-/// What it may contradict leaves the log first: neither a reader of flows nor a start after a crash
-/// finds both. When it returns, the log goes on from there also after a crash: whoever sent it may
-/// have this node vote from then on, and it must not come back without the group.
+/// Moves a snapshot file into the snapshot directory, unless it is already there, and reads it.
+///
+/// Log entries that may conflict with it are removed first, so neither a flow reader nor a restart
+/// sees both. On return, the log durably continues after the snapshot. The sender may then make
+/// this node a voter, so the node must not lose the group in a crash.
 pub fn import<T>(
     log: &GroupLog,
     snapshots: &SnapshotDir,
@@ -78,15 +80,14 @@ pub fn import<T>(
     Ok(state)
 }
 
-/// The state of the shards that share a log, and the membership of
-/// their group, at some place in it.
+/// The state of a log's shards and the group's membership at some log position.
 pub struct ReplayState {
     pub replica: Replica,
     pub membership: StoredMembership,
 }
 
 impl ReplayState {
-    /// Of so many shards before the first entry.
+    /// The state of `shards` shards before the first entry.
     pub fn new(shards: usize) -> Self {
         ReplayState {
             replica: Replica::new(shards, random_u64()),
@@ -95,9 +96,10 @@ impl ReplayState {
     }
 }
 
-/// The first entry to fold after a snapshot of this index, or, without one, into nothing.
-/// Where what came before it is gone, the rest must not be folded: nothing would follow
-/// the tail, and all of it be void.
+/// The first entry to replay after the snapshot with this index, or from an empty state.
+///
+/// Fails if entries are missing in between. The remaining batches would not follow the state's last
+/// batch, so a replay would skip them all as void.
 pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
     if let Some(joined) = log.joined_up_to()
         && snapshot < Some(joined)
@@ -111,7 +113,7 @@ pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
     let Some(first) = log.first_index() else {
         return Ok(after.unwrap_or(0));
     };
-    // The entry at 0 says who is in the group, and nothing of the shards.
+    // Entry 0 holds only the membership, so the shards do not need it.
     if first > after.unwrap_or(1) {
         let lacking = first - 1;
         return Err(io::Error::other(format!(
@@ -122,7 +124,7 @@ pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
     Ok(after.unwrap_or(first))
 }
 
-/// Folds the committed entries of `log` from `from` to `to` inclusive into `folding`.
+/// Applies the committed entries of `log` from `from` to `to` inclusive to `state`.
 pub fn replay(
     state: &mut ReplayState,
     log: &GroupLog,
@@ -187,10 +189,10 @@ pub fn in_file(reader: &SnapshotReader, error: &LoadError) -> io::Error {
 /// Why a snapshot was not built.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// It could not be written, as where the disk is full.
+    /// Writing failed, for example because the disk is full.
     #[error(transparent)]
     Write(io::Error),
-    /// What it is made from cannot be read, or contradicts itself: a start would fail, too.
+    /// The previous snapshot or the log is unreadable or inconsistent. A restart would fail too.
     #[error(transparent)]
     Replay(io::Error),
 }
@@ -210,12 +212,12 @@ pub struct SnapshotBuilder {
     /// Runs the actors that replay the log and encode their shards.
     pub executor: Arc<dyn Executor>,
     pub last_log_id: Option<LogId>,
-    /// Whether the keeper has written it already.
+    /// Whether the compactor has already written the file.
     pub is_written: bool,
 }
 
 impl SnapshotBuilder {
-    /// One that builds nothing, but hands Raft what the keeper has written.
+    /// A builder that writes nothing and only hands Raft the compactor's snapshot.
     pub fn already_written(self) -> Self {
         SnapshotBuilder {
             is_written: true,
@@ -223,8 +225,8 @@ impl SnapshotBuilder {
         }
     }
 
-    /// The newest good snapshot. Where damage has left none, though Raft's log goes on after one,
-    /// one is made from the flows: Raft would stop the group for want of it.
+    /// The newest intact snapshot. If all are damaged and Raft's log needs one, a snapshot is
+    /// rebuilt from the retained flows. Otherwise Raft would stop the group.
     pub fn current(&self) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotFile>>> {
         let found = current(&self.snapshots)?;
         let floor = LogStore::new(self.log.clone()).floor()?;
@@ -235,7 +237,7 @@ impl SnapshotBuilder {
         current(&self.snapshots)
     }
 
-    /// Writes the file, unless there is one that reaches as far.
+    /// Writes the snapshot file, unless an existing one is at least as new.
     pub fn build(&self) -> Result<(), BuildError> {
         let write = |error| BuildError::Write(io::Error::other(error));
         let newest = self.snapshots.newest_good().map_err(write)?;
@@ -259,8 +261,8 @@ impl SnapshotBuilder {
         Ok(())
     }
 
-    /// All of a snapshot of the cluster's own state but the file's end. `newest` is the one before
-    /// it, `from` the first entry behind that.
+    /// Writes a snapshot of the meta group, except for the file's trailer. `newest` is the previous
+    /// snapshot, and `from` is the first entry after it.
     fn write_meta(
         &self,
         newest: Option<SnapshotReader>,
@@ -275,7 +277,7 @@ impl SnapshotBuilder {
         Ok(writer)
     }
 
-    /// The same of the shards' states.
+    /// Like [`SnapshotBuilder::write_meta`], for the shards.
     fn write_shards(
         &self,
         newest: Option<SnapshotReader>,
@@ -294,7 +296,7 @@ impl SnapshotBuilder {
                 let folded = replay(&mut state, &self.log, from, to.index, &*self.executor);
                 folded.map_err(BuildError::Replay)?;
             }
-            // How the log ends, the first part says as well as any.
+            // All sets of shards end at the same batch, so the first set provides the header.
             let writer = match &mut writer {
                 Some(writer) => writer,
                 none => {
@@ -310,7 +312,7 @@ impl SnapshotBuilder {
         Ok(writer.expect("there are shards"))
     }
 
-    /// Begins the file of a state with this membership.
+    /// Creates the snapshot file and writes its header.
     fn begin(&self, membership: &StoredMembership) -> Result<SnapshotWriter, BuildError> {
         let index = self.last_log_id.map_or(0, |last| last.index);
         let meta = codec::encode(&(self.last_log_id, membership));
@@ -319,16 +321,16 @@ impl SnapshotBuilder {
     }
 }
 
-/// The state that the next snapshot begins with, handed out part by part.
+/// The state on which the next snapshot is based. It is loaded a few shards at a time.
 struct BaseState {
-    /// The last snapshot after its head; without one everything is in the log.
+    /// The last snapshot, positioned after its head. `None` if the log holds everything.
     reader: Option<SnapshotReader>,
     head: Head,
     membership: StoredMembership,
 }
 
 impl BaseState {
-    /// Before the first entry.
+    /// The state before the first entry.
     fn empty() -> Self {
         BaseState {
             reader: None,
@@ -346,7 +348,7 @@ impl BaseState {
         })
     }
 
-    /// The state of the shards at these places, which come next.
+    /// Loads the shards in this range, which must come next in the file.
     fn part(&mut self, places: Range<usize>, executor: &dyn Executor) -> io::Result<ReplayState> {
         let replica = match &mut self.reader {
             Some(reader) => Replica::load_part(&self.head, places, reader, random_u64(), executor)
@@ -360,8 +362,9 @@ impl BaseState {
     }
 }
 
-/// Renames the snapshots above the newest good one: they are bad, and must not count among those
-/// kept. But one may have come in since, or only have been unreadable for a moment.
+/// Renames the damaged snapshots that are newer than the newest intact one, so that they do not
+/// count as kept. Each is verified again, because it may have just arrived or been unreadable only
+/// briefly.
 fn quarantine_damaged(snapshots: &SnapshotDir, newest_good: Option<u64>) -> io::Result<()> {
     let known = snapshots.list().map_err(io::Error::other)?;
     for SnapshotInfo { index, path, .. } in known {
@@ -373,26 +376,26 @@ fn quarantine_damaged(snapshots: &SnapshotDir, newest_good: Option<u64>) -> io::
 }
 
 impl SnapshotFile {
-    /// Reads the file to its end, and gives it another name if it is damaged.
+    /// Verifies the whole file, and renames it if it is damaged.
     pub fn quarantine_if_damaged(&self) -> io::Result<()> {
         let verified = SnapshotReader::open(&self.path).and_then(|reader| reader.verify());
-        // One that cannot be read just now may be good.
+        // A file that is temporarily unreadable may still be intact.
         if !matches!(verified, Err(SnapshotError::Corrupt { .. })) {
             return Ok(());
         }
         let aside = self.path.with_extension("bad");
         tracing::warn!(from = %self.path.display(), to = %aside.display(), "setting a damaged snapshot aside");
         match std::fs::rename(&self.path, &aside) {
-            // Deleted, as older ones are.
+            // It was deleted in the meantime, as old snapshots are.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             renamed => renamed,
         }
     }
 }
 
-/// Raft can replay only what is above the floor of its log. If no good snapshot reaches
-/// up to there, because files went bad or were deleted, the flows below it, which are
-/// kept for much longer, make one.
+/// Rebuilds a missing snapshot. Raft can replay only the entries above its log's floor (the purge
+/// point). If no intact snapshot reaches the floor, one is built from the flows below it, which are
+/// kept much longer.
 pub fn repair(
     log: &GroupLog,
     snapshots: &SnapshotDir,
@@ -434,7 +437,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-/// The newest good snapshot of a group, as openraft wants it.
+/// The newest intact snapshot of a group, in openraft's format.
 fn current(snapshots: &SnapshotDir) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotFile>>> {
     let Some(reader) = snapshots.newest().map_err(io::Error::other)? else {
         return Ok(None);

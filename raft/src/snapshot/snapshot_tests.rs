@@ -1,4 +1,4 @@
-//! What snapshots are made of, and what leaves a log for one.
+//! Tests of building and repairing snapshots, and of the log truncation when one is installed.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -82,7 +82,7 @@ fn tag(index: u64) -> Tag {
     }
 }
 
-/// The entry that puts the promotion of its number on sale.
+/// An entry that creates the promotion `P<index>`.
 fn entry(index: u64) -> Bytes {
     let terms = Arc::new(Terms::default());
     let promotion = Promotion {
@@ -157,7 +157,7 @@ async fn who_hears_of_a_snapshot_reads_nothing_that_it_may_contradict() {
         index: 9,
         path: sent.path().to_owned(),
     };
-    // A leader that was deposed, and does not know it, has written the last of these.
+    // The last of these entries comes from a deposed leader and was never committed.
     let mine = Shelf::new();
     mine.append(0..5);
     mine.committed(3);

@@ -1,5 +1,5 @@
-//! What a task makes of blank entries: which begin a stint, and which say
-//! nothing; and what others see of it.
+//! Tests of the sequencer task: which no-op (blank) entries start a leader period, when a turn
+//! runs, and what the task publishes.
 
 use std::sync::Arc;
 use std::thread;
@@ -51,7 +51,7 @@ async fn who_cannot_read_an_entry_when_it_starts_does_not_lead() {
     task.group.mailbox.push_log(unreadable);
     task.run_iteration().await;
     assert!(task.group.stopped().is_some());
-    // Raft is there only when all that was committed has been read.
+    // The Raft instance becomes available only after all committed entries have been read.
     groups.start(SALES).await.expect("it starts");
     let runs = || {
         groups
@@ -78,12 +78,12 @@ fn create(id: &str) -> Command {
     }
 }
 
-/// An actor that decides since blank 1 of term 1, with one batch pending.
+/// A sequencer whose leader period started at entry 1 of term 1, with one pending batch.
 fn actor_with_a_pending_batch(task: &mut SequencerTask) -> Sequencer<ReplySender> {
     actor_with_pending(task, 1)
 }
 
-/// The same, with so many records in that batch.
+/// The same, with `records` records in the pending batch.
 fn actor_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer<ReplySender> {
     let mut sequencer = Sequencer::new(
         Replica::new(1, 0),
@@ -138,13 +138,13 @@ async fn a_blank_of_another_node_ends_what_was_pending_and_the_deciding() {
     task.handle_blank_entry(&mut sequencer, 2, None)
         .expect("a blank");
     assert_eq!((sequencer.deciding(), sequencer.pending()), (false, 0));
-    // And this node leads the old term no more: its blank of that term begins a stint anew.
+    // That ended this node's leadership, so its next blank entry starts a new leader period.
     task.handle_blank_entry(&mut sequencer, 3, Some(own_blank(1, 3)))
         .expect("a blank");
     assert!(sequencer.deciding());
 }
 
-/// The bytes of the only batch that an actor has proposed and not told yet.
+/// The bytes of the only proposal among the sequencer's effects.
 fn proposed(sequencer: &mut Sequencer<ReplySender>) -> Bytes {
     let mut effects = Vec::new();
     sequencer.take_effects(&mut effects);
@@ -201,7 +201,7 @@ async fn what_waits_beside_many_records_is_decided_when_it_is_half_as_many_or_th
         tokio::task::yield_now().await;
     }
     assert!(task.should_run_turn(&sequencer));
-    // One of them is enough once nothing else is on its way.
+    // Once nothing is pending, one queued command is enough.
     while task.group.mailbox.depth() > 1 {
         task.group.mailbox.take_commands();
     }
@@ -211,7 +211,8 @@ async fn what_waits_beside_many_records_is_decided_when_it_is_half_as_many_or_th
         .handle_batches(&[(2, proposed)])
         .expect("its own batch");
     assert!(task.should_run_turn(&sequencer));
-    // Who was taken out of the mailbox and not decided is told so; the last one still waits.
+    // Commands that were taken from the mailbox and dropped get a refusal. The last one is still
+    // queued.
     for caller in callers {
         caller.await.expect("a task");
     }
