@@ -30,10 +30,10 @@ pub const DECODED_BYTES_MAX: usize = 1 << 30;
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// The input is empty.
-    #[error("nothing to decode: the value is empty")]
+    #[error("cannot decode the value: it is empty")]
     Empty,
     /// Written by a newer version of qiang.
-    #[error("encoding version {found} is not one that this binary knows: use a newer binary")]
+    #[error("encoding version {found} is not supported by this binary: use a newer binary")]
     Newer {
         /// The version byte found.
         found: u8,
@@ -42,7 +42,7 @@ pub enum DecodeError {
     #[error("the bytes are not a value of the expected type: {0}")]
     Malformed(#[from] bincode::error::DecodeError),
     /// Bytes remain after the value.
-    #[error("{bytes} bytes are left over behind the value")]
+    #[error("the value is followed by {bytes} unexpected bytes")]
     Trailing {
         /// The number of remaining bytes.
         bytes: usize,
@@ -63,7 +63,7 @@ thread_local! {
     static UNDER_WAY: Cell<Option<u8>> = const { Cell::new(None) };
 }
 
-const NO_VERSION: &str = "a field that was added is in bytes without a version";
+const NO_VERSION: &str = "a `Since` field needs an encoding with a version byte";
 
 impl<const PROTOCOL: u8, T> Default for Since<PROTOCOL, T> {
     fn default() -> Self {
@@ -126,8 +126,9 @@ impl Writer for Out<'_> {
 
 /// Appends `value` to `out` without a version byte. Use it inside an encoding that has one.
 pub fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) {
-    bincode::serde::encode_into_writer(value, Out(out), config())
-        .expect("memory takes it, no map is of unknown length, and added fields have a version");
+    bincode::serde::encode_into_writer(value, Out(out), config()).expect(
+        "writing to memory cannot fail, all lengths are known, and `Since` fields are versioned",
+    );
 }
 
 /// Takes one value off the front of `bytes`: the inverse of [`put`].

@@ -16,7 +16,7 @@ use crate::limits::{ID_BYTES_MAX, NAME_BYTES_MAX};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
     /// The string is empty.
-    #[error("must not be empty: an id is a text of 1 to {ID_BYTES_MAX} bytes")]
+    #[error("must not be empty: an id is a string of 1 to {ID_BYTES_MAX} bytes")]
     Empty,
     /// The string is too long.
     #[error("is {bytes} bytes long: an id is at most {ID_BYTES_MAX} bytes")]
@@ -25,10 +25,12 @@ pub enum IdError {
         bytes: usize,
     },
     /// The string starts or ends with whitespace.
-    #[error("begins or ends with a blank, which ids do not")]
+    #[error("starts or ends with whitespace, which is not allowed in an id")]
     BlankAtEnd,
     /// The string contains a control character or a line break.
-    #[error("has a control character or a line break at byte {offset}, which ids do not")]
+    #[error(
+        "has a control character or a line break at byte {offset}, which is not allowed in an id"
+    )]
     Control {
         /// The byte offset of the first one.
         offset: usize,
@@ -76,7 +78,7 @@ fn plain_bytes(text: &str) -> usize {
 
 /// A string is not a valid name for a node or a data centre.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("is no name: that has 1 to {NAME_BYTES_MAX} characters of A-Z a-z 0-9 . _ : -")]
+#[error("is not a valid name: use 1 to {NAME_BYTES_MAX} characters of A-Z a-z 0-9 . _ : -")]
 pub struct NameError;
 
 /// Checks that `text` is a valid name for a node or a data centre. The rules are stricter than for
@@ -97,7 +99,7 @@ impl<T> Visitor<'_> for TextVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a text")
+        f.write_str("a string")
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<T, E> {

@@ -181,7 +181,7 @@ pub enum StartError {
     Open(#[from] OpenError),
     /// The data directory is empty, and neither `--bootstrap` nor `--join` was given.
     #[error(
-        "{} holds no node yet: to begin a new one-node cluster there, start once with --bootstrap; to join a cluster, with --join and the peer address of one of its nodes",
+        "{} holds no node yet: to create a new single-node cluster, start once with --bootstrap; to join a cluster, start with --join and the peer address of one of its nodes",
         .dir.display()
     )]
     NotBootstrapped {
@@ -189,7 +189,7 @@ pub enum StartError {
         dir: PathBuf,
     },
     /// The join address did not respond as a qiang node.
-    #[error("cannot join by the node at {address}: {source}")]
+    #[error("cannot join the cluster through the node at {address}: {source}")]
     Join {
         /// Its peer address.
         address: String,
@@ -197,7 +197,9 @@ pub enum StartError {
         source: io::Error,
     },
     /// The node at the join address has this node's number.
-    #[error("the node at {address} is node {node_id} itself: give this one another --node-id")]
+    #[error(
+        "the node at {address} already has the number {node_id}: give this node another --node-id"
+    )]
     SameNode {
         /// Its peer address.
         address: String,
@@ -207,7 +209,7 @@ pub enum StartError {
     /// An earlier version created the directory for a node that was about to join or had lost its
     /// disk.
     #[error(
-        "{} was made by an earlier version for node {node_id}, and holds nothing yet: delete it, then start the node with --join and the peer address of a node of its cluster",
+        "{} was created by an earlier version for node {node_id} and holds no data: delete it, then start the node with --join and the peer address of a node of its cluster",
         .dir.display()
     )]
     OldAndEmpty {
@@ -217,11 +219,11 @@ pub enum StartError {
         node_id: u64,
     },
     /// The number is too large for the id of a joining node.
-    #[error("a node that joins a cluster has a number up to {max}, not {0}: give it another --node-id", max = u32::MAX)]
+    #[error("node number {0} is too large to join a cluster: use a --node-id of at most {max}", max = u32::MAX)]
     NumberTooGreat(u64),
     /// The cluster has been upgraded to a protocol that this binary does not support.
     #[error(
-        "the cluster speaks protocol {active} since all of its nodes know it, and this program speaks {newest} at most: run a newer one"
+        "the cluster speaks protocol {active}, but this binary supports only protocols up to {newest}: run a newer binary"
     )]
     OlderProgram {
         /// The protocol that the cluster uses.
@@ -231,7 +233,7 @@ pub enum StartError {
     },
     /// The node is registered in another data centre, and replica placement depends on that.
     #[error(
-        "node {node_id} is in data centre {known:?}, not {given:?}: start it with --dc {known}. A node does not move: to have one in {given:?}, add another there, then remove this one"
+        "node {node_id} is in data centre {known:?}, not {given:?}: start it with --dc {known}. A node cannot change its data centre: add a new node in {given:?}, then remove this one"
     )]
     OtherDc {
         /// The node.
@@ -250,7 +252,7 @@ pub enum StartError {
         why: String,
     },
     /// The legacy per-shard logs cannot be merged into one.
-    #[error("the logs of the shards cannot be joined: {0}")]
+    #[error("cannot merge the per-shard logs: {0}")]
     Logs(String),
     /// An operating system call failed.
     #[error("cannot {doing}: {source}")]

@@ -422,7 +422,7 @@ impl Router {
             Ok(ForwardResponse::NotLeader { leader }) => AttemptResult::NotLeader { leader },
             Err(rpc::Error::Call(CallError::NotSent(_))) => AttemptResult::NotSent,
             Err(error) => {
-                tracing::debug!(node, shard = shard.0, %error, "the outcome of forwarded commands is not known");
+                tracing::debug!(node, shard = shard.0, %error, "the outcome of forwarded commands is unknown");
                 AttemptResult::Unknown
             }
         }

@@ -104,7 +104,7 @@ pub async fn run_compactor(
                 match made {
                     Ok(()) => drop(failures.remove(&group)),
                     Err(error) => {
-                        tracing::warn!(group = group.0, %error, "a snapshot was not made");
+                        tracing::warn!(group = group.0, %error, "cannot create a snapshot; will retry");
                         let failure = SnapshotFailure::after(replays, &error);
                         if failure.replays == REPLAYS_MAX {
                             stop(&groups, group, &raft, &error.to_string()).await;
@@ -217,7 +217,7 @@ fn write_blank_if_idle(groups: &Groups, raft: &GroupRaft) {
         let raft = raft.clone();
         spawn(async move {
             if let Err(error) = raft.write_blank().await {
-                tracing::debug!(%error, "a blank entry was not written");
+                tracing::debug!(%error, "cannot write a no-op entry");
             }
         });
     }
@@ -253,7 +253,7 @@ async fn write_snapshot(
     let free = groups.store.disk_free_bytes().unwrap_or(u64::MAX);
     if free < needed {
         return Err(fail(format!(
-            "no space: {needed} bytes must be free on the disk, and {free} are"
+            "no space on the disk: {needed} bytes are needed, but only {free} are free"
         )));
     }
     let builder = SnapshotBuilder {
@@ -292,7 +292,9 @@ pub async fn make_snapshot(
             return Err(fail(fault));
         }
         if Instant::now() >= until {
-            return Err(fail(format!("it took longer than {SNAPSHOT_WAIT:?}")));
+            return Err(fail(format!(
+                "Raft did not adopt the snapshot within {SNAPSHOT_WAIT:?}"
+            )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         // Raft ignores the trigger while it is still adopting the previous snapshot.
@@ -359,7 +361,7 @@ async fn delete_expired_flows(
     let groups = groups.clone();
     let forget = move || {
         if let Err(error) = retention.delete_expired(&groups, id, age) {
-            tracing::warn!(%error, "flows past their retention could not be deleted");
+            tracing::warn!(%error, "cannot delete the flows past their retention");
         }
         retention
     };

@@ -105,7 +105,7 @@ pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
         && snapshot < Some(joined)
     {
         return Err(io::Error::other(format!(
-            "no good snapshot reaches log index {joined}, up to which several logs were joined: \
+            "no intact snapshot covers log index {joined}, where the per-shard logs were merged: \
              restore a snapshot file of that index or above into the snapshot directory"
         )));
     }
@@ -117,7 +117,7 @@ pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
     if first > after.unwrap_or(1) {
         let lacking = first - 1;
         return Err(io::Error::other(format!(
-            "no good snapshot reaches log index {lacking}, and the flows up to there are not here any more: \
+            "no intact snapshot covers log index {lacking}, and the flows up to that index were deleted: \
              replace this node, or restore a backup"
         )));
     }
@@ -164,7 +164,7 @@ pub fn replay(
 pub fn read_meta(reader: &SnapshotReader) -> io::Result<SnapshotMetaOf<TypeConfig>> {
     let to_error = |error| {
         io::Error::other(format!(
-            "the header of {}: {error}",
+            "cannot decode the header of {}: {error}",
             reader.path().display()
         ))
     };
@@ -410,7 +410,7 @@ pub fn repair(
     tracing::warn!(
         group = log.group().0,
         floor = floor.index,
-        "no good snapshot reaches Raft's floor: making one from the flows"
+        "no intact snapshot covers the purged part of the Raft log; rebuilding one from the flows"
     );
     SnapshotBuilder {
         log: log.clone(),
@@ -433,7 +433,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         }
         let snapshots = self.snapshots.clone();
         let written = blocking(move || current(&snapshots)).await??;
-        written.ok_or_else(|| io::Error::other("the snapshot just written is not there"))
+        written.ok_or_else(|| io::Error::other("the snapshot that was just written is missing"))
     }
 }
 

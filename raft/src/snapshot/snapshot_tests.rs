@@ -122,7 +122,7 @@ fn what_is_left_when_flows_were_deleted_is_folded_after_a_snapshot_only() {
         std::fs::remove_file(known.path).expect("a file");
     }
     let why = shelf.build(9).expect_err("half a log is no state");
-    let told = "no good snapshot reaches log index 4";
+    let told = "no intact snapshot covers log index 4";
     assert!(why.contains(told), "{why}");
     assert!(shelf.snapshots.list().expect("none").is_empty());
 }

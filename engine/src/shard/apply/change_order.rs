@@ -78,7 +78,7 @@ impl Shard {
         take_or_put(quantity, item.quantity, forward)
             .ok_or_else(|| ApplyError::WrongState(self.order_id_at(slot)))?;
         let line = self.line_mut(slot, number).copied();
-        let line = line.expect("it was there just now");
+        let line = line.expect("the order has this line");
         self.count_units(line, item.quantity, !forward);
         Ok(())
     }
@@ -97,7 +97,7 @@ impl Shard {
             self.unchain(slot, line.promotion, Of::Pin);
             self.pins.release(&self.hasher, &mut self.texts, line.pin);
             let changed = self.line_mut(slot, line.promotion);
-            changed.expect("it was there just now").pin = new;
+            changed.expect("the order has this line").pin = new;
             self.chain(slot, line.promotion, Of::Pin);
         }
     }

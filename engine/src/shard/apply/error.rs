@@ -7,25 +7,25 @@ use crate::ids::{OrderId, PromotionId, ShardIndex};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// There is no such shard.
-    #[error("no shard has the place {} in this log", .0.0)]
+    #[error("this log has no shard with index {}", .0.0)]
     NoShard(ShardIndex),
     /// The promotion does not exist.
-    #[error("promotion {0} is not there")]
+    #[error("promotion {0} does not exist")]
     NoPromotion(PromotionId),
     /// The promotion already exists.
-    #[error("promotion {0} is there already")]
+    #[error("promotion {0} already exists")]
     PromotionThere(PromotionId),
     /// The promotion cannot be removed, because it has orders.
     #[error("promotion {0} still has orders")]
     HasOrders(PromotionId),
     /// The order does not exist.
-    #[error("order {0} is not there")]
+    #[error("order {0} does not exist")]
     NoOrder(OrderId),
     /// The order already exists.
-    #[error("order {0} is there already")]
+    #[error("order {0} already exists")]
     OrderThere(OrderId),
     /// The order is in another state.
-    #[error("order {0} is not in the state that the record names")]
+    #[error("order {0} is not in the state that the record expects")]
     WrongState(OrderId),
     /// A counter of the promotion would fall below zero or stop balancing.
     #[error("the counters of promotion {0} would not balance")]

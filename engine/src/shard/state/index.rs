@@ -152,7 +152,7 @@ impl Index {
         let is_place = part.is_place(place, tag_of_hash(hash));
         assert!(
             is_place,
-            "an index does not change between a search and what fills its vacancy"
+            "the index must not change between a search and the insertion"
         );
         if part.used * 8 >= part.homes * 7 {
             part.resize(part.homes + part.homes / 2);
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "does not change between a search")]
+    #[should_panic(expected = "must not change between a search")]
     fn a_vacancy_is_filled_before_anything_else_is_put_in() {
         let mut index = Index::new(1);
         let hash = 7 << 32;

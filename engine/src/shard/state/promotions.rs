@@ -194,7 +194,7 @@ impl Index<usize> for Promotions {
     #[inline]
     fn index(&self, number: usize) -> &Promotion {
         let promotion = self.slots[number].promotion.as_ref();
-        promotion.expect("nothing refers to a promotion that was forgotten")
+        promotion.expect("nothing refers to a promotion that was purged")
     }
 }
 
@@ -202,6 +202,6 @@ impl IndexMut<usize> for Promotions {
     #[inline]
     fn index_mut(&mut self, number: usize) -> &mut Promotion {
         let promotion = self.slots[number].promotion.as_mut();
-        promotion.expect("nothing refers to a promotion that was forgotten")
+        promotion.expect("nothing refers to a promotion that was purged")
     }
 }

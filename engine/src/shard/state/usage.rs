@@ -146,7 +146,7 @@ impl Usages {
         let usage = self.slots.get_mut(slot);
         usage.orders -= 1;
         if usage.orders == 0 {
-            assert!(usage.units == 0, "no order, no units");
+            assert!(usage.units == 0, "an entry without orders has no units");
             let usage = self.slots.remove(slot);
             let hash = hasher.hash_in(usage.promotion, texts.get(usage.key));
             self.index.remove(hash, slot);
