@@ -1,10 +1,11 @@
-//! The end of `qiang sink kafka` that speaks Kafka's protocol, by librdkafka.
+//! The Kafka producer behind `qiang sink kafka`, built on librdkafka.
 //!
-//! `qiang` starts it and talks to it in lines of JSON: it first says how far it is by its file, and
-//! is told how far the topic is; then it sends flows, and an empty line to hear when the brokers
-//! have them. So this program keeps nothing.
+//! `qiang` starts this program and exchanges JSON lines with it. It first sends its checkpoint and
+//! receives the position found in the topic. It then sends flows, followed by an empty line; the
+//! response to that line means that the brokers have acknowledged them. This program stores
+//! nothing.
 //!
-//! Invariant: the flows of a shard, and so of a promotion, go to one partition, in their order.
+//! Invariant: the flows of a shard, and therefore of a promotion, go to one partition, in order.
 
 mod message;
 mod state;
@@ -24,29 +25,29 @@ use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, T
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
 use crate::message::Flow;
-use crate::state::{State, look_back};
+use crate::state::{State, recover_position};
 
-/// Pause while the producer has as many messages as it takes.
+/// The delay before retrying when the producer's queue is full.
 const FULL_PAUSE: Duration = Duration::from_millis(10);
 
-/// How long brokers may be silent until that is looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// How often a blocked flush stops to check for delivery failures.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What is the same for all, whatever the settings say: in order, each once, none given up, and
-/// taken when all replicas in sync have it.
-const PROMISED: [(&str, &str); 6] = [
+/// Producer settings that override the user's: messages are delivered in order and once, never time
+/// out, and are acknowledged by all in-sync replicas.
+const REQUIRED_SETTINGS: [(&str, &str); 6] = [
     ("enable.idempotence", "true"),
     ("enable.gapless.guarantee", "true"),
     ("acks", "all"),
     ("message.timeout.ms", "0"),
-    // A request that is refused for a moment would be overtaken by the next one, and one that is
-    // sent anew after a restart is not told from it.
+    // With more requests in flight, a temporarily refused one could be overtaken by the next, and
+    // could not be distinguished from one resent after a restart.
     ("max.in.flight.requests.per.connection", "1"),
-    // Its other name, by which the settings may have it.
+    // An alias of the previous setting, which the user's settings may use.
     ("max.in.flight", "1"),
 ];
 
-/// What became of messages.
+/// The delivery results, shared with librdkafka's callbacks.
 #[derive(Clone, Default)]
 struct Deliveries(Arc<Mutex<Delivered>>);
 
@@ -72,7 +73,7 @@ impl Deliveries {
 
 impl ClientContext for Deliveries {
     fn log(&self, level: RDKafkaLogLevel, _: &str, message: &str) {
-        // It warns that what it is asked to promise is experimental.
+        // Suppress the warning that this setting is experimental.
         let is_known = message.contains("enable.gapless.guarantee");
         if level as i32 <= RDKafkaLogLevel::Warning as i32 && !is_known {
             eprintln!("kafka: {message}");
@@ -81,7 +82,7 @@ impl ClientContext for Deliveries {
 
     fn error(&self, error: KafkaError, reason: &str) {
         match error.rdkafka_error_code() {
-            // What cannot pass by itself.
+            // Errors that retries cannot fix.
             Some(
                 RDKafkaErrorCode::Fatal
                 | RDKafkaErrorCode::Authentication
@@ -127,7 +128,7 @@ fn main() -> ExitCode {
 /// `qiang-sink-kafka TOPIC BROKERS [FILE]`: the file has settings of librdkafka,
 /// `NAME=VALUE` on each line.
 fn run() -> Result<(), String> {
-    end_with_parent()?;
+    exit_with_parent()?;
     let mut arguments = std::env::args().skip(1);
     let mut next = |what: &str| {
         let missing =
@@ -146,10 +147,10 @@ fn run() -> Result<(), String> {
         return Ok(());
     };
     let known: State = serde_json::from_str(&first).map_err(|error| error.to_string())?;
-    let (mut state, partitions) = look_back(&config, &topic, known)?;
-    answer(&state)?;
+    let (mut state, partitions) = recover_position(&config, &topic, known)?;
+    respond(&state)?;
 
-    for (name, value) in PROMISED {
+    for (name, value) in REQUIRED_SETTINGS {
         config.set(name, value);
     }
     let deliveries = Deliveries::default();
@@ -161,27 +162,27 @@ fn run() -> Result<(), String> {
             send(&producer, &state, &topic, partitions, &line)?;
             continue;
         }
-        while producer.flush(LOOK_EVERY).is_err() {
+        while producer.flush(FLUSH_TIMEOUT).is_err() {
             deliveries.check()?;
         }
         deliveries.check()?;
         state.offsets.append(&mut deliveries.get().offsets);
-        answer(&state)?;
+        respond(&state)?;
     }
-    // What is still on its way is not waited for: `qiang` is gone, and the next one looks.
+    // Exit without flushing: `qiang` has exited, and the next sink finds its position in the topic.
     std::process::exit(0)
 }
 
-/// Has the system end this process with the one that started it, however that ends: the next sink
-/// looks how far the topic is.
-fn end_with_parent() -> Result<(), String> {
+/// Asks the kernel to kill this process when its parent exits for any reason. The next sink finds
+/// its position in the topic.
+fn exit_with_parent() -> Result<(), String> {
     let parent = getppid();
     let asked = set_parent_process_death_signal(Some(Signal::KILL));
     asked.map_err(|error| error.to_string())?;
     if getppid() == parent {
         Ok(())
     } else {
-        Err("the process that started this one is gone".to_owned())
+        Err("the parent process has exited".to_owned())
     }
 }
 
@@ -189,7 +190,7 @@ fn read_settings(path: &str, config: &mut ClientConfig) -> Result<(), String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
     let settings = text.lines().map(str::trim);
     for line in settings.filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        // The line may have a password in it.
+        // Do not quote the line in the error: it may contain a password.
         let pair = line.split_once('=');
         let (name, value) = pair.ok_or_else(|| format!("{path}: a line is not NAME=VALUE"))?;
         config.set(name.trim(), value.trim());
@@ -197,7 +198,7 @@ fn read_settings(path: &str, config: &mut ClientConfig) -> Result<(), String> {
     Ok(())
 }
 
-fn answer(state: &State) -> Result<(), String> {
+fn respond(state: &State) -> Result<(), String> {
     let text = serde_json::to_string(state).map_err(|error| error.to_string())?;
     let mut out = std::io::stdout().lock();
     let written = writeln!(out, "{text}").and_then(|()| out.flush());

@@ -1,17 +1,17 @@
-//! A flow as a message, with the headers that CloudEvents has for Kafka.
+//! Converts a flow to a Kafka message with CloudEvents headers.
 
 use std::borrow::Cow;
 
 use rdkafka::message::{Header, Headers, OwnedHeaders};
 use serde::Deserialize;
 
-/// The header that names the flow: history, shard and cursor.
+/// The header that identifies the flow: history, shard and cursor.
 const ID: &str = "ce_id";
 
 /// The header that names the sink.
 const SINK: &str = "qiang_sink";
 
-/// What has to be known of a flow.
+/// The fields of a flow that the key and headers need.
 #[derive(Deserialize)]
 pub struct Flow<'a> {
     pub cursor: &'a str,
@@ -32,7 +32,7 @@ struct Item<'a> {
 }
 
 impl Flow<'_> {
-    /// The promotion that it is about, or the first of them; nothing where it is about none.
+    /// The message key: the flow's promotion id, or that of its first item, or an empty string.
     pub fn key(&self) -> &str {
         let of_order = self.items.first().map(|item| &item.promotion_id);
         self.promotion_id.as_ref().or(of_order).map_or("", |id| id)
@@ -56,8 +56,8 @@ impl Flow<'_> {
     }
 }
 
-/// The shard and the cursor of a flow that this sink has sent.
-pub fn place(headers: &impl Headers, history: &str, sink: &str) -> Option<(u16, u64)> {
+/// The shard and cursor of a message; `None` unless this sink sent it in this history.
+pub fn flow_position(headers: &impl Headers, history: &str, sink: &str) -> Option<(u16, u64)> {
     let text = |name| {
         let header = headers.iter().find(|header| header.key == name)?;
         std::str::from_utf8(header.value?).ok()

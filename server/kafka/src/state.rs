@@ -1,8 +1,8 @@
-//! How far the flows in a topic are. What `qiang` has written down may be older than the last flows
-//! that the brokers have taken, so the topic is read from there on.
+//! Finds the delivery position in a topic. The checkpoint of `qiang` may be older than the last
+//! acknowledged flows, so the topic is read from the checkpoint's offsets to its end.
 //!
-//! Invariant: of the flows that were sent to a partition it has the first ones, without a gap. So
-//! the last one of a shard says that all before it are there.
+//! Invariant: a partition holds a gap-free prefix of the flows sent to it. A shard's last flow
+//! therefore proves that all its earlier flows are present.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,40 +14,44 @@ use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 use serde::{Deserialize, Serialize};
 
-use crate::message::place;
+use crate::message::flow_position;
 
-/// How long brokers may take for an answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+/// The timeout of a request to the brokers.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How far a sink is, as `qiang` writes it down.
+/// A sink's checkpoint, as `qiang` stores it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct State {
     pub history: String,
-    /// What tells its messages from those of others.
+    /// The sink's id, which distinguishes its messages from those of other producers.
     pub sink: String,
-    /// The cursor of the last flow of each shard that it follows.
+    /// The cursor of the last delivered flow of each shard that the sink follows.
     cursors: BTreeMap<u16, u64>,
-    /// Where in each partition later ones would be.
+    /// The next offset in each partition.
     #[serde(default)]
     pub offsets: BTreeMap<i32, i64>,
 }
 
-/// How far the topic is, where `known` was written down, and how many partitions it has.
-pub fn look_back(config: &ClientConfig, topic: &str, known: State) -> Result<(State, i32), String> {
+/// Advances the checkpoint `known` to the end of the topic. Also returns the number of partitions.
+pub fn recover_position(
+    config: &ClientConfig,
+    topic: &str,
+    known: State,
+) -> Result<(State, i32), String> {
     let mut config = config.clone();
-    // Nothing is kept for the group, but without one nothing can be read.
+    // The consumer needs a group id, although it commits no offsets.
     if config.get("group.id").is_none() {
         config.set("group.id", "qiang-sink");
     }
     config.set("enable.auto.commit", "false");
-    // Else it would end before a transaction that another producer has open.
+    // Otherwise reading would stop at another producer's open transaction.
     config.set("isolation.level", "read_uncommitted");
     config.set("enable.partition.eof", "true");
     config.set("auto.offset.reset", "earliest");
     let consumer: BaseConsumer = config.create().map_err(|error| error.to_string())?;
     let cannot = |error: KafkaError| format!("cannot read topic {topic}: {error}");
 
-    let metadata = consumer.fetch_metadata(Some(topic), ANSWER_WITHIN);
+    let metadata = consumer.fetch_metadata(Some(topic), RESPONSE_TIMEOUT);
     let metadata = metadata.map_err(cannot)?;
     let of_topic = metadata.topics().first().map(|found| found.partitions());
     let partitions: BTreeSet<i32> = of_topic.into_iter().flatten().map(|of| of.id()).collect();
@@ -63,7 +67,7 @@ pub fn look_back(config: &ClientConfig, topic: &str, known: State) -> Result<(St
     let mut wanted = TopicPartitionList::new();
     for partition in &partitions {
         let (first, end) = consumer
-            .fetch_watermarks(topic, *partition, ANSWER_WITHIN)
+            .fetch_watermarks(topic, *partition, RESPONSE_TIMEOUT)
             .map_err(cannot)?;
         let from = if is_first { end } else { first };
         let from = *state.offsets.entry(*partition).or_insert(from);
@@ -74,14 +78,15 @@ pub fn look_back(config: &ClientConfig, topic: &str, known: State) -> Result<(St
     consumer.assign(&wanted).map_err(cannot)?;
     let mut unread = partitions;
     while !unread.is_empty() {
-        match consumer.poll(ANSWER_WITHIN) {
+        match consumer.poll(RESPONSE_TIMEOUT) {
             Some(Ok(message)) => {
                 state
                     .offsets
                     .insert(message.partition(), message.offset() + 1);
                 let headers = message.headers();
-                let place = headers.and_then(|headers| place(headers, &state.history, &state.sink));
-                if let Some((shard, cursor)) = place
+                let position =
+                    headers.and_then(|headers| flow_position(headers, &state.history, &state.sink));
+                if let Some((shard, cursor)) = position
                     && let Some(known) = state.cursors.get_mut(&shard)
                 {
                     *known = cursor.max(*known);
@@ -91,7 +96,7 @@ pub fn look_back(config: &ClientConfig, topic: &str, known: State) -> Result<(St
             Some(Err(error)) => return Err(cannot(error)),
             None => {
                 return Err(format!(
-                    "cannot read topic {topic}: the brokers do not answer"
+                    "cannot read topic {topic}: the brokers do not respond"
                 ));
             }
         }

@@ -1,4 +1,4 @@
-//! Flows in a topic of librdkafka's own brokers, which live in this process.
+//! Tests of the Kafka sink against librdkafka's in-process mock brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -14,7 +14,7 @@ use rdkafka::producer::DefaultProducerContext;
 
 const TOPIC: &str = "flows";
 
-/// For all flows to come, on a loaded machine.
+/// The time allowed for all flows to arrive, on a loaded machine.
 const WITHIN: Duration = Duration::from_secs(90);
 
 /// Fewer partitions than shards.
@@ -37,7 +37,7 @@ fn sink(node: &Node, brokers: &str, state: &Path) -> Command {
     command
 }
 
-/// A sink that ends with the test.
+/// A sink process that is killed on drop.
 struct Sink(Child);
 
 impl Drop for Sink {
@@ -48,12 +48,12 @@ impl Drop for Sink {
 }
 
 /// A flow's shard and cursor.
-type ClusterPermit = (u64, u64);
+type FlowPosition = (u64, u64);
 
-/// Everything in the topic: partitions and flows, those of a partition in their order.
+/// The topic's messages as (partition, flow) pairs, in order within each partition.
 struct Topic {
     consumer: BaseConsumer,
-    messages: Vec<(i32, ClusterPermit)>,
+    messages: Vec<(i32, FlowPosition)>,
 }
 
 impl Topic {
@@ -71,12 +71,12 @@ impl Topic {
         }
     }
 
-    /// Reads until all flows are there that the node has, and says how many these are.
+    /// Reads until the topic has all of the node's flows. Returns their number.
     fn read_all_of(&mut self, node: &Node) -> usize {
-        let (began, all) = (Instant::now(), places(node));
+        let (began, all) = (Instant::now(), positions(node));
         let mut missing = all.clone();
-        for (_, place) in &self.messages {
-            missing.remove(place);
+        for (_, position) in &self.messages {
+            missing.remove(position);
         }
         while !missing.is_empty() {
             assert!(began.elapsed() < WITHIN, "these are missing: {missing:?}");
@@ -85,9 +85,9 @@ impl Topic {
                 let flow: serde_json::Value = serde_json::from_slice(flow).expect("JSON");
                 let cursor = flow["cursor"].as_str().and_then(|text| text.parse().ok());
                 let shard = flow["shard"].as_u64().expect("a shard");
-                let place = (shard, cursor.expect("a cursor"));
-                missing.remove(&place);
-                self.messages.push((message.partition(), place));
+                let position = (shard, cursor.expect("a cursor"));
+                missing.remove(&position);
+                self.messages.push((message.partition(), position));
             }
         }
         all.len()
@@ -95,15 +95,15 @@ impl Topic {
 }
 
 /// All flows that the node has.
-fn places(node: &Node) -> BTreeSet<ClusterPermit> {
+fn positions(node: &Node) -> BTreeSet<FlowPosition> {
     let shards = (0..).zip(node.all_flows());
-    let places =
+    let positions =
         shards.flat_map(|(shard, flows)| flows.into_iter().map(move |flow| (shard, flow.cursor)));
-    places.collect()
+    positions.collect()
 }
 
 #[test]
-fn every_flow_comes_in_order_whatever_is_killed() {
+fn every_flow_arrives_in_order_despite_crashes() {
     let brokers = brokers();
     let addresses = brokers.bootstrap_servers();
     let mut node = Node::start();
@@ -133,8 +133,8 @@ fn every_flow_comes_in_order_whatever_is_killed() {
     let mut topic = Topic::of(&addresses);
     topic.read_all_of(&node);
 
-    // Each shard is in one partition, and its flows in their order. One that was on its way when
-    // the sink was killed may come again.
+    // Each shard's flows are in one partition, in order. A flow that was in flight when the sink
+    // was killed may be duplicated.
     let mut last: BTreeMap<u64, (i32, u64)> = BTreeMap::new();
     let mut seen = BTreeSet::new();
     for (partition, (shard, cursor)) in &topic.messages {
@@ -148,7 +148,7 @@ fn every_flow_comes_in_order_whatever_is_killed() {
 }
 
 #[test]
-fn what_was_delivered_and_not_written_down_is_found_in_the_topic() {
+fn flows_delivered_after_the_checkpoint_are_found_in_the_topic() {
     let brokers = brokers();
     let addresses = brokers.bootstrap_servers();
     let node = Node::start();
@@ -173,7 +173,7 @@ fn what_was_delivered_and_not_written_down_is_found_in_the_topic() {
 }
 
 #[test]
-fn a_topic_that_is_not_there_is_named() {
+fn a_missing_topic_is_named_in_the_error() {
     let brokers = MockCluster::<DefaultProducerContext>::new(1).expect("brokers");
     let node = Node::start();
     let state = node.scratch("kafka.json");

@@ -1,5 +1,4 @@
-//! Where a node listens. Invariant: an address has a host and a port; what is wrong with one
-//! is said before anything is sent.
+//! A node's address. Invariant: it has a host and a port, and is validated before any request.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -35,12 +34,12 @@ impl FromStr for ServerAddress {
 }
 
 impl ServerAddress {
-    /// Whether TLS is spoken there.
+    /// Whether the address uses TLS.
     pub(crate) fn uses_tls(&self) -> bool {
         self.uses_tls
     }
 
-    /// What every path follows.
+    /// The base URL, without a trailing slash.
     pub(crate) fn url(&self) -> String {
         let scheme = if self.uses_tls { "https" } else { "http" };
         format!("{scheme}://{}", self.authority)
@@ -90,7 +89,7 @@ mod tests {
             ":7400",
             "n:1/v1",
         ] {
-            assert!(address(wrong).is_err(), "{wrong:?} was taken");
+            assert!(address(wrong).is_err(), "{wrong:?} was accepted");
         }
     }
 }

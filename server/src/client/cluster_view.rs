@@ -1,6 +1,6 @@
-//! The cluster as `GET /v1/cluster` tells it, for commands that show it or wait for it.
+//! The response of `GET /v1/cluster`, for commands that show the cluster or wait for a change.
 //!
-//! Invariant: what this version does not know is let pass, so that it understands a newer node.
+//! Invariant: unknown fields are ignored, so that responses of newer nodes still parse.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -13,19 +13,19 @@ use crate::program::Failure;
 pub(crate) struct ClusterView {
     pub(crate) revision: u64,
     pub(crate) preferred_dc: String,
-    /// The node that told it.
+    /// The responding node.
     pub(crate) told_by: u64,
     pub(crate) nodes: Vec<NodeView>,
-    /// Numbers that were removed.
+    /// The ids of removed nodes.
     pub(crate) removed: Vec<u64>,
     pub(crate) shards: Vec<GroupView>,
     pub(crate) meta: GroupView,
-    /// Where the cluster lives once more.
+    /// Set if the responding node has detected a split brain.
     #[serde(default)]
     pub(crate) second_life: Option<SecondLifeView>,
 }
 
-/// A node of another life of the cluster.
+/// A node on the other side of a split brain.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct SecondLifeView {
     pub(crate) node_id: u64,
@@ -64,7 +64,7 @@ pub(crate) struct GroupView {
     pub(crate) replicas: Vec<ReplicaView>,
 }
 
-/// A replica that was heard.
+/// A replica that reported its state.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct ReplicaView {
     pub(crate) node: u64,
@@ -74,7 +74,7 @@ pub(crate) struct ReplicaView {
 }
 
 impl ClusterView {
-    /// Asks a node; with `local`, only for what it knows itself.
+    /// Fetches the view from a node. With `local`, that node contacts no other node.
     pub(crate) async fn fetch(client: &Client, local: bool) -> Result<Self, Failure> {
         let path = if local {
             "/v1/cluster?local=true"
@@ -84,17 +84,17 @@ impl ClusterView {
         Self::parse(client.get(path).await?.json()?)
     }
 
-    /// Reads an answer.
+    /// Parses a response body.
     pub(crate) fn parse(json: Value) -> Result<Self, Failure> {
         serde_json::from_value(json).map_err(|error| {
             Failure::Server(format!(
-                "the node's answer to /v1/cluster is not understood: {error}"
+                "cannot parse the node's response to /v1/cluster: {error}"
             ))
         })
     }
 
-    /// The group of the sales, then `meta`. An older node may have shards on several logs: then
-    /// each is a group.
+    /// The `sales` group, then `meta`. An older node may have shards on several logs; then each
+    /// shard is a group.
     pub(crate) fn groups(&self) -> impl Iterator<Item = &GroupView> {
         let logs = if self.has_one_log() { 1 } else { usize::MAX };
         self.shards.iter().take(logs).chain([&self.meta])
@@ -106,7 +106,7 @@ impl ClusterView {
             .all(|pair| pair[0].has_same_membership(&pair[1]))
     }
 
-    /// What people call one of its [groups](Self::groups).
+    /// The display name of one of the [groups](Self::groups).
     pub(crate) fn name_of(&self, group: &GroupView) -> String {
         match group.shard {
             None => "meta".to_owned(),
@@ -115,13 +115,13 @@ impl ClusterView {
         }
     }
 
-    /// The node of this number, if it belongs to the cluster.
+    /// The node with this id, if it belongs to the cluster.
     pub(crate) fn node(&self, id: u64) -> Option<&NodeView> {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    /// Why the node that told it knows nothing of how the cluster is, if so: others do not answer
-    /// it, however well they are.
+    /// A warning if the responding node is not a cluster member. Other nodes then reject its
+    /// requests, so they look unreachable even if they are healthy.
     pub(crate) fn outsider_warning(&self) -> Option<String> {
         let own = self.node(self.told_by)?;
         let why = match (own.state.as_str(), &own.duty) {
@@ -135,12 +135,12 @@ impl ClusterView {
             ""
         };
         Some(format!(
-            "node {} {why}, and cannot tell how the others are: ask one of them with --server{or_recover}",
+            "node {} {why}, and cannot report on the other nodes: query one of them with --server{or_recover}",
             own.id
         ))
     }
 
-    /// What holds up a move of the shards to node `id`, if that is in no state to take them.
+    /// A notice if node `id` is unavailable and therefore cannot take over the leadership.
     pub(crate) fn absence_of_leader(&self, id: u64) -> Option<String> {
         let node = self.node(id).filter(|node| node.is_absent())?;
         Some(format!(
@@ -154,7 +154,7 @@ impl ClusterView {
         self.groups().count()
     }
 
-    /// How many groups have the voters and the leader that they should have.
+    /// The number of groups that have their planned voters and leader.
     pub(crate) fn groups_as_planned(&self) -> usize {
         let planned = |group: &&GroupView| group.votes_as_planned() && group.is_led_as_planned();
         self.groups().filter(planned).count()
@@ -162,7 +162,7 @@ impl ClusterView {
 }
 
 impl NodeView {
-    /// Whether it takes no part in any group.
+    /// Whether the node is unable to take part in any group.
     pub(crate) fn is_absent(&self) -> bool {
         matches!(
             self.state.as_str(),
@@ -172,7 +172,7 @@ impl NodeView {
 }
 
 impl GroupView {
-    /// Whether both have the same members and leader, and are to have.
+    /// Whether both groups have the same members and leader, both actual and planned.
     fn has_same_membership(&self, other: &Self) -> bool {
         (self.leader, self.planned_leader) == (other.leader, other.planned_leader)
             && (self.has_quorum, self.changing) == (other.has_quorum, other.changing)
@@ -180,12 +180,12 @@ impl GroupView {
             && self.planned_voters == other.planned_voters
     }
 
-    /// Whether it is the group of the cluster's own state.
+    /// Whether this is the meta group, which holds the cluster's metadata.
     pub(crate) fn is_meta(&self) -> bool {
         self.shard.is_none()
     }
 
-    /// Whether it decides, with exactly the voters that the cluster's document says.
+    /// Whether the group has a quorum and exactly the voters of the desired state.
     pub(crate) fn votes_as_planned(&self) -> bool {
         let sorted = |ids: &[u64]| {
             let mut ids = ids.to_vec();
@@ -197,7 +197,7 @@ impl GroupView {
             && sorted(&self.voters) == sorted(&self.planned_voters)
     }
 
-    /// Whether it is led, by the node that should lead it where the document says which.
+    /// Whether the group has a leader, and it is the planned one if the desired state names one.
     pub(crate) fn is_led_as_planned(&self) -> bool {
         self.leader.is_some()
             && self

@@ -1,6 +1,7 @@
-//! Reading the flows of one shard from a node, page by page. Invariant: a reader keeps the cursor
-//! of the last line it gave out, and the history that it belongs to, so that going on never repeats
-//! or skips one.
+//! Reads the flows of one shard from a node, page by page.
+//!
+//! Invariant: a reader keeps the cursor and history of the last flow that it returned, so resuming
+//! never repeats or skips a flow.
 
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use super::Client;
 use super::url::with_query;
 use crate::program::Failure;
 
-/// Flows asked for at a time: a page of some hundred kilobytes.
+/// The page size in flows, which gives pages of a few hundred kilobytes.
 const PAGE: u64 = 1000;
 
-/// Where a reader stands in one shard.
+/// A reader of one shard, with its position.
 #[derive(Debug, Clone)]
 pub(crate) struct FlowReader {
     client: Client,
@@ -38,27 +39,28 @@ impl FlowPage {
         self.text.lines().filter(|line| !line.is_empty())
     }
 
-    /// Whether it has all that was committed up to this log index. More may follow without an end.
+    /// Whether the reader has now seen every flow up to log index `end`. Readers need this bound
+    /// because new flows may keep arriving.
     pub(crate) fn covers(&self, end: u64) -> bool {
-        // A page may end within an entry.
+        // A page may end in the middle of an entry, so it must reach past `end`.
         self.is_empty() || self.reaches > Some(end)
     }
 
-    /// Whether it has none.
+    /// Whether the page has no flows.
     pub(crate) fn is_empty(&self) -> bool {
         self.lines().next().is_none()
     }
 }
 
-/// The part of a flow that a reader needs. A cursor is a text of digits.
+/// The fields of a flow that the reader needs. The cursor is a decimal string.
 #[derive(Deserialize)]
 struct FlowPosition {
     cursor: String,
     index: Option<u64>,
 }
 
-/// Up to which log index each shard's flows are committed by now; of a shard whose leader is not
-/// known, or does not know that itself yet, as far as there are any.
+/// The committed log index of each shard. It is `u64::MAX` if the shard has no known leader, or its
+/// leader does not know the index yet.
 pub(crate) async fn committed_indexes(client: &Client) -> Result<Vec<u64>, Failure> {
     let cluster = client.get("/v1/cluster").await?.json()?;
     let shards = cluster["shards"].as_array().into_iter().flatten();
@@ -73,7 +75,7 @@ pub(crate) async fn committed_indexes(client: &Client) -> Result<Vec<u64>, Failu
     ends.ok_or_else(|| {
         let server = client.server();
         Failure::Server(format!(
-            "{server} does not say how long the shards' logs are"
+            "{server} did not report the committed log index of the shards"
         ))
     })
 }
@@ -98,13 +100,13 @@ impl FlowReader {
         self
     }
 
-    /// The shard read.
+    /// The shard that is read.
     pub(crate) fn shard(&self) -> u16 {
         self.shard
     }
 
-    /// The next page; an empty one means that there is nothing more for
-    /// now, after waiting for `wait`.
+    /// Reads the next page, waiting up to `wait` for flows. An empty page means that there are no
+    /// new flows yet.
     pub(crate) async fn next(&mut self, wait: Duration) -> Result<FlowPage, Failure> {
         let parameters = [
             ("shard", Some(self.shard.to_string())),

@@ -1,7 +1,7 @@
-//! The HTTP client of the command line: one request, one answer, and the
-//! failure that an unhappy answer is.
+//! The CLI's HTTP client. It sends one request at a time and converts error responses to failures.
 //!
-//! Invariant: whatever goes wrong is a [`Failure`] of the right kind that names the node asked.
+//! Invariant: every error is a [`Failure`] of the matching kind, and transport errors name the
+//! node.
 
 pub(crate) mod address;
 mod cluster_view;
@@ -33,30 +33,30 @@ use crate::settings::tokens::TokenSource;
 
 pub(crate) use self::cluster_view::{ClusterView, GroupView, NodeView};
 
-/// How long connecting may take. A node of the same network answers in milliseconds or not at all.
+/// The connect timeout. A node on the same network responds in milliseconds or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long an answer may take, above what the request itself asks the node to wait.
+/// The response timeout, in addition to any wait that the request itself asks for.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client of one node.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
-    /// The node asked, as it is called in messages.
+    /// The node's address, for messages.
     server: String,
-    /// What every path follows.
+    /// The base URL.
     base: String,
-    /// The header that shows the token.
+    /// The `Authorization` header with the token.
     authorization: Option<HeaderValue>,
 }
 
-/// A successful answer.
+/// A successful response.
 #[derive(Debug, Clone)]
 pub(crate) struct ClientResponse {
-    /// The body as it came.
+    /// The raw body.
     pub body: Bytes,
-    /// The history of the flows in it.
+    /// The id of the change feed (history) that the flows in the body belong to.
     pub history: Option<String>,
     server: String,
 }
@@ -66,7 +66,7 @@ impl ClientResponse {
     pub(crate) fn json(&self) -> Result<Value, Failure> {
         serde_json::from_slice(&self.body).map_err(|error| {
             Failure::Server(format!(
-                "{} answered with what is not JSON: {error}",
+                "{} sent a response that is not JSON: {error}",
                 self.server
             ))
         })
@@ -76,7 +76,7 @@ impl ClientResponse {
     pub(crate) fn text(&self) -> Result<&str, Failure> {
         std::str::from_utf8(&self.body).map_err(|error| {
             Failure::Server(format!(
-                "{} answered with what is not text: {error}",
+                "{} sent a response that is not UTF-8: {error}",
                 self.server
             ))
         })
@@ -84,11 +84,11 @@ impl ClientResponse {
 }
 
 impl Client {
-    /// A client of the node at `server` that shows `token` and trusts the authorities in the file
-    /// `ca`, or those that this machine trusts; nothing is connected yet.
+    /// Creates a client of `server` without connecting. It sends `token`, and trusts the CA
+    /// certificates in the file `ca`, or else the system's trust store.
     ///
     /// # Errors
-    /// A file cannot be read, or what is in it cannot be used.
+    /// The token file or the CA file is unreadable or invalid.
     pub(crate) fn new(
         server: &ServerAddress,
         token: Option<&TokenSource>,
@@ -103,7 +103,7 @@ impl Client {
         Ok(Self::with_tls(server, tls, authorization))
     }
 
-    /// A client of the node that listens at `address` and asks nobody for a token.
+    /// Creates a plain HTTP client of `address`, without a token.
     pub(crate) fn to(address: SocketAddr) -> Self {
         Self::with_tls(&address.into(), trust::no_roots(), None)
     }
@@ -131,7 +131,7 @@ impl Client {
         }
     }
 
-    /// The node asked.
+    /// The node's address, for messages.
     pub(crate) fn server(&self) -> &str {
         &self.server
     }
@@ -141,7 +141,7 @@ impl Client {
         self.send(Method::GET, path, None, Duration::ZERO).await
     }
 
-    /// The history that flows belong to now.
+    /// The id of the current change feed (history).
     pub(crate) async fn history(&self) -> Result<String, Failure> {
         let response = self.get("/v1/flows?shard=0&limit=1").await?;
         response.history.ok_or_else(|| {
@@ -152,17 +152,17 @@ impl Client {
         })
     }
 
-    /// The refusal that a `GET` is answered with, as the node wrote it; `None` where it succeeds.
+    /// Sends a `GET` and returns the body of its error response; `None` if it succeeds.
     pub(crate) async fn refusal(&self, path: &str) -> Result<Option<Value>, Failure> {
         let request = self.request(Method::GET, path).body(Full::default());
         let request = request.map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
         let exchanged = tokio::time::timeout(RESPONSE_TIMEOUT, self.exchange(request)).await;
         let (status, _, body) = exchanged
-            .map_err(|_| Failure::Server(format!("{} did not answer in time", self.server)))??;
+            .map_err(|_| Failure::Server(format!("{} did not respond in time", self.server)))??;
         Ok((!status.is_success()).then(|| serde_json::from_slice(&body).unwrap_or_default()))
     }
 
-    /// `GET` of what the node may hold back for `wait`.
+    /// A long-polling `GET`, which the node may hold for up to `wait`.
     pub(crate) async fn get_waiting(
         &self,
         path: &str,
@@ -180,7 +180,7 @@ impl Client {
         self.send(Method::POST, path, body, Duration::ZERO).await
     }
 
-    /// `POST` of lines of JSON.
+    /// `POST` with an NDJSON body.
     pub(crate) async fn post_lines(
         &self,
         path: &str,
@@ -191,7 +191,7 @@ impl Client {
             .await
     }
 
-    /// `POST` of what may take the node as long as `wait`.
+    /// `POST` for a slow operation; `wait` is added to the timeout.
     pub(crate) async fn post_waiting(
         &self,
         path: &str,
@@ -207,7 +207,7 @@ impl Client {
             .await
     }
 
-    /// `PATCH` of what is merged member by member.
+    /// `PATCH` with a JSON merge patch.
     pub(crate) async fn merge(&self, path: &str, patch: &Value) -> Result<ClientResponse, Failure> {
         let body = Some((
             "application/merge-patch+json",
@@ -228,8 +228,8 @@ impl Client {
         self.send(Method::DELETE, path, None, Duration::ZERO).await
     }
 
-    /// `POST` without a body, of what is answered with more than fits into
-    /// memory: the body while it comes.
+    /// `POST` without a body. Returns the response body as a stream, because it may not fit in
+    /// memory.
     pub(crate) async fn post_streamed(
         &self,
         path: &str,
@@ -238,12 +238,14 @@ impl Client {
         let request = self
             .request(Method::POST, path)
             .body(Full::new(Bytes::new()))
-            .map_err(|error| Failure::Usage(format!("cannot ask for {path}: {error}")))?;
+            .map_err(|error| {
+                Failure::Usage(format!("cannot build the request for {path}: {error}"))
+            })?;
         let within = RESPONSE_TIMEOUT + wait;
         let sent = tokio::time::timeout(within, self.http.request(request)).await;
         let response = sent.map_err(|_| {
             let (server, seconds) = (&self.server, within.as_secs());
-            Failure::Server(format!("{server} did not answer within {seconds} s"))
+            Failure::Server(format!("{server} did not respond within {seconds} s"))
         })?;
         let response = response.map_err(|error| self.send_failure(&error))?;
         let status = response.status();
@@ -255,9 +257,12 @@ impl Client {
         Err(Failure::from_problem(status.as_u16(), &body.to_bytes()))
     }
 
-    /// An answer ended before its end.
+    /// The failure for a response that was cut off.
     pub(crate) fn interrupted(&self, error: &hyper::Error) -> Failure {
-        Failure::Server(format!("{} broke off its answer: {error}", self.server))
+        Failure::Server(format!(
+            "{} closed the connection during its response: {error}",
+            self.server
+        ))
     }
 
     fn request(&self, method: Method, path: &str) -> Builder {
@@ -281,7 +286,7 @@ impl Client {
         self.send_bytes(method, path, body, wait).await
     }
 
-    /// The body with what it is.
+    /// Sends a request. `body` is the content type and the bytes.
     async fn send_bytes(
         &self,
         method: Method,
@@ -297,13 +302,15 @@ impl Client {
         let body = body.map(|(_, bytes)| bytes).unwrap_or_default();
         let request = request
             .body(Full::new(Bytes::from(body)))
-            .map_err(|error| Failure::Usage(format!("cannot ask for {path}: {error}")))?;
+            .map_err(|error| {
+                Failure::Usage(format!("cannot build the request for {path}: {error}"))
+            })?;
         let within = RESPONSE_TIMEOUT + wait;
         let exchanged = tokio::time::timeout(within, self.exchange(request)).await;
         let exchanged = exchanged.unwrap_or_else(|_| {
             let (server, seconds) = (&self.server, within.as_secs());
             Err(Failure::Server(format!(
-                "{server} did not answer within {seconds} s"
+                "{server} did not respond within {seconds} s"
             )))
         });
         let (status, history, body) = match exchanged {
@@ -318,7 +325,7 @@ impl Client {
             })
         } else {
             let failure = Failure::from_problem(status.as_u16(), &body);
-            // A gateway between says only that it learnt nothing.
+            // A 5xx response from a gateway does not reveal whether the node applied the change.
             let is_of_a_node = || {
                 let problem = serde_json::from_slice::<Value>(&body);
                 problem.is_ok_and(|problem| problem["code"].is_string())
@@ -352,9 +359,9 @@ impl Client {
         let server = &self.server;
         let cause = root_cause(error);
         if !error.is_connect() {
-            Failure::Server(format!("{server} gave no answer: {cause}"))
+            Failure::Server(format!("{server} sent no response: {cause}"))
         } else if let Some(why) = trust::handshake_failure(error) {
-            Failure::Connect(format!("no TLS with {server}: {why}"))
+            Failure::Connect(format!("TLS handshake with {server} failed: {why}"))
         } else {
             Failure::Connect(format!(
                 "cannot connect to {server}: {cause}; is a node running there? \
@@ -364,20 +371,20 @@ impl Client {
     }
 }
 
-/// The header that shows a token, or the first in a file.
+/// Builds the `Authorization` header from a token, or from the first token in a file.
 fn authorization(token: &TokenSource) -> Result<HeaderValue, Failure> {
     let tokens = token.read();
     let tokens = tokens.map_err(|error| Failure::Usage(error.to_string()))?;
     let token = tokens.first().map_or("", |token| token.trim());
     let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| {
-        let why = "the token of --token or QIANG_TOKEN has characters that none has";
+        let why = "the token of --token or QIANG_TOKEN contains invalid characters";
         Failure::Usage(why.to_owned())
     })?;
     value.set_sensitive(true);
     Ok(value)
 }
 
-/// The first cause of an error: hyper's own messages only say where it arose.
+/// The innermost cause of an error. hyper's own messages only name the stage that failed.
 fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(deeper) = cause.source() {
@@ -391,7 +398,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_shown_to_the_node_and_to_nobody_else() {
+    fn a_token_is_sent_but_never_printed() {
         let given = |text: &str| authorization(&text.into());
         let value = given("abc").unwrap();
         assert_eq!(value.as_bytes(), b"Bearer abc");

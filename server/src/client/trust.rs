@@ -1,7 +1,7 @@
-//! Whom the command line trusts over https.
+//! The CLI's TLS trust configuration.
 //!
-//! Invariant: a node shows a certificate that a trusted authority has signed for
-//! its host, or it is asked nothing.
+//! Invariant: over https, no request is sent unless the node presents a certificate for its host
+//! that a trusted certificate authority (CA) has signed.
 
 use std::error::Error;
 use std::io;
@@ -17,20 +17,19 @@ use tokio_rustls::rustls::{
 
 use crate::program::Failure;
 
-/// Said of a server that answers in plain HTTP, or hangs up.
-const NOT_TLS: &str = "it does not answer in TLS; perhaps it speaks http:// and not https://";
+/// The message for a server that responds in plain HTTP or closes the connection.
+const NOT_TLS: &str = "the server does not use TLS; try http:// instead of https://";
 
-/// For a client that never speaks TLS.
+/// The configuration for a client that never uses TLS.
 pub(crate) fn no_roots() -> ClientConfig {
     let trusted = builder().with_root_certificates(RootCertStore::empty());
     trusted.with_no_client_auth()
 }
 
-/// For one that trusts the authorities whose certificates are in a PEM file, or
-/// those that this machine trusts.
+/// A configuration that trusts the CA certificates in a PEM file, or else the system's trust store.
 ///
 /// # Errors
-/// There are none, or they cannot be read.
+/// There are no certificates, or they cannot be read.
 pub(crate) fn with_roots(file: Option<&Path>) -> Result<ClientConfig, Failure> {
     let trusted = match file {
         Some(file) => {
@@ -40,7 +39,7 @@ pub(crate) fn with_roots(file: Option<&Path>) -> Result<ClientConfig, Failure> {
         }
         None => builder().with_native_roots().map_err(|error| {
             Failure::Usage(format!(
-                "this machine trusts no authority: {error}; name a file with one in --ca or QIANG_CA"
+                "cannot load the system's CA certificates: {error}; give a CA file with --ca or QIANG_CA"
             ))
         })?,
     };
@@ -50,10 +49,10 @@ pub(crate) fn with_roots(file: Option<&Path>) -> Result<ClientConfig, Failure> {
 fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
     ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
-        .expect("the provider speaks all versions that are safe")
+        .expect("the provider supports the default TLS versions")
 }
 
-/// Why TLS did not come about, if that is why nothing could be connected.
+/// Describes the TLS handshake failure behind a connection error, if there is one.
 pub(super) fn handshake_failure(error: &(dyn Error + 'static)) -> Option<String> {
     let mut cause = Some(error);
     while let Some(error) = cause {
@@ -64,7 +63,7 @@ pub(super) fn handshake_failure(error: &(dyn Error + 'static)) -> Option<String>
         if io.is_some_and(|error| error.kind() == io::ErrorKind::UnexpectedEof) {
             return Some(NOT_TLS.to_owned());
         }
-        // An error of IO does not call what it holds its source.
+        // `io::Error::source` skips the wrapped error, so use `get_ref`.
         cause = match io.and_then(io::Error::get_ref) {
             Some(held) => Some(held),
             None => error.source(),
@@ -76,7 +75,7 @@ pub(super) fn handshake_failure(error: &(dyn Error + 'static)) -> Option<String>
 fn describe(refused: &rustls::Error) -> String {
     match refused {
         rustls::Error::InvalidCertificate(_) => format!(
-            "{refused}; name a file with the authority that signed its certificate in --ca or QIANG_CA"
+            "{refused}; give the certificate of the CA that signed it with --ca or QIANG_CA"
         ),
         rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => NOT_TLS.to_owned(),
         _ => refused.to_string(),
@@ -89,7 +88,7 @@ mod tests {
     use rustls::CertificateError;
 
     #[test]
-    fn an_error_of_tls_is_found_in_whatever_it_is_wrapped() {
+    fn a_wrapped_tls_error_is_found() {
         let refused_by =
             |error: rustls::Error| handshake_failure(&io::Error::other(io::Error::other(error)));
         let unknown = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
@@ -102,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_an_authority_is_named() {
+    fn a_file_without_certificates_is_named_in_the_error() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let failure = with_roots(Some(file.path())).unwrap_err();
         assert_eq!(failure.exit_code(), 2);

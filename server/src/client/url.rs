@@ -1,6 +1,6 @@
 //! Percent-encoding of URL paths and query strings.
 
-/// A text as one segment or value of a URL.
+/// Percent-encodes a string as one path segment or query value.
 pub(crate) fn url_encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {

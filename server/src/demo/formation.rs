@@ -1,8 +1,8 @@
-//! How a demo's nodes become one cluster: started, added, and waited for until
-//! every group is as it should be.
+//! Forms a demo's cluster: starts the nodes, adds them, and waits until every group has its planned
+//! voters and leader.
 //!
-//! Invariant: on data of an earlier demo nothing is added twice, and a node that
-//! recovery has left behind stays out.
+//! Invariant: when data of an earlier demo is reused, no node is added twice, and nodes that a
+//! recovery excluded stay excluded.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -16,18 +16,16 @@ use crate::client::{ClusterView, GroupView};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
-/// How long the cluster may take until every group is as it should be. Nodes replay
-/// their logs first, if there are any.
+/// The time allowed for the cluster to form, including the replay of existing logs.
 const FORMATION_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Pause between two looks at a cluster that forms.
+/// The delay between polls while the cluster forms.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long nothing is said while the cluster forms.
+/// The delay before the first progress message, and between later ones.
 const QUIET_FOR: Duration = Duration::from_secs(5);
 
-/// Starts every node. Those without data can only begin when the first one
-/// tells them which cluster it is.
+/// Starts every node. Nodes without data join through the first node, so it must be running first.
 pub(super) async fn begin(
     options: &DemoOptions,
     nodes: &mut Vec<NodeProcess>,
@@ -38,8 +36,8 @@ pub(super) async fn begin(
         check_free(spec.http)?;
         check_free(spec.peer)?;
     }
-    // Any free port, so that a demo needs no ports but its nodes' to start beside a Redis or
-    // another demo.
+    // Use any free port for Redis clients, so that the demo can run beside a real Redis or another
+    // demo.
     let first = NodeSpec {
         redis: Some(free_port()?),
         ..spec(1)
@@ -60,9 +58,8 @@ pub(super) async fn begin(
     Ok(())
 }
 
-/// Adds the nodes that are not part of the cluster yet, and waits until every group has
-/// the voters and the leader that it should have. Which of the nodes belongs to it: one
-/// that can be asked for everything.
+/// Adds the nodes that are not yet members, and waits until every group has its planned voters and
+/// leader. Returns the index of a node that is a member and can serve requests.
 pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
     let deadline = Instant::now() + FORMATION_TIMEOUT;
     let mut quiet_until = Instant::now() + QUIET_FOR;
@@ -81,7 +78,7 @@ pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
                     return Ok(*serving);
                 }
                 format!(
-                    "{} of {} groups are as they should be",
+                    "{} of {} groups are ready",
                     view.groups_as_planned(),
                     view.groups_count()
                 )
@@ -103,7 +100,7 @@ pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
     }
 }
 
-/// The cluster as the first node sees it that reaches the leader of the meta group.
+/// The index and view of the first node that can reach the meta group's leader.
 async fn fetch_cluster_view(nodes: &[NodeProcess]) -> Option<(usize, ClusterView)> {
     for (spec, node) in nodes.iter().enumerate() {
         if let Ok(view) = ClusterView::fetch(&node.client, false).await
@@ -120,7 +117,8 @@ async fn fetch_cluster_view(nodes: &[NodeProcess]) -> Option<(usize, ClusterView
 #[derive(Default)]
 struct AddedNodes {
     confirmed: BTreeSet<u64>,
-    /// The answer was lost: a refusal may mean that it was done.
+    /// Nodes whose add request has an unknown outcome. If the retry is refused, the first attempt
+    /// succeeded.
     unconfirmed: BTreeSet<u64>,
 }
 
@@ -134,7 +132,7 @@ impl AddedNodes {
         let client = &nodes[serving].client;
         for spec in nodes.iter().map(|node| &node.spec) {
             let id = spec.id;
-            // A node that is asked may not have heard yet of what it has answered.
+            // The node's view may not yet include an addition that it has already acknowledged.
             let is_known = view.node(id).is_some() || view.removed.contains(&id);
             if is_known || self.confirmed.contains(&id) {
                 continue;
@@ -157,9 +155,8 @@ impl AddedNodes {
     }
 }
 
-/// Whether all nodes of the demo are up and every group is as it should be. A group
-/// whose leader should be a node that the demo does not have, because somebody
-/// added it, is content with another.
+/// Whether all demo nodes are up and every group has its planned voters and leader. If the planned
+/// leader is a node that the user added outside the demo, any leader is accepted.
 fn is_formed(nodes: &[u64], view: &ClusterView) -> bool {
     let is_up = |id: &u64| {
         let node = view.node(*id);

@@ -1,20 +1,20 @@
-//! Where the nodes' data and logs lie.
+//! The demo's directory, with the nodes' data and logs.
 //!
-//! Invariant: data that was begun with one number of nodes is never started with another, which
-//! would put nodes into other data centres or leave some out; nor at other addresses, where no node
-//! would find another.
+//! Invariant: existing data is reused only with the same node count and ports. Another count would
+//! move nodes between data centres or omit some; other ports would stop the nodes from finding each
+//! other.
 
 use std::path::{Path, PathBuf};
 
 use crate::program::Failure;
 
-/// Beside the nodes' data: how many nodes the demo was begun with, and its first port.
+/// The file that records the demo's node count and base port.
 const LAYOUT_FILE: &str = "demo-nodes";
 
-/// What is written there.
+/// The contents of the layout file.
 struct DemoLayout {
     nodes: u16,
-    /// Unknown of older data.
+    /// `None` in data written by older versions.
     base_port: Option<u16>,
 }
 
@@ -25,7 +25,7 @@ pub(super) struct DemoDir {
 }
 
 impl DemoDir {
-    /// The directory given, or a temporary one.
+    /// Opens the given directory, or creates a temporary one.
     pub(super) fn open(given: Option<&Path>, nodes: u16, base_port: u16) -> Result<Self, Failure> {
         let cannot =
             |error| Failure::Server(format!("cannot create the demo's data directory: {error}"));
@@ -52,12 +52,12 @@ impl DemoDir {
                 base_port: Some(layout),
                 ..
             }) if layout != base_port => Err(Failure::Usage(format!(
-                "{} holds a demo whose nodes know each other by ports from {layout} on: start it with --base-port {layout}, or name another directory",
+                "{} holds a demo with base port {layout}: start it with --base-port {layout}, or name another directory",
                 home.path.display()
             ))),
             _ => {
-                // Before the first node starts: a demo that is stopped while it forms
-                // goes on forming the next time.
+                // Write the layout before any node starts, so that a demo interrupted during
+                // formation resumes on the next start.
                 std::fs::write(
                     home.path.join(LAYOUT_FILE),
                     format!("{nodes} {base_port}\n"),
@@ -77,17 +77,17 @@ impl DemoDir {
         self.temporary.is_some()
     }
 
-    /// Where a node's data lies.
+    /// A node's data directory.
     pub(super) fn data_dir(&self, node: u64) -> PathBuf {
         self.path.join(format!("node-{node}"))
     }
 
-    /// Where a node's log is written: beside its data directory, which is the store's alone.
+    /// A node's log file. It is outside the data directory, which belongs to the store.
     pub(super) fn log(&self, node: u64) -> PathBuf {
         self.path.join(format!("node-{node}.log"))
     }
 
-    /// What the data that there is was begun with, if there is any.
+    /// The layout of the existing data, if there is any.
     fn stored_layout(&self) -> Result<Option<DemoLayout>, Failure> {
         if !self.data_dir(1).exists() {
             return Ok(None);
@@ -95,7 +95,7 @@ impl DemoDir {
         let file = self.path.join(LAYOUT_FILE);
         let text = match std::fs::read_to_string(&file) {
             Ok(text) => text,
-            // Before clusters came there were demos of one node, without the note.
+            // Older versions ran one-node demos and wrote no layout file.
             Err(_) if !self.data_dir(2).exists() => "1".to_owned(),
             Err(_) => return Ok(None),
         };
@@ -116,11 +116,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_of_so_many_nodes_is_started_with_as_many_only() {
+    fn existing_data_requires_the_same_node_count_and_ports() {
         let folder = tempfile::tempdir().unwrap();
         let open_at = |nodes, port| DemoDir::open(Some(folder.path()), nodes, port);
         let open = |nodes| open_at(nodes, 7400);
-        // Nothing was begun yet: the number may still change.
+        // No node has data yet, so the count may still change.
         assert!(open(2).is_ok());
         assert!(open(4).is_ok());
         std::fs::create_dir(folder.path().join("node-1")).unwrap();
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demo_of_the_time_before_clusters_has_one_node() {
+    fn data_without_a_layout_file_has_one_node() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("node-1")).unwrap();
         let open = |nodes| DemoDir::open(Some(folder.path()), nodes, 7400);

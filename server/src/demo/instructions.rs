@@ -1,4 +1,5 @@
-//! What a demo prints for people: where things are, and what to try, as it works when typed.
+//! The instructions that a demo prints: addresses, files, and commands that can be pasted into a
+//! shell.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -8,9 +9,9 @@ use super::process::{NodeProcess, NodeSpec};
 
 /// The shell that the demo was started from.
 pub(super) struct Shell {
-    /// How this program is called there.
+    /// The command that runs this binary in that shell.
     program: String,
-    /// The node that commands there ask without being told.
+    /// The node that commands use without `--server`.
     default_server: String,
 }
 
@@ -23,7 +24,7 @@ impl Shell {
         }
     }
 
-    /// The flag that makes a command ask the node at `server`.
+    /// The `--server` flag for `server`; empty if it is the default.
     fn at(&self, server: &NodeSpec) -> String {
         let server = server.http.to_string();
         if server == self.default_server {
@@ -38,14 +39,14 @@ impl Shell {
         format!("{program} grab{at} --order {order} --pin {pin} --ip 203.0.113.9 {items}")
     }
 
-    /// The command that starts a node again.
+    /// The command that restarts a node.
     fn restart(&self, node: &NodeSpec) -> String {
         let arguments: Vec<String> = node.arguments().iter().map(|word| quoted(word)).collect();
         format!("{} {}", self.program, arguments.join(" "))
     }
 }
 
-/// What is printed when everything is ready.
+/// The text printed when the demo is ready.
 pub(super) fn render(nodes: &[NodeProcess], home: &DemoDir, shell: &Shell) -> String {
     let mut lines = Vec::new();
     for node in nodes {
@@ -78,7 +79,7 @@ pub(super) fn render(nodes: &[NodeProcess], home: &DemoDir, shell: &Shell) -> St
     lines.join("\n")
 }
 
-/// What is said when a node ends while others go on.
+/// The notice printed when a node exits while others keep running.
 pub(super) fn exit_notice(node: &NodeProcess, status: ExitStatus, shell: &Shell) -> String {
     format!(
         "node {} (pid {}) ended ({status}); the others go on. To start it again, in another terminal:\n  {}",
@@ -88,7 +89,7 @@ pub(super) fn exit_notice(node: &NodeProcess, status: ExitStatus, shell: &Shell)
     )
 }
 
-/// Titles with the commands below them.
+/// The suggested commands, in titled sections.
 fn to_try(nodes: &[(&NodeSpec, u32)], shell: &Shell) -> Vec<(&'static str, Vec<String>)> {
     let mut shown = vec![("Try in another terminal", first_steps(nodes[0].0, shell))];
     if nodes.len() >= 3 {
@@ -152,7 +153,7 @@ fn recovery(lost: &[&(&NodeSpec, u32)], survivor: &NodeSpec, shell: &Shell) -> V
     ]
 }
 
-/// A word as a shell reads it.
+/// Quotes an argument for a POSIX shell, if necessary.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._:-+=@%".contains(c);
     if !word.is_empty() && word.chars().all(plain) {
@@ -162,8 +163,7 @@ fn quoted(word: &str) -> String {
     }
 }
 
-/// How this program is called from here: by its name if the shell
-/// finds it so, otherwise by its path.
+/// The command that runs this binary: `qiang` if `PATH` resolves to it, otherwise its path.
 fn program() -> String {
     let Ok(own) = std::env::current_exe() else {
         return "qiang".to_owned();
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_names_the_node_unless_it_is_asked_anyway() {
+    fn commands_name_the_server_unless_it_is_the_default() {
         let grab = "--order o-1 --pin alice --ip 203.0.113.9 open:1";
         let first = &sections(1, 7400, "qiang")[0].1;
         assert!(first.contains(&format!("qiang grab {grab}")), "{first:?}");
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_half_of_the_nodes_stands_in_a_and_the_rest_in_b() {
+    fn the_first_half_of_the_nodes_is_in_dc_a_and_the_rest_in_b() {
         let dcs = |nodes| -> String { specs(nodes, 7400).iter().map(|spec| spec.dc).collect() };
         assert_eq!(
             [1, 2, 3, 4, 5].map(dcs),

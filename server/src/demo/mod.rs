@@ -1,8 +1,7 @@
-//! `qiang demo`: a cluster with each node a process of its own and sample
-//! promotions, for trying things.
+//! `qiang demo`: a local cluster with one process per node and sample promotions.
 //!
-//! Invariant: whatever becomes of the demo, no node that it started outlives it. In order it stops
-//! them itself; killed, the system does.
+//! Invariant: no node outlives the demo. On a graceful shutdown the demo stops its nodes; if the
+//! demo is killed, the kernel signals them.
 
 mod formation;
 mod home;
@@ -22,19 +21,18 @@ use self::samples::create_samples;
 use crate::program::terminal::print_stderr;
 use crate::program::{Failure, StopSignals};
 
-/// Nodes of a demo at most: each is a process with threads and memory
-/// of its own on this one machine.
+/// The maximum number of nodes. Each is a process with its own threads and memory on this machine.
 const NODES_MAX: u16 = 16;
 
-/// A node's peer port is its public port and this.
+/// A node's peer port is its HTTP port plus this offset.
 const PEER_PORT_OFFSET: u16 = 100;
 
 const _: () = assert!(
     NODES_MAX < PEER_PORT_OFFSET,
-    "public ports end before the peers' begin"
+    "HTTP ports must not overlap peer ports"
 );
 
-/// Pause between two looks at the nodes of a demo that runs.
+/// The delay between checks for exited nodes.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What to start, and where.
@@ -56,13 +54,14 @@ pub(crate) struct Ready {
     pub(crate) instructions: String,
 }
 
-/// Runs the demo until it is told to stop, or no node is left.
+/// Runs the demo until it receives a stop signal or no node is left.
 pub(crate) async fn run(
     options: &DemoOptions,
     on_ready: impl FnOnce(Ready) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     check(options)?;
-    // Before the first child, so that no signal finds the demo without its hands free.
+    // Install the signal handlers before starting any child, so that a signal always stops the
+    // nodes gracefully.
     let mut stop = StopSignals::listen()?;
     let home = DemoDir::open(
         options.data_dir.as_deref(),
@@ -88,7 +87,7 @@ fn check(options: &DemoOptions) -> Result<(), Failure> {
             options.nodes
         )));
     }
-    // Port 0 would be any port, and the peer port counts from it.
+    // Port 0 means any free port, so peer ports could not be derived from it.
     if options.base_port == 0
         || options
             .base_port
@@ -96,7 +95,7 @@ fn check(options: &DemoOptions) -> Result<(), Failure> {
             .is_none()
     {
         return Err(Failure::Usage(format!(
-            "--base-port {}: there is no room for the ports after it",
+            "--base-port {}: it must be above 0, and the nodes' ports must not exceed 65535",
             options.base_port
         )));
     }
@@ -119,7 +118,7 @@ async fn show_and_watch(
     watch(nodes).await
 }
 
-/// Ends when no node is left; says so of each that goes.
+/// Reports each node that exits, and fails when none is left.
 async fn watch(nodes: &mut [NodeProcess]) -> Result<(), Failure> {
     if let [only] = nodes {
         loop {
@@ -156,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_and_ports_that_cannot_be_are_refused() {
+    fn invalid_counts_and_ports_are_refused() {
         let options = |nodes, base_port| DemoOptions {
             nodes,
             data_dir: None,

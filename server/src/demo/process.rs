@@ -1,6 +1,6 @@
-//! A node's process.
+//! The child process of a demo node.
 //!
-//! Invariant: a process that was started is stopped, or killed, before its handle is gone.
+//! Invariant: a child process is stopped or killed before its handle is dropped.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -18,20 +18,20 @@ use crate::client::Client;
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
-/// How long a node may take to stop; then it is killed. More than its default drain.
+/// A node is killed if it has not stopped after this long. Longer than its default drain time.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long a node may take until it answers.
+/// The time allowed for a node to start responding.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Pause between two looks at a node that starts or stops.
+/// The delay between polls of a node that is starting or stopping.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The variable that a node's number of threads comes from.
+/// The environment variable that sets a node's thread count.
 const THREADS_VARIABLE: &str = "QIANG_RUNTIME__THREADS";
 
-/// Variables that say who is let into a node, and where: a demo is for everybody on this machine,
-/// and only its first node has a port for Redis clients.
+/// Access-related variables that are removed from the nodes' environment. A demo is open to every
+/// local user, and only its first node has a Redis port.
 const AUTH_VARIABLES: [&str; 5] = [
     "QIANG_REDIS__LISTEN",
     "QIANG_HTTP__CLIENT_TOKENS",
@@ -40,10 +40,10 @@ const AUTH_VARIABLES: [&str; 5] = [
     "QIANG_HTTP__TLS_KEY",
 ];
 
-/// Lines of a dead node's log that are shown.
+/// The number of log lines shown when a node fails.
 const LOG_LINES_SHOWN: usize = 20;
 
-/// A node, as it is told.
+/// A node in the JSON output.
 #[derive(Serialize)]
 pub(super) struct DemoNodeJson {
     id: u64,
@@ -56,23 +56,23 @@ pub(super) struct DemoNodeJson {
     data_dir: String,
 }
 
-/// How a node without data begins.
+/// How a node with an empty data directory starts.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum StartMode {
-    /// A new cluster.
+    /// Create a new cluster.
     Bootstrap,
-    /// In the cluster of the node that listens there for its peers.
+    /// Join the cluster of the node with this peer address.
     Join(SocketAddr),
 }
 
-/// Who a node is and where.
+/// A node's identity, addresses and files.
 #[derive(Debug, Clone)]
 pub(super) struct NodeSpec {
     pub(super) id: u64,
     pub(super) dc: &'static str,
     pub(super) http: SocketAddr,
     pub(super) peer: SocketAddr,
-    /// Where it serves Redis clients, if it does.
+    /// The address for Redis clients, if any.
     pub(super) redis: Option<SocketAddr>,
     pub(super) data_dir: PathBuf,
     pub(super) log: PathBuf,
@@ -102,7 +102,7 @@ impl NodeSpec {
         }
     }
 
-    /// The arguments that start this node on data that is there.
+    /// The arguments that start this node on existing data.
     pub(super) fn arguments(&self) -> Vec<String> {
         let texts = [
             ("--node-id", self.id.to_string()),
@@ -141,7 +141,7 @@ impl NodeProcess {
             StartMode::Bootstrap => command.arg("--bootstrap"),
             StartMode::Join(peer) => command.args(["--join", &peer.to_string()]),
         };
-        // Nodes that each took all cores would only be in each other's way.
+        // Share the cores between the nodes, so that their threads do not compete.
         if std::env::var_os(THREADS_VARIABLE).is_none() {
             command.env(THREADS_VARIABLE, spec.threads.to_string());
         }
@@ -153,7 +153,8 @@ impl NodeProcess {
             .stdin(Stdio::null())
             .stdout(out.try_clone().map_err(cannot)?)
             .stderr(out)
-            // Ctrl-C on the terminal is the demo's to handle, which then asks its nodes to stop.
+            // Use a separate process group, so that Ctrl-C reaches only the demo, which then stops
+            // its nodes.
             .process_group(0);
         let child = command.spawn().map_err(cannot)?;
         let client = Client::to(spec.http);
@@ -180,7 +181,7 @@ impl NodeProcess {
         self.child.id()
     }
 
-    /// Waits until the process answers, ready or not.
+    /// Waits until the node responds, even if it is not ready yet.
     pub(super) async fn wait_alive(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
@@ -190,7 +191,7 @@ impl NodeProcess {
             };
             if Instant::now() >= deadline {
                 return Err(Failure::Server(format!(
-                    "node {} does not answer after {START_TIMEOUT:?}: {failure}{}",
+                    "node {} does not respond after {START_TIMEOUT:?}: {failure}{}",
                     self.spec.id,
                     self.last_log()
                 )));
@@ -203,7 +204,7 @@ impl NodeProcess {
         match self.exited()? {
             None => Ok(()),
             Some(status) => Err(Failure::Server(format!(
-                "node {} ended by itself ({status}){}",
+                "node {} exited unexpectedly ({status}){}",
                 self.spec.id,
                 self.last_log()
             ))),
@@ -212,12 +213,12 @@ impl NodeProcess {
 
     pub(super) fn exited(&mut self) -> Result<Option<ExitStatus>, Failure> {
         let id = self.spec.id;
-        self.child
-            .try_wait()
-            .map_err(|error| Failure::Server(format!("cannot look after node {id}: {error}")))
+        self.child.try_wait().map_err(|error| {
+            Failure::Server(format!("cannot check the status of node {id}: {error}"))
+        })
     }
 
-    /// The end of the node's log, as the end of a sentence about it.
+    /// The last lines of the node's log, as a suffix for an error message.
     pub(super) fn last_log(&self) -> String {
         let log = std::fs::read(&self.spec.log).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
@@ -226,12 +227,12 @@ impl NodeProcess {
         if shown.is_empty() {
             String::new()
         } else {
-            format!("; it said last:\n{}", shown.join("\n"))
+            format!("; last log lines:\n{}", shown.join("\n"))
         }
     }
 
-    /// Asks all nodes to stop, and waits for them. One that does not stop
-    /// is killed: the log is durable.
+    /// Sends SIGTERM to all nodes and waits for them. A node that does not stop in time is killed,
+    /// which is safe because its log is durable.
     pub(super) async fn stop_all(nodes: &mut [NodeProcess]) {
         for node in nodes.iter_mut() {
             node.request_stop();
@@ -255,7 +256,7 @@ impl NodeProcess {
     fn request_stop(&mut self) {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         if let (Ok(None), Some(pid)) = (self.child.try_wait(), pid) {
-            // It may end in between: then there is nothing to ask.
+            // The process may have just exited, so ignore errors.
             let _ = kill_process(pid, Signal::TERM);
         }
     }
@@ -266,7 +267,7 @@ impl NodeProcess {
     }
 }
 
-/// However the demo ends: what it started ends too.
+/// Kills the node if it is still running.
 impl Drop for NodeProcess {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
@@ -275,21 +276,21 @@ impl Drop for NodeProcess {
     }
 }
 
-/// A port that nothing listens on just now.
+/// A port that is free at this moment.
 pub(super) fn free_port() -> Result<SocketAddr, Failure> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     listener
         .and_then(|listener| listener.local_addr())
-        .map_err(|error| Failure::Server(format!("the demo finds no free port: {error}")))
+        .map_err(|error| Failure::Server(format!("cannot find a free port for the demo: {error}")))
 }
 
-/// Names a port that is taken before a node stumbles over it. A moment later it
-/// may still be taken by another.
+/// Reports a port in use before a node fails on it. Another process may still take the port after
+/// this check.
 pub(super) fn check_free(address: SocketAddr) -> Result<(), Failure> {
     match TcpListener::bind(address) {
         Ok(_) => Ok(()),
         Err(error) => Err(Failure::Server(format!(
-            "the demo needs {address}: {error}; stop what listens there, or begin a new demo on other ports with --base-port"
+            "the demo needs {address}: {error}; stop the process that listens there, or start a new demo on other ports with --base-port"
         ))),
     }
 }

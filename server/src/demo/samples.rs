@@ -1,11 +1,11 @@
-//! The promotions to try things with.
+//! The demo's sample promotions.
 
 use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::program::Failure;
 
-/// Promotions of every kind. The two of the cart live on different shards.
+/// One promotion of each kind. `phone` and `case`, the cart example, are on different shards.
 fn samples(now: jiff::Timestamp) -> Vec<Value> {
     let later = |seconds: i64| {
         let time = now.saturating_add(jiff::SignedDuration::from_secs(seconds));
@@ -29,11 +29,12 @@ fn samples(now: jiff::Timestamp) -> Vec<Value> {
     ]
 }
 
-/// Creates those that are not there yet.
+/// Creates the samples that do not exist yet.
 pub(super) async fn create_samples(client: &Client) -> Result<(), Failure> {
     for body in samples(jiff::Timestamp::now()) {
         match client.post("/v1/promotions", Some(&body)).await {
-            // Left by an earlier demo on the same data, with other times.
+            // A refusal means that an earlier demo on this data created the promotion with other
+            // times.
             Ok(_) | Err(Failure::Refused(_)) => {}
             Err(failure) => return Err(failure),
         }

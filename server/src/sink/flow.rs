@@ -1,17 +1,18 @@
-//! One flow as a node tells it: what a sink has to know of it, and its line.
+//! A flow as a node sends it: the fields that sinks need, and the original line.
 //!
-//! Invariant: types and members that this version does not know pass.
+//! Invariant: unknown flow types and fields are accepted.
 
 use serde::{Deserialize, Deserializer, de};
 
 /// One accepted change.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct SinkFlow {
-    /// Its place in the shard's flows.
+    /// The flow's position in its shard.
     #[serde(deserialize_with = "number_in_text")]
     pub(super) cursor: u64,
     pub(super) shard: u16,
-    /// Its log entry. All shards share the log, and the parts of one decision an entry.
+    /// The flow's log index. All shards share one log, and all parts of one decision are in one
+    /// entry.
     pub(super) index: u64,
     pub(super) at: String,
     #[serde(rename = "type")]
@@ -30,7 +31,7 @@ pub(super) struct SinkFlow {
     pub(super) stopped: Option<bool>,
     pub(super) reason: Option<String>,
     pub(super) from: Option<String>,
-    /// The whole line, without its end.
+    /// The original line, without the newline.
     #[serde(skip)]
     pub(super) line: String,
 }

@@ -1,9 +1,9 @@
-//! Flows to a topic of Kafka. What speaks Kafka's protocol is C, so it is a program of its own,
-//! `server/kafka`, which is built only where it is wanted. It takes flows on its standard input and
-//! says when the brokers have them.
+//! The Kafka sink. The Kafka client is a C library, so it lives in a separate, optional program,
+//! `server/kafka`. That program reads flows on stdin and responds once the brokers have
+//! acknowledged them.
 //!
-//! Invariant: it is written down that flows were delivered only after all replicas in sync have
-//! them. What was delivered and not written down yet, the program finds in the topic.
+//! Invariant: flows are checkpointed only after all in-sync replicas have them. After a restart,
+//! the program finds flows that were delivered but not checkpointed by reading the topic.
 
 use std::env::current_exe;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
@@ -21,10 +21,10 @@ use super::state::{SinkState, StateFile};
 use crate::client::Client;
 use crate::program::Failure;
 
-/// The program that speaks Kafka's protocol.
+/// The name of the producer program.
 const PROGRAM: &str = "qiang-sink-kafka";
 
-/// Flows that the brokers are asked about at once, about.
+/// The approximate number of flows sent before waiting for their acknowledgement.
 const BATCH_FLOWS: usize = 20_000;
 
 /// Options of the Kafka sink. `qiang sink kafka --help` describes each.
@@ -37,16 +37,16 @@ pub(crate) struct KafkaOptions {
     pub(crate) flows: FlowOptions,
 }
 
-/// The program. It is killed when this is dropped: the next one finds out how far it was.
+/// The producer process. It is killed on drop; the next one recovers its position from the topic.
 struct Producer(Child);
 
-/// What the program is talked to by.
+/// The producer's stdin and stdout.
 struct Pipes {
     to: ChildStdin,
     from: BufReader<ChildStdout>,
 }
 
-/// Sends flows until this is dropped, or until it cannot go on.
+/// Sends flows until the future is dropped or a fatal error occurs.
 pub(super) async fn run(
     options: KafkaOptions,
     client: Client,
@@ -84,7 +84,7 @@ pub(super) async fn run(
     }
 }
 
-/// The lines of all flows that are wanted.
+/// The lines of the flows that have one of these types; of all flows if `types` is empty.
 fn lines(pages: &[ShardPage], types: &[String]) -> String {
     let flows = pages.iter().flat_map(|page| &page.flows);
     let wanted = flows.filter(|flow| types.is_empty() || types.contains(&flow.kind));
@@ -115,8 +115,8 @@ impl Producer {
                 "the program {PROGRAM}, which speaks Kafka's protocol, cannot be started: {why}; docs/guides/sinks.md says how to build it"
             ))
         })?;
-        let to = child.stdin.take().expect("it was asked for");
-        let from = child.stdout.take().expect("it was asked for");
+        let to = child.stdin.take().expect("the stream is piped");
+        let from = child.stdout.take().expect("the stream is piped");
         let from = BufReader::new(from);
         Ok((Producer(child), Pipes { to, from }))
     }
@@ -130,11 +130,12 @@ impl Drop for Producer {
 }
 
 impl Pipes {
-    /// Sends lines, and waits until the program says how far it is.
+    /// Sends lines and waits for the producer to report its position.
     async fn exchange(mut self, lines: String) -> Result<(Self, SinkState), Failure> {
         let round_trip = move || {
             let mut response = String::new();
-            // The empty line that ends them asks for the answer.
+            // The final newline ends the request. After flows, it forms the empty line that asks
+            // for a flush.
             self.to.write_all(lines.as_bytes())?;
             self.to.write_all(b"\n")?;
             self.to.flush()?;
@@ -143,7 +144,7 @@ impl Pipes {
         };
         let round_trip = spawn_blocking(round_trip).await;
         let response = round_trip.map_err(|error| Failure::Server(error.to_string()))?;
-        // It has told why.
-        response.map_err(|_| Failure::Server(format!("{PROGRAM} has ended")))
+        // The producer has already printed the reason on stderr.
+        response.map_err(|_| Failure::Server(format!("{PROGRAM} has exited")))
     }
 }

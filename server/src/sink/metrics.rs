@@ -1,4 +1,4 @@
-//! What Prometheus reads of a sink.
+//! A sink's Prometheus metrics.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use crate::program::Failure;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Answers `GET /metrics` at `address` for as long as the process lives.
+/// Serves `GET /metrics` at `address` until the process exits.
 pub(super) async fn serve(address: SocketAddr, progress: Arc<SinkProgress>) -> Result<(), Failure> {
     let listener = TcpListener::bind(address).await;
     let listener = listener
@@ -67,7 +67,7 @@ fn page(progress: &SinkProgress) -> String {
          # HELP qiang_sink_lag_flows Flows that are not delivered yet, estimated.\n\
          # TYPE qiang_sink_lag_flows gauge\n\
          qiang_sink_lag_flows {left}\n\
-         # HELP qiang_sink_lag_seconds Age of the last flow delivered, where more are there.\n\
+         # HELP qiang_sink_lag_seconds Age of the last delivered flow, if more flows are waiting.\n\
          # TYPE qiang_sink_lag_seconds gauge\n\
          qiang_sink_lag_seconds {seconds:.3}\n\
          # EOF\n"

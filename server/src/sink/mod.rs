@@ -1,11 +1,12 @@
-//! `qiang sink`: brings every flow to the shop's own systems, by a process beside the cluster.
+//! `qiang sink`: a separate process that delivers every flow to the shop's own systems (change data
+//! capture).
 //!
-//! `source` reads flows from a node, `sql` writes them to a database, `webhook` posts them to a web
-//! service, `kafka` sends them to a topic. `state` keeps how far the last two are; `progress` and
-//! `metrics` say it.
+//! `source` reads flows from a node. `sql` writes them to a database, `webhook` posts them to a
+//! URL, and `kafka` sends them to a topic. `state` is the checkpoint file of the last two.
+//! `progress` and `metrics` report the delivery position and lag.
 //!
-//! Invariant: no cursor moves before its flows were delivered. So a sink may be killed at any
-//! moment.
+//! Invariant: a cursor advances only after its flows were delivered, so a sink may be killed at any
+//! time.
 
 mod flow;
 mod kafka;
@@ -44,10 +45,10 @@ use crate::client::flow_reader::committed_indexes;
 use crate::program::terminal::print_stderr;
 use crate::program::{Failure, StopSignals};
 
-/// How long what is being delivered may take when the sink is told to stop.
+/// The time allowed for the current transaction to finish after a stop signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often the end of the log is looked at, to tell how much is left.
+/// How often the end of the log is polled, to estimate the lag.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A destination that is not a database.
@@ -77,14 +78,14 @@ pub(crate) struct FlowOptions {
     pub(crate) metrics: Option<SocketAddr>,
 }
 
-/// Where to begin where nothing was delivered yet.
+/// Where a sink starts on its first run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StartPosition {
-    /// With the oldest flow there is.
+    /// At the oldest available flow.
     Start,
-    /// With the next one.
+    /// At the next new flow.
     Now,
-    /// With the log entry of this cursor.
+    /// At the log entry of this cursor.
     At(u64),
 }
 
@@ -103,24 +104,25 @@ impl FromStr for StartPosition {
 }
 
 impl FlowOptions {
-    /// The only promotion that is wanted, and its shard, if not all are.
+    /// The id and shard of the `--promotion` filter, if any.
     fn promotion(&self) -> Option<(String, u16)> {
         let promotion = self.promotion.as_ref();
         promotion.map(|id| (id.to_string(), shard_of(id).0))
     }
 }
 
-/// The cursor of the end of a log entry: what follows it is in later ones.
+/// The highest cursor of a log entry. All flows after it belong to later entries.
 fn end_of_entry(index: u64) -> u64 {
     index << 16 | 0xffff
 }
 
-/// The present history, and the cursor of each shard with which to begin in it.
+/// The current history, and each shard's starting cursor in it.
 async fn begin(
     client: &Client,
     begin: StartPosition,
 ) -> Result<(String, BTreeMap<u16, u64>), Failure> {
-    // In this order: were there another history by now, the cursors would be refused with this one.
+    // Read the history first. If it changes before the cursors are read, the node rejects their use
+    // with the old history.
     let history = client.history().await?;
     let ends = committed_indexes(client).await?;
     let cursor = |(shard, end): (u16, u64)| match begin {
@@ -128,14 +130,14 @@ async fn begin(
         StartPosition::At(cursor) => Ok((shard, end_of_entry((cursor >> 16).saturating_sub(1)))),
         StartPosition::Now if end < u64::MAX => Ok((shard, end_of_entry(end))),
         StartPosition::Now => Err(Failure::Server(format!(
-            "shard {shard} has no leader just now, so that nobody knows how far its flows go"
+            "shard {shard} has no leader at the moment, so the end of its flows is unknown"
         ))),
     };
     let cursors: Result<_, Failure> = (0..).zip(ends).map(cursor).collect();
     Ok((history, cursors?))
 }
 
-/// Delivers to what is no database.
+/// Runs the webhook or Kafka sink.
 pub(crate) async fn deliver(to: Destination, client: &Client) -> Result<(), Failure> {
     let mut stop = StopSignals::listen()?;
     let flows = match &to {
@@ -158,7 +160,7 @@ pub(crate) async fn deliver(to: Destination, client: &Client) -> Result<(), Fail
     outcome
 }
 
-/// Writes to a database.
+/// Runs the database sink.
 pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
     let progress = start_progress(&options.flows, client).await?;
@@ -180,7 +182,7 @@ pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(
         stop: stopped,
     };
     let (done, mut ended) = oneshot::channel();
-    // The drivers of databases block.
+    // The database drivers block, so the writer needs its own thread.
     std::thread::spawn(move || done.send(writer.run()));
     let outcome = tokio::select! {
         outcome = &mut ended => outcome,
@@ -188,7 +190,7 @@ pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(
             stop.send_replace(true);
             match timeout(STOP_TIMEOUT, ended).await {
                 Ok(outcome) => outcome,
-                // What was under way takes effect as a whole or not at all.
+                // Exiting is safe, because the open transaction is atomic.
                 Err(_) => Ok(Ok(())),
             }
         }
@@ -200,12 +202,12 @@ pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(
     }
     outcome.unwrap_or_else(|_| {
         Err(Failure::Server(
-            "the sink broke off: this is a bug".to_owned(),
+            "the sink's writer thread panicked: this is a bug".to_owned(),
         ))
     })
 }
 
-/// Writes a backup of the state that the tables of a database lead to.
+/// Rebuilds the cluster's state from the database's tables and writes it as a backup file.
 pub(crate) fn backup_of(
     address: &DatabaseUrl,
     password_file: Option<&PathBuf>,
@@ -228,7 +230,7 @@ pub(crate) fn backup_of(
     Ok(file)
 }
 
-/// Progress that is shown and served as these arguments say.
+/// Creates the progress tracker, and starts the metrics server if it is enabled.
 async fn start_progress(
     options: &FlowOptions,
     client: &Client,
@@ -241,7 +243,7 @@ async fn start_progress(
     Ok(progress)
 }
 
-/// Looks how long the log is, for as long as the sink runs.
+/// Polls the end of the log for as long as the sink runs.
 async fn poll_log_end(client: Client, progress: Arc<SinkProgress>) {
     let mut ticks = interval(POLL_INTERVAL);
     loop {

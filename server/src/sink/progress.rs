@@ -1,7 +1,6 @@
-//! How far a sink is: a bar on a terminal, a line a minute otherwise, and metrics.
+//! Tracks a sink's progress, for a bar on a terminal, a log line per minute otherwise, and metrics.
 //!
-//! Invariant: a shard whose reader was told that nothing more is there is not behind, however old
-//! its last flow is.
+//! Invariant: a shard whose last poll returned no flows has no lag, however old its last flow is.
 
 use std::io::IsTerminal;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,13 +13,13 @@ use qiang_engine::routing::SHARDS;
 use super::flow::SinkFlow;
 use crate::program::terminal::print_stderr;
 
-/// How often a line is written where no terminal shows a bar.
+/// How often progress is logged when there is no terminal.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
-/// How far the sink is with one shard.
+/// The sink's progress on one shard.
 #[derive(Debug, Clone, Default)]
 struct ShardProgress {
-    /// The log entry with which this process began.
+    /// The first log index that this process delivered.
     began_at: Option<u64>,
     index: u64,
     at: Option<Timestamp>,
@@ -31,25 +30,25 @@ struct ShardProgress {
 #[derive(Debug)]
 struct ProgressState {
     shards: Vec<ShardProgress>,
-    /// How long the log is, as far as known.
+    /// The last known log index.
     log_ends_at: u64,
     line_at: Instant,
     flows_at_line: u64,
 }
 
-/// How far a sink is, for all who want to know.
+/// A sink's progress, shared between its tasks.
 #[derive(Debug)]
 pub(super) struct SinkProgress {
     state: Mutex<ProgressState>,
     bar: Option<ProgressBar>,
 }
 
-/// What is still to do.
+/// How far the sink is behind.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Lag {
-    /// Flows, estimated by how many this process found in an entry of the log.
+    /// Undelivered flows, estimated from the average number of flows per log entry so far.
     pub(super) flows: u64,
-    /// The age of the last flow that was delivered, where more are there.
+    /// The age of the last delivered flow, if more flows are waiting.
     pub(super) seconds: f64,
 }
 
@@ -71,19 +70,20 @@ impl SinkProgress {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// There is nothing more of a shard for now. What was read of it may still have to be written.
+    /// Records that a shard has no more flows to read. Flows already read may still be undelivered.
     pub(super) fn on_all_read(&self, shard: u16) {
         self.state().shards[usize::from(shard)].is_behind = false;
         self.show();
     }
 
-    /// The log is known to go to this entry.
+    /// Records the last index of the log.
     pub(super) fn on_log_end(&self, index: u64) {
         self.state().log_ends_at = index;
         self.show();
     }
 
-    /// So many flows of a shard were delivered, from log entry `first` up to the flow `last`.
+    /// Records the delivery of `flows` flows of one shard, from log index `first` to the flow
+    /// `last`.
     pub(super) fn on_delivered(&self, first: u64, last: &SinkFlow, flows: u64) {
         let mut state = self.state();
         state.log_ends_at = state.log_ends_at.max(last.index);
@@ -119,7 +119,7 @@ impl SinkProgress {
         lag
     }
 
-    /// Shows how far it is, where and when that is due.
+    /// Updates the bar, or logs a line if one is due.
     pub(super) fn show(&self) {
         let (flows, lag) = (self.flows(), self.lag());
         if let Some(bar) = &self.bar {
@@ -143,7 +143,7 @@ impl SinkProgress {
         ));
     }
 
-    /// Takes the bar away.
+    /// Clears the progress bar.
     pub(super) fn end(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lag_is_what_is_left_of_the_log_by_the_flows_found_in_it() {
+    fn lag_is_estimated_from_remaining_entries_and_flows_per_entry() {
         let progress = SinkProgress::new();
         progress.on_log_end(1000);
         progress.on_delivered(1, &flow(3, 40), 80);

@@ -1,8 +1,6 @@
-//! Reads flows ahead of whoever writes them: a task for each shard, which asks a node and waits
-//! where there is nothing yet.
+//! Prefetches flows for a sink, with one long-polling task per shard.
 //!
-//! Invariant: pages of a shard come in order, each from where the one before it ended, and all of
-//! one history.
+//! Invariant: a shard's pages arrive in order and without gaps, and all belong to one history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,23 +17,23 @@ use crate::client::url::with_query;
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
-/// Flows asked for at a time: a page of about a megabyte.
+/// The page size in flows, which gives pages of about a megabyte.
 const PAGE_FLOWS: u64 = 4000;
 
-/// Pages that wait to be written, beside one in the hands of each shard's task.
+/// The capacity of the page queue. Each shard's task may hold one more page.
 const PAGES_AHEAD: usize = 4;
 
-/// How long a node may hold a request back while there is nothing.
+/// The long-poll timeout.
 const LONG_POLL_WAIT: Duration = Duration::from_secs(20);
 
-/// Pause before a node that did not answer is asked again.
+/// The delay before retrying a failed request.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Flows of a shard that follow one another.
+/// Consecutive flows of one shard.
 #[derive(Debug)]
 pub(super) struct ShardPage {
     pub(super) shard: u16,
-    /// The cursor that they follow.
+    /// The cursor just before the first flow.
     pub(super) after: u64,
     pub(super) flows: Vec<SinkFlow>,
 }
@@ -43,20 +41,20 @@ pub(super) struct ShardPage {
 /// Which flows to read.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FlowFilter {
-    /// Only those about this promotion.
+    /// Only flows about this promotion.
     pub(super) promotion_id: Option<String>,
-    /// Of which history; flows of another are refused.
+    /// The expected history; the node rejects the request if it has another.
     pub(super) history: String,
 }
 
-/// All readers. They end when this is dropped.
+/// The reader tasks of all shards. They are aborted on drop.
 pub(super) struct FlowSource {
     pages: mpsc::Receiver<Result<ShardPage, Failure>>,
     _readers: JoinSet<()>,
 }
 
 impl FlowSource {
-    /// Begins to read each of these shards after its cursor.
+    /// Starts reading each shard after its cursor.
     pub(super) fn begin(
         client: &Client,
         cursors: impl IntoIterator<Item = (u16, u64)>,
@@ -81,16 +79,16 @@ impl FlowSource {
         }
     }
 
-    /// The next page of any shard.
+    /// Waits for the next page of any shard.
     ///
     /// # Errors
-    /// The flows cannot be read on: they are gone, or of another history.
+    /// Reading cannot continue: the flows were purged, or the history has changed.
     pub(super) async fn next(&mut self) -> Result<ShardPage, Failure> {
         let page = self.pages.recv().await;
-        page.unwrap_or_else(|| Err(Failure::Server("no shard is read any more".to_owned())))
+        page.unwrap_or_else(|| Err(Failure::Server("all shard readers have stopped".to_owned())))
     }
 
-    /// The next page if one is there.
+    /// The next page, if one is ready.
     pub(super) fn try_next(&mut self) -> Option<Result<ShardPage, Failure>> {
         self.pages.try_recv().ok()
     }
@@ -119,9 +117,9 @@ impl ShardReader {
                     }
                 }
                 Err(failure @ (Failure::Connect(_) | Failure::Server(_))) => {
-                    // All shards fail together, and one says it.
+                    // All shards usually fail together, so only shard 0 reports it.
                     if !is_silent && self.shard == 0 {
-                        print_stderr(format_args!("{failure}; asking again until it answers"));
+                        print_stderr(format_args!("{failure}; retrying until the node responds"));
                     }
                     is_silent = true;
                     sleep(RETRY_AFTER).await;

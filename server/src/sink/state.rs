@@ -1,6 +1,6 @@
-//! How far flows were delivered to a system that does not keep that itself: a small file.
+//! The checkpoint file, for destinations that cannot store the delivery position themselves.
 //!
-//! Invariant: the file is whole at any moment, and one process at a time goes by it.
+//! Invariant: the file is replaced atomically, and only one process uses it at a time.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,34 +14,34 @@ use super::{FlowOptions, begin};
 use crate::client::Client;
 use crate::program::{AtomicFile, Failure};
 
-/// How far it is.
+/// A sink's checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SinkState {
     pub(super) history: String,
-    /// Of each shard, the last flow that was delivered.
+    /// The cursor of the last delivered flow of each shard.
     pub(super) cursors: BTreeMap<u16, u64>,
-    /// Where in each partition of a topic later flows would be.
+    /// The next offset in each partition of the Kafka topic.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) offsets: BTreeMap<i32, i64>,
-    /// The only promotion that was asked for, if not all were: flows of others were passed over.
+    /// The `--promotion` filter, if any. Flows of other promotions were skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) promotion: Option<String>,
-    /// What tells messages that were sent by this file from others.
+    /// A random id that distinguishes this sink's Kafka messages from those of other producers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) sink: String,
 }
 
-/// The file.
+/// The locked checkpoint file.
 #[derive(Debug)]
 pub(super) struct StateFile {
     path: PathBuf,
     written: Option<SinkState>,
-    /// Held for as long as this lives.
+    /// The lock is held until this is dropped.
     _lock: File,
 }
 
 impl StateFile {
-    /// Reads the file. Where there is none yet, it begins as was asked for.
+    /// Locks and reads the file. If it does not exist, creates it at the `--from` position.
     pub(super) async fn open(
         path: &Path,
         client: &Client,
@@ -54,7 +54,7 @@ impl StateFile {
         };
         let state_error = |why: &dyn std::fmt::Display| {
             let path = path.display();
-            Failure::Usage(format!("{path} does not say how far a sink is: {why}"))
+            Failure::Usage(format!("{path} is not a valid sink checkpoint: {why}"))
         };
         let (promotion, shard) = flows.promotion().unzip();
         let mut state: SinkState = match fs::read_to_string(path) {
@@ -80,7 +80,7 @@ impl StateFile {
             );
             let path = path.display();
             return Err(Failure::Usage(format!(
-                "{path} says how far a sink is with {about}, or another file"
+                "{path} is the checkpoint of a sink for {about}, or another file"
             )));
         }
         if let Some(shard) = shard {
@@ -89,7 +89,7 @@ impl StateFile {
         Ok((file, state))
     }
 
-    /// Writes it down, if there is anything new.
+    /// Writes the checkpoint, if it has changed.
     pub(super) fn write(&mut self, state: &SinkState) -> Result<(), Failure> {
         if self.written.as_ref() == Some(state) {
             return Ok(());
@@ -105,7 +105,7 @@ impl StateFile {
 }
 
 impl SinkState {
-    /// Which flows are to be read on.
+    /// The filter for resuming from this checkpoint.
     pub(super) fn wanted(&self, flows: &FlowOptions) -> FlowFilter {
         FlowFilter {
             promotion_id: flows.promotion().map(|(id, _)| id),
@@ -114,13 +114,14 @@ impl SinkState {
     }
 }
 
-/// Makes sure that no other process goes by the same file.
+/// Locks the checkpoint against other processes.
 fn lock(state: &Path) -> Result<File, Failure> {
     let mut path = state.as_os_str().to_owned();
     path.push(".lock");
     let path = PathBuf::from(path);
     let wrong = |why: &str| Failure::Usage(format!("cannot use {}: {why}", path.display()));
     let file = File::create(&path).map_err(|error| wrong(&error.to_string()))?;
-    file.try_lock().map_err(|_| wrong("another sink has it"))?;
+    file.try_lock()
+        .map_err(|_| wrong("another sink has locked it"))?;
     Ok(file)
 }

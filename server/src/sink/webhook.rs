@@ -1,10 +1,9 @@
-//! Flows to a web service of the shop's, one request each, signed as Standard Webhooks says
-//! (<https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md>),
-//! with the headers of CloudEvents.
+//! The webhook sink. It posts one request per flow, with CloudEvents headers, signed according to
+//! Standard Webhooks
+//! (<https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md>).
 //!
-//! Invariant: the flows of a shard, and so of a promotion, are delivered in their order, each
-//! before the next. One may come again with the same id: what was answered last may not be written
-//! down yet.
+//! Invariant: the flows of a shard, and therefore of a promotion, are delivered in order, one at a
+//! time. Delivery is at least once: flows after the last checkpoint are resent with the same id.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -38,17 +37,17 @@ use crate::client::{Client, trust};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
-/// How long an answer may take, as the standard advises.
+/// The response timeout, within the range that the standard recommends.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Pause before a request is repeated, at first and at most.
+/// The initial and maximum retry backoff.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_mins(10);
 
-/// How often it is written down what was delivered.
+/// How often the checkpoint is written.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a secret begins with.
+/// The prefix of a secret.
 const SECRET_PREFIX: &str = "whsec_";
 
 /// The variable with the secret.
@@ -66,7 +65,7 @@ pub(crate) struct WebhookOptions {
     pub(crate) flows: FlowOptions,
 }
 
-/// Why nothing more is sent.
+/// The result of a delivery task. It returns only on a fatal error.
 type DeliveryResult = Result<(), Failure>;
 
 struct Webhook {
@@ -81,7 +80,7 @@ struct Webhook {
     progress: Arc<SinkProgress>,
 }
 
-/// Sends flows until this is dropped, or until it cannot go on.
+/// Sends flows until the future is dropped or a fatal error occurs.
 pub(super) async fn run(
     options: WebhookOptions,
     client: Client,
@@ -123,7 +122,7 @@ pub(super) async fn run(
     }
 }
 
-/// The keys of the secrets in a file, or of the one in the environment.
+/// The signing keys, from the secrets in a file or else in the environment.
 fn keys(file: Option<&PathBuf>) -> Result<Vec<hmac::Key>, Failure> {
     let text = match file {
         Some(path) => std::fs::read_to_string(path).map_err(|error| {
@@ -159,7 +158,7 @@ fn http_client(
     Ok(legacy::Client::builder(TokioExecutor::new()).build(connector))
 }
 
-/// What a signature says: the bytes that the standard signs.
+/// The value of the `webhook-signature` header, with one signature per key.
 fn signature(keys: &[hmac::Key], id: &str, timestamp: i64, body: &str) -> String {
     let signed = format!("{id}.{timestamp}.{body}");
     let sign = |key| BASE64_STANDARD.encode(hmac::sign(key, signed.as_bytes()));
@@ -184,7 +183,7 @@ impl Webhook {
         }
     }
 
-    /// Sends a flow until it is taken, or given up.
+    /// Sends a flow, retrying until it is accepted or is written to the dead-letter file.
     async fn send(&self, flow: &SinkFlow) -> Result<(), Failure> {
         let started_at = Instant::now();
         let mut pause = RETRY_AFTER;
@@ -192,14 +191,15 @@ impl Webhook {
             let why = match timeout(RESPONSE_TIMEOUT, self.http.request(self.request(flow)?)).await
             {
                 Ok(Ok(response)) if response.status().is_success() => return Ok(()),
-                // What the standard has for an address that wants no more.
+                // The standard defines 410 as a request to stop sending.
                 Ok(Ok(response)) if response.status() == StatusCode::GONE => {
-                    let message = format!("{} wants no more flows: it answered 410", self.url);
+                    let message =
+                        format!("{} wants no more flows: it responded with 410", self.url);
                     return Err(Failure::Refused(message));
                 }
-                Ok(Ok(response)) => format!("it answered {}", response.status().as_u16()),
+                Ok(Ok(response)) => format!("it responded with {}", response.status().as_u16()),
                 Ok(Err(error)) => format!("{error}"),
-                Err(_) => format!("it did not answer within {} s", RESPONSE_TIMEOUT.as_secs()),
+                Err(_) => format!("it did not respond within {} s", RESPONSE_TIMEOUT.as_secs()),
             };
             if started_at.elapsed() + pause >= self.give_up_after {
                 print_stderr(format_args!(
@@ -217,7 +217,7 @@ impl Webhook {
                     self.url
                 ));
             }
-            // Not all shards at once.
+            // Add jitter, so that the shards do not retry at the same time.
             sleep(pause.mul_f64(rand::random_range(0.8..1.2))).await;
             pause = (pause * 2).min(RETRY_AFTER_MAX);
         }
@@ -243,7 +243,7 @@ impl Webhook {
         request.map_err(|error| Failure::Usage(format!("cannot post to {}: {error}", self.url)))
     }
 
-    /// Keeps a flow that nobody took.
+    /// Appends an undeliverable flow to the dead-letter file.
     fn write_dead_letter(&self, flow: &SinkFlow) -> Result<(), Failure> {
         let file = OpenOptions::new()
             .create(true)
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signature_is_that_of_the_standards_own_example() {
+    fn the_signature_matches_the_standards_example() {
         let secret = BASE64_STANDARD
             .decode("MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
             .unwrap();

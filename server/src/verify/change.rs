@@ -1,7 +1,6 @@
-//! What a flow does to the counters, read from a line of the routes or from a record of the log:
-//! what `tally` folds.
+//! Extracts a flow's effect on the counters, from an API line or a log record. `tally` applies it.
 //!
-//! Invariant: as in `tally`, nothing here shares code with the engine's own fold.
+//! Invariant: like `tally`, this shares no code with the engine's own replay.
 
 use std::borrow::Cow;
 
@@ -11,7 +10,7 @@ use serde::Deserialize;
 /// What a flow does to the counters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum CounterChange {
-    /// A promotion came to be.
+    /// A promotion was created.
     Created { promotion: String, quantity: i64 },
     /// Units were added or taken away.
     Added { promotion: String, units: i64 },
@@ -22,41 +21,41 @@ pub(crate) enum CounterChange {
     },
     /// An order was paid.
     Confirmed { order: String },
-    /// An order was given back.
+    /// An order's units were released.
     Returned { order: String },
-    /// An order goes on with fewer units.
+    /// Some of an order's units were released.
     Reduced {
         order: String,
         items: Vec<(String, i64)>,
     },
-    /// A grant was undone as if it had never been.
+    /// A grant was rolled back.
     Undone { order: String },
-    /// Closed orders were forgotten: their ids may come again.
+    /// Closed orders were purged, so their ids may be reused.
     Forgotten { orders: Vec<String> },
-    /// A closed promotion was forgotten: its id may come again.
+    /// A closed promotion was purged, so its id may be reused.
     PromotionForgotten { promotion: String },
     /// No units moved.
     Nothing,
 }
 
-/// Why flows cannot be folded.
+/// Why a sequence of flows is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Contradiction {
-    /// It is not a flow.
+    /// A line is not a valid flow.
     #[error("a flow cannot be read: {0}")]
     Unreadable(String),
-    /// A member is not there.
+    /// A required field is missing.
     #[error("a flow of type {kind} has no {field}")]
     Incomplete {
         /// The flow's type.
         kind: String,
-        /// The member.
+        /// The missing field.
         field: &'static str,
     },
-    /// A promotion was not created before.
+    /// A flow refers to a promotion that was not created.
     #[error("promotion {0} appears before its creation")]
     NoPromotion(String),
-    /// An order was not granted before.
+    /// A flow refers to an order that was not granted.
     #[error("order {0} appears before its grant")]
     NoOrder(String),
     /// A promotion was created again.
@@ -65,19 +64,19 @@ pub(crate) enum Contradiction {
     /// An order was granted again.
     #[error("order {0} is granted twice")]
     GrantedTwice(String),
-    /// An order was confirmed or returned out of turn.
+    /// A flow makes a state transition that the order's state does not allow.
     #[error("order {order} is {verb} though it was {state} before")]
     OutOfOrder {
         /// The order.
         order: String,
-        /// What the flow says.
+        /// The attempted transition.
         verb: &'static str,
-        /// What it was.
+        /// The order's state before it.
         state: &'static str,
     },
 }
 
-/// The members of a flow, as the routes tell it, that move units.
+/// The fields of an API flow that affect counters.
 #[derive(Deserialize)]
 struct FlowFields<'a> {
     #[serde(borrow, rename = "type")]
@@ -97,7 +96,7 @@ struct LineItem {
 }
 
 impl CounterChange {
-    /// What a flow as the routes tell it does.
+    /// The effect of a flow in the API's JSON format.
     pub(crate) fn from_line(line: &str) -> Result<Self, Contradiction> {
         let flow: FlowFields<'_> = serde_json::from_str(line)
             .map_err(|error| Contradiction::Unreadable(error.to_string()))?;
@@ -138,7 +137,7 @@ impl CounterChange {
             }
             "confirmed" => CounterChange::Confirmed { order: order()? },
             "returned" => CounterChange::Returned { order: order()? },
-            // A try that never came here has no order.
+            // An undone attempt that never reached this shard has no order.
             "undone" => {
                 flow.order_id
                     .map_or(CounterChange::Nothing, |order| CounterChange::Undone {
@@ -155,7 +154,7 @@ impl CounterChange {
         })
     }
 
-    /// What a record of the log does.
+    /// The effect of a log record.
     pub(crate) fn from_record(record: &Record) -> Self {
         match record {
             Record::PromotionCreated { promotion } => CounterChange::Created {

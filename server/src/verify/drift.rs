@@ -15,7 +15,7 @@ pub(crate) struct Drift {
     pub shard: u16,
     /// The counter's name.
     pub counter: &'static str,
-    /// What is counted; `None` if the promotion is not there.
+    /// The stored counter; `None` if the promotion does not exist.
     pub counted: Option<i64>,
     /// What the flows add up to; `None` if they do not have the promotion.
     pub flows: Option<i64>,
@@ -48,17 +48,17 @@ pub(crate) fn drift(
 pub(crate) struct ShardReport {
     /// The shard.
     pub shard: u16,
-    /// Flows folded.
+    /// The number of flows applied.
     pub flows: u64,
     /// Promotions compared.
     pub compared: u64,
     /// Promotions that could not be compared, because retention removed their first flows.
     pub too_old: Vec<String>,
-    /// What differs.
+    /// The counters that differ.
     pub drift: Vec<Drift>,
 }
 
-/// The failure that drift is.
+/// Fails with exit code 6 if there is any drift.
 pub(crate) fn verdict(drift: &[&Drift]) -> Result<(), Failure> {
     let Some(first) = drift.first() else {
         return Ok(());

@@ -1,8 +1,8 @@
-//! `qiang flows verify` and `rebuild` of a stopped node's data directory. Nothing there is written.
+//! `qiang flows verify` and `rebuild` on a stopped node's data directory, which is only read.
 //!
-//! Invariant: the flows alone are folded at least once, without any snapshot; what a snapshot leads
-//! to is only ever compared with that. Where flows are damaged or gone, a rebuild says that it
-//! begins with a snapshot.
+//! Invariant: the flows are replayed at least once without any snapshot, and snapshots serve only
+//! for comparison. If flows are damaged or purged, a rebuild reports that it starts from a
+//! snapshot.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -16,14 +16,14 @@ use super::tally::{Counters, FlowTally};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
-/// What helps where a directory is damaged and there is no other copy.
-const SALVAGE: &str = "without another copy, `qiang flows export --salvage --data-dir` writes what is whole, and \
+/// Advice for a damaged directory of which there is no other copy.
+const SALVAGE: &str = "without another copy, `qiang flows export --salvage --data-dir` exports the intact flows, and \
     `qiang flows rebuild --data-dir` counts up to the damage";
 
-/// What helps where no flow is left.
-const REBUILD: &str = "`qiang flows rebuild --data-dir` tells the promotions, counters and orders of the newest snapshot";
+/// Advice for a directory with no flows left.
+const REBUILD: &str = "`qiang flows rebuild --data-dir` shows the promotions, counters and orders of the newest snapshot";
 
-/// Data that cannot be read is an error of this machine; its message names directory, file and key.
+/// Converts a read error to a local failure (exit code 5) that names the directory, file and key.
 pub(crate) fn unreadable(dir: &Path, error: &OfflineError) -> Failure {
     let (mut message, dir) = (error.to_string(), dir.display().to_string());
     if !message.contains(&dir) {
@@ -40,8 +40,8 @@ pub(crate) fn open(dir: &Path) -> Result<Offline, Failure> {
     qiang_raft::offline::open(dir).map_err(|error| unreadable(dir, &error))
 }
 
-/// Opens it for what is whole in it, and tells what is found to be damaged already; whether
-/// anything is.
+/// Opens the intact parts of a directory, and prints the damage found while opening it. Also
+/// returns whether there was any.
 pub(crate) fn open_damaged(dir: &Path) -> Result<(Offline, bool), Failure> {
     let opened = qiang_raft::offline::open_damaged(dir);
     let (offline, damage) = opened.map_err(|error| unreadable(dir, &error))?;
@@ -51,7 +51,7 @@ pub(crate) fn open_damaged(dir: &Path) -> Result<(Offline, bool), Failure> {
     Ok((offline, !damage.is_empty()))
 }
 
-/// Whether there is anything to export; fails with what helps if not.
+/// Fails, with advice, if there are no flows to export.
 pub(crate) fn check_flows_are_left(offline: &Offline, dir: &Path) -> Result<(), Failure> {
     let fail = |error| unreadable(dir, &error);
     if offline.has_flows().map_err(fail)? {
@@ -68,8 +68,8 @@ pub(crate) fn check_flows_are_left(offline: &Offline, dir: &Path) -> Result<(), 
     )))
 }
 
-/// Compares, for shards that share a log at once, three folds: the engine's from flows alone, the
-/// engine's from the newest snapshot, and the command line's own.
+/// Compares three results for each log: the engine's replay of the flows alone, the engine's replay
+/// from the newest snapshot, and the CLI's independent tally.
 pub(crate) fn verify(dir: &Path) -> Result<Vec<ShardReport>, Failure> {
     let fail = |error: OfflineError| unreadable(dir, &error);
     let offline = open(dir)?;
@@ -142,8 +142,8 @@ fn shard_report(shard: &Rebuilt, tally: &FlowTally) -> ShardReport {
     found
 }
 
-/// What differs between the counters that the newest snapshot leads
-/// to and those of the flows alone.
+/// The drift between the counters replayed from the newest snapshot and those replayed from the
+/// flows alone.
 pub(crate) fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     let Some(counted) = &shard.counted else {
         return Vec::new();
@@ -167,8 +167,8 @@ pub(crate) fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     ids.into_iter().flat_map(drift_of).collect()
 }
 
-/// Folds the flows of a part's shards from the first on. Where that ends before the newest
-/// snapshot, because of damage, it begins with the snapshot instead.
+/// Replays the flows of a set of shards from the start. If damage ends that replay before the
+/// newest snapshot, replays from the snapshot instead.
 pub(crate) fn rebuild_part(
     offline: &Offline,
     part: ShardRange,
@@ -188,7 +188,7 @@ pub(crate) fn rebuild_part(
                 return Ok(replayed);
             }
             Ok(replayed) => missing = replayed.missing,
-            // In a log from before all shards shared one.
+            // Occurs only in the old format, with several shard logs.
             Err(OfflineError::Missing(one)) if snapshot_index.is_some() => missing.push(one),
             Err(error) => return Err(error),
         }

@@ -1,10 +1,10 @@
-//! `qiang flows verify` of a running node: the counters that the routes tell against
-//! the flows that the routes tell.
+//! `qiang flows verify` on a running node: compares the counters and the flows that its API
+//! returns.
 //!
-//! Counters and flows are read one after the other while grabs go on, so a plain comparison would
-//! find drift where there is none. Invariant used instead: counters that a route tells are those
-//! after some prefix of the flows. So each promotion's counters must equal the fold at some point
-//! not before the end that was read first.
+//! Grabs continue between the two reads, so a direct comparison would report false drift. Instead
+//! this relies on an invariant: the counters equal the sum of some prefix of the flows. Each
+//! promotion's counters must therefore match the tally at some point at or after the log end that
+//! was read first.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,21 +21,20 @@ use crate::client::url::{url_encode, with_query};
 use crate::client::{Client, ClusterView};
 use crate::program::Failure;
 
-/// How long counters that differ are read again, with the flows that come
-/// meanwhile, before they are called drift.
+/// How long differing counters are reread, along with new flows, before they count as drift.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a page of flows is waited for while counters differ.
+/// The long-poll timeout for flows while counters differ.
 const SETTLE_WAIT: Duration = Duration::from_millis(250);
 
-/// How long a node that follows well may take to come where another was.
+/// The time allowed for a healthy follower to catch up with the other nodes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Promotions asked for at a time.
+/// The page size of the promotion list.
 const PAGE: usize = 500;
 
-/// A cursor before the first flow, but not "from the oldest": a node that no
-/// longer has all flows refuses it.
+/// A cursor before the first flow. Unlike 0, which means "the oldest available", a node refuses it
+/// if flows have been purged.
 const BEGINNING: u64 = 1;
 
 /// Compares all shards.
@@ -47,7 +46,7 @@ pub(crate) async fn verify(client: &Client) -> Result<Vec<ShardReport>, Failure>
     Ok(reports)
 }
 
-/// The fold of one shard, and the counters still to be met by it.
+/// The tally of one shard. `open` holds the counters that it has not matched yet.
 struct ShardCheck {
     reader: FlowReader,
     tally: FlowTally,
@@ -73,7 +72,7 @@ async fn verify_shard(
     shard.read_committed(client).await?;
     shard.open = counters_of(client, number).await?;
     for (promotion, _) in shard.tally.promotions() {
-        // A list need not have deleted promotions; they are asked for by name.
+        // The list may omit deleted promotions, so fetch those by id.
         if !shard.open.contains_key(promotion) {
             shard.open.insert(
                 promotion.to_owned(),
@@ -83,7 +82,7 @@ async fn verify_shard(
     }
     let compared = shard.open.len();
     shard.remove_matching();
-    // What the counters tell is committed by now.
+    // Every flow that the counters include is committed by now.
     shard.read_committed(client).await?;
     let too_old = shard.remove_too_old();
     shard.settle(client, settle_within).await?;
@@ -108,14 +107,14 @@ async fn verify_shard(
 }
 
 impl ShardCheck {
-    /// Folds the next page; after each flow the counters of the promotions it touched may be met.
+    /// Applies the next page, checking for matching counters after each flow.
     async fn read(&mut self, wait: Duration) -> Result<FlowPage, Failure> {
         let page = self.reader.next(wait).await?;
         let shard = self.reader.shard();
         for line in page.lines() {
             let change = CounterChange::from_line(line);
             if let Ok(CounterChange::PromotionForgotten { promotion }) = &change {
-                // It has no counters any more that could be met.
+                // A purged promotion has no counters left to match.
                 self.open.remove(promotion);
             }
             let applied = change.and_then(|change| self.tally.apply(change));
@@ -131,7 +130,7 @@ impl ShardCheck {
         Ok(page)
     }
 
-    /// Reads all that is committed by now.
+    /// Applies all flows that are committed by now.
     async fn read_committed(&mut self, client: &Client) -> Result<(), Failure> {
         let ends = committed_indexes(client).await?;
         let end = ends.get(usize::from(self.reader.shard()));
@@ -140,7 +139,7 @@ impl ShardCheck {
         Ok(())
     }
 
-    /// Takes out the promotions whose counters are met by the fold as it is now.
+    /// Removes the open promotions whose counters match the current tally.
     fn remove_matching(&mut self) {
         let tally = &self.tally;
         self.open.retain(|promotion, counted| {
@@ -148,7 +147,7 @@ impl ShardCheck {
         });
     }
 
-    /// Takes out the promotions whose first flows are gone, and names them.
+    /// Removes and returns the open promotions whose first flows have been purged.
     fn remove_too_old(&mut self) -> Vec<String> {
         if self.tally.is_whole() {
             return Vec::new();
@@ -166,13 +165,13 @@ impl ShardCheck {
         too_old
     }
 
-    /// Reads on until everything is met, or nothing has been for too long.
+    /// Keeps reading until all counters match or `within` has passed.
     async fn settle(&mut self, client: &Client, within: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + within;
         while !self.open.is_empty() && Instant::now() < deadline {
             if self.read(SETTLE_WAIT).await?.is_empty() {
-                // No flow is on its way: the counters may have been those of a
-                // moment before the first end.
+                // No new flows arrived. The counters may be older than the log end that was read
+                // first, so fetch them again.
                 let promotions: Vec<String> = self.open.keys().cloned().collect();
                 for promotion in promotions {
                     let counted = counters_by_id(client, &promotion).await?;
@@ -185,8 +184,8 @@ impl ShardCheck {
     }
 }
 
-/// Counters are the leader's, and flows those of the node that was asked: if that node does not
-/// catch up with the others, they differ for no fault of either.
+/// Fails if the queried node lags behind the others. Counters come from the leader and flows from
+/// the queried node, so lag would look like drift.
 async fn check_not_behind(client: &Client) -> Result<(), Failure> {
     let applied = async || {
         let view = ClusterView::fetch(client, false).await.ok()?;
@@ -201,13 +200,13 @@ async fn check_not_behind(client: &Client) -> Result<(), Failure> {
     tokio::time::sleep(CATCH_UP_TIMEOUT).await;
     match applied().await {
         Some((own, _)) if own < furthest => Err(Failure::Server(format!(
-            "the node asked has the log only up to entry {own} of {furthest}, so its flows cannot be compared: ask another"
+            "the queried node has the log only up to entry {own} of {furthest}, so its flows cannot be compared: query another node"
         ))),
         _ => Ok(()),
     }
 }
 
-/// Whether the node still has the shard's flows from the first on.
+/// Whether the node still has all of the shard's flows.
 pub(crate) async fn has_all_flows(client: &Client, shard: u16) -> Result<bool, Failure> {
     let parameters = [
         ("shard", Some(shard.to_string())),
@@ -244,7 +243,7 @@ async fn counters_of(
                 found.insert(id.to_owned(), Some(counters(client, promotion)?));
             }
         }
-        // A page may hold fewer than were asked for, and not be the last.
+        // A short page is not necessarily the last.
         after = page["next"].as_str().map(str::to_owned);
         if after.is_none() {
             return Ok(found);
@@ -267,7 +266,7 @@ async fn counters_by_id(client: &Client, promotion: &str) -> Result<Option<Count
 fn counters(client: &Client, promotion: &Value) -> Result<Counters, Failure> {
     Counters::from_view(promotion).ok_or_else(|| {
         Failure::Server(format!(
-            "{} told a promotion without its counters: {promotion}",
+            "{} returned a promotion without its counters: {promotion}",
             client.server()
         ))
     })

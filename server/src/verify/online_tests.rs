@@ -1,5 +1,4 @@
-//! Verifying against a node of the test's own making, which can tell counters
-//! that are wrong, early or late.
+//! Tests of online verification against a mock node, whose counters can be wrong, ahead or behind.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -33,7 +32,7 @@ fn granted(order: &str) -> Value {
     json!({"type": "granted", "order_id": order, "items": [{"promotion_id": "A", "quantity": 1}]})
 }
 
-/// Flows with their cursors from 1 on.
+/// Serialises flows with the cursors 100, 200, and so on.
 fn flows(bodies: &[Value]) -> Vec<String> {
     (1..)
         .zip(bodies)
@@ -41,15 +40,15 @@ fn flows(bodies: &[Value]) -> Vec<String> {
         .collect()
 }
 
-/// What the node of a test answers to a path with its query.
+/// Maps a request's path and query to the mock's status and body.
 type Responses = dyn Fn(&str) -> (u16, String) + Send + Sync;
 
-/// A node that answers as told, one connection for each request. No grab comes while it does.
+/// Starts a mock node that uses one connection per request and reports no committed index.
 fn node(responses: Arc<Responses>) -> Client {
     node_committed_to(None, responses)
 }
 
-/// The same, whose shards are committed up to this log index when asked.
+/// Starts a mock node whose shards report `index` as committed.
 fn node_committed_to(index: Option<u64>, responses: Arc<Responses>) -> Client {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -87,7 +86,7 @@ fn parameter<'a>(path: &'a str, name: &str) -> Option<&'a str> {
         .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// The page of flows that a path asks for.
+/// The page of flows that `path` requests.
 fn page(path: &str, flows: &[String]) -> String {
     let after: u64 = parameter(path, "after").map_or(0, |after| after.parse().unwrap());
     let cursor = |line: &String| {
@@ -127,7 +126,7 @@ fn counters_that_equal_their_flows_are_no_drift() {
 }
 
 #[test]
-fn a_page_of_promotions_that_says_that_there_is_more_is_not_the_last() {
+fn the_promotion_list_is_read_until_there_is_no_next_page() {
     let lines = flows(&[created(), granted("o-1")]);
     let client = node(Arc::new(move |path: &str| match path {
         flows if flows.starts_with("/v1/flows") => (200, page(flows, &lines)),
@@ -187,7 +186,7 @@ fn a_promotion_that_is_only_in_the_flows_is_drift() {
 }
 
 #[test]
-fn a_sale_that_goes_on_meanwhile_has_an_end() {
+fn verification_ends_during_a_running_sale() {
     let next = |path: &str| {
         let after: u64 = parameter(path, "after").map_or(0, |after| after.parse().unwrap());
         let index = after / 100 + 1;
@@ -214,13 +213,13 @@ fn a_sale_that_goes_on_meanwhile_has_an_end() {
 }
 
 #[test]
-fn counters_ahead_of_the_flows_read_first_are_met_by_later_ones() {
+fn counters_ahead_of_the_flows_match_later_flows() {
     let lines = flows(&[created(), granted("o-1"), granted("o-2"), granted("o-3")]);
     let listed = AtomicUsize::new(0);
     let client = node(Arc::new(move |path: &str| match path {
         flows if flows.starts_with("/v1/flows") => {
-            // Until the counters were told, two flows; then all of them, one
-            // more than the counters know of.
+            // Return two flows until the counters have been read. Then return all four, one more
+            // than the counters include.
             let known = if listed.load(Ordering::SeqCst) == 0 {
                 2
             } else {
@@ -238,7 +237,7 @@ fn counters_ahead_of_the_flows_read_first_are_met_by_later_ones() {
 }
 
 #[test]
-fn counters_behind_the_flows_read_first_are_asked_for_again() {
+fn counters_behind_the_flows_are_fetched_again() {
     let lines = flows(&[created(), granted("o-1"), granted("o-2")]);
     let client = node(Arc::new(move |path: &str| match path {
         flows if flows.starts_with("/v1/flows") => (200, page(flows, &lines)),
@@ -249,7 +248,7 @@ fn counters_behind_the_flows_read_first_are_asked_for_again() {
 }
 
 #[test]
-fn where_the_first_flows_are_gone_older_promotions_are_named_and_left_out() {
+fn promotions_with_purged_flows_are_reported_and_skipped() {
     let lines = flows(&[granted("o-0")]);
     let client = node(Arc::new(move |path: &str| match path {
         flows if flows.starts_with("/v1/flows") && parameter(flows, "after") == Some("1") => {

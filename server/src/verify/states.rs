@@ -1,4 +1,4 @@
-//! The promotions and orders that a rebuild leads to, as a file: what a node would show of them.
+//! Writes the rebuilt promotions and orders to a file, in the API's JSON format.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -13,7 +13,7 @@ use crate::api::reply::order_view::OrderJson;
 use crate::api::reply::promotion_view::PromotionJson;
 use crate::program::Failure;
 
-/// Writes a line of JSON for every promotion, then one for every order; how many.
+/// Writes one JSON line per promotion, then one per order. Returns the number of lines.
 pub(crate) fn write<'a>(
     file: &File,
     shards: impl Iterator<Item = &'a Shard> + Clone,
@@ -38,7 +38,8 @@ pub(crate) fn write<'a>(
     Ok(lines.count)
 }
 
-/// Of an order over several shards one has all items.
+/// Whether this is the primary copy of an order. Of a multi-shard order, only that copy has all
+/// items.
 fn is_primary(order: &Order) -> bool {
     let role = order.cart.as_deref().map(|cart| &cart.role);
     !matches!(role, Some(CartRole::Guest { .. }))

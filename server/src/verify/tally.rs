@@ -1,8 +1,8 @@
-//! Folding flows into counters a second time, with plain maps and without the engine: what `verify`
-//! compares the engine's counters with.
+//! Recomputes counters from flows with plain maps. `verify` compares the engine's counters with
+//! this tally.
 //!
-//! Invariant: nothing here shares code with the engine's own fold, so an error in
-//! one does not hide in the other.
+//! Invariant: this shares no code with the engine's replay, so a bug in one cannot hide in the
+//! other.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -19,13 +19,13 @@ pub(crate) struct Counters {
     pub remaining: i64,
     /// Ever granted.
     pub granted: i64,
-    /// Ever given back.
+    /// Ever released.
     pub returned: i64,
     /// In orders that were paid.
     pub confirmed: i64,
 }
 
-/// The counters' names in the contract.
+/// The counters' names in the API.
 pub(crate) const NAMES: [&str; 5] = ["original", "remaining", "granted", "returned", "confirmed"];
 
 impl Counters {
@@ -40,7 +40,7 @@ impl Counters {
         ]
     }
 
-    /// The counters of a promotion as the routes tell it; `None` if one is missing.
+    /// Reads the counters from a promotion in the API's JSON format; `None` if one is missing.
     pub(crate) fn from_view(view: &Value) -> Option<Self> {
         let [original, remaining, granted, returned, confirmed] =
             NAMES.map(|name| view[name].as_i64());
@@ -92,15 +92,15 @@ impl TalliedStage {
 
 #[derive(Debug)]
 struct TalliedOrder {
-    /// Numbers of promotions, with units; most orders have one.
+    /// Pairs of promotion index and units; most orders have one.
     items: Box<[(u32, i64)]>,
     state: TalliedStage,
 }
 
-/// The flows of one shard, folded so far.
+/// The running tally of one shard's flows.
 ///
-/// Where retention removed the first flows, only promotions created in the flows that are left can
-/// be told: all their orders are in them too.
+/// If retention has purged the first flows, only promotions created in the remaining flows can be
+/// tallied, because only their orders are all present.
 #[derive(Debug, Default)]
 pub(crate) struct FlowTally {
     is_partial: bool,
@@ -111,7 +111,7 @@ pub(crate) struct FlowTally {
 }
 
 impl FlowTally {
-    /// A fold of flows whose beginning is gone.
+    /// A tally of flows whose beginning has been purged.
     pub(crate) fn partial() -> Self {
         Self {
             is_partial: true,
@@ -119,12 +119,12 @@ impl FlowTally {
         }
     }
 
-    /// Whether the flows are folded from the first on.
+    /// Whether the tally starts at the shard's first flow.
     pub(crate) fn is_whole(&self) -> bool {
         !self.is_partial
     }
 
-    /// Folds the next flow.
+    /// Applies the next flow.
     pub(crate) fn apply(&mut self, change: CounterChange) -> Result<(), Contradiction> {
         self.flows += 1;
         match change {
@@ -158,7 +158,7 @@ impl FlowTally {
         }
     }
 
-    /// How many flows were folded.
+    /// The number of flows applied.
     pub(crate) fn flows(&self) -> u64 {
         self.flows
     }
@@ -177,7 +177,7 @@ impl FlowTally {
             .map(|number| self.counters[*number as usize])
     }
 
-    /// The promotion's number; `None` for one whose first flows are gone.
+    /// The promotion's index in `counters`; `None` if its first flows have been purged.
     fn number(&self, promotion: &str) -> Result<Option<u32>, Contradiction> {
         match self.names.get(promotion) {
             None if !self.is_partial => Err(Contradiction::NoPromotion(promotion.to_owned())),
@@ -185,8 +185,8 @@ impl FlowTally {
         }
     }
 
-    /// The order that a flow is about is not there: that is right only if its grant is
-    /// among the flows that are gone.
+    /// Handles a flow about an unknown order, which is valid only if the grant may have been
+    /// purged.
     fn absent(&self, order: String) -> Result<(), Contradiction> {
         if self.is_partial {
             Ok(())
@@ -256,8 +256,7 @@ impl FlowTally {
 
     fn give_back(&mut self, order: String) -> Result<(), Contradiction> {
         let Some(found) = self.orders.get_mut(&order) else {
-            // A cancel that came before its grab: it moves no units, and
-            // the order never grabs again.
+            // A cancellation that arrived before its grab. It moves no units, and blocks the grab.
             self.orders.insert(
                 order,
                 TalliedOrder {

@@ -1,5 +1,4 @@
-//! The second fold, flow by flow: from the routes' JSON and from the
-//! log's records to the same counters.
+//! Tests of the tally, one flow type at a time.
 
 use super::*;
 use serde_json::json;
@@ -52,7 +51,7 @@ fn every_kind_of_flow_moves_its_units() {
 }
 
 #[test]
-fn an_order_that_goes_on_may_have_given_units_back() {
+fn an_order_change_releases_some_units() {
     let changed = |units: i64| {
         let items = json!([{"promotion_id": "A", "quantity": units}]);
         json!({"type": "order_changed", "order_id": "o-1", "items": items})
@@ -84,7 +83,7 @@ fn a_cancel_before_its_grab_moves_nothing() {
 }
 
 #[test]
-fn a_forgotten_order_id_may_come_again() {
+fn a_purged_order_id_may_be_reused() {
     let flows = [
         created("A", 10),
         granted("o-1", "A", 1),
@@ -135,7 +134,7 @@ fn flows_that_contradict_themselves_are_found() {
 }
 
 #[test]
-fn where_the_first_flows_are_gone_only_later_promotions_are_told() {
+fn a_partial_tally_counts_only_later_promotions() {
     let mut tally = FlowTally::partial();
     let both = json!({"type": "granted", "order_id": "o-2", "items": [
         {"promotion_id": "old", "quantity": 1}, {"promotion_id": "new", "quantity": 2}]});
@@ -155,7 +154,7 @@ fn where_the_first_flows_are_gone_only_later_promotions_are_told() {
 }
 
 #[test]
-fn the_id_of_a_forgotten_promotion_begins_anew() {
+fn a_purged_promotion_id_may_be_reused() {
     let flows = [
         created("A", 10),
         granted("o-1", "A", 2),

@@ -1,8 +1,8 @@
-//! Promotions on their way to a node, a line of JSON each, and what becomes of them.
+//! Sends promotions to a node as NDJSON, and reports the result of each line.
 //!
-//! Invariant: a file of any length is sent in parts that a node takes, with no more than one of
-//! them in memory; every line that is not blank has its result, under its number in the file; and
-//! the whole file is imported, whether or not anybody reads the results to their end.
+//! Invariants: a file of any length is sent in chunks within the node's limits, with one chunk in
+//! memory at a time. Every non-blank line gets a result with its line number. The whole file is
+//! imported even if stdout is closed early.
 
 use std::io::{BufRead, Read};
 
@@ -29,7 +29,7 @@ pub(super) async fn import(
     send(lines, dry_run, client, |result, _| out.text(&result.row())).await
 }
 
-/// Sends the lines part by part. `each` gets every result, with the text that it was read from.
+/// Sends the lines in chunks. Calls `each` with every result and its raw JSON line.
 pub(super) async fn send(
     lines: impl BufRead,
     dry_run: bool,
@@ -54,16 +54,16 @@ pub(super) async fn send(
     Ok(tally)
 }
 
-/// A file in parts that a node takes.
+/// Splits a file into chunks within the node's import limits.
 struct Parts<R> {
     reader: R,
     /// The number of the next line to be read.
     line: u64,
-    /// A line that did not fit into the part before.
+    /// A line that did not fit into the previous chunk.
     kept: Vec<u8>,
 }
 
-/// Whole lines of a file.
+/// A chunk of complete lines.
 #[derive(Debug, PartialEq, Eq)]
 struct Part {
     first_line: u64,
@@ -99,7 +99,7 @@ impl<R: BufRead> Parts<R> {
         Ok((lines > 0).then_some(Part { first_line, text }))
     }
 
-    /// The next line with its end; empty where there is none.
+    /// The next line with its newline; empty at the end of the file.
     fn read_line(&mut self) -> Result<Vec<u8>, Failure> {
         let mut line = Vec::new();
         let most = IMPORT_BYTES_MAX as u64 + 1;
@@ -115,7 +115,7 @@ impl<R: BufRead> Parts<R> {
     }
 }
 
-/// What became of one line.
+/// The import result of one line.
 #[derive(Debug, Deserialize)]
 pub(super) struct LineResult {
     line: u64,
@@ -145,18 +145,19 @@ impl LineResult {
     }
 }
 
-/// A row of the table. Its columns have fixed widths: a part is printed before the next is known.
+/// Formats a table row. Columns have fixed widths, because each chunk is printed before the next is
+/// sent.
 fn columns([line, outcome, promotion, detail]: [&str; 4]) -> String {
     format!("{line:>7}   {outcome:<16}   {promotion:<20}   {detail}")
 }
 
-/// How many lines came to what.
+/// The number of lines with each outcome.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     pub(super) created: u64,
     pub(super) there_already: u64,
     pub(super) refused: u64,
-    /// Refused for the state that the server is in: once more may do.
+    /// Lines that failed with a server error; a retry may succeed.
     pub(super) failed: u64,
 }
 
@@ -173,7 +174,7 @@ impl Tally {
         *count += 1;
     }
 
-    /// Tells the sums. With `skip_bad`, what is refused is no failure.
+    /// Prints the totals. With `skip_bad`, refused lines do not make the command fail.
     pub(super) fn end(&self, dry_run: bool, skip_bad: bool) -> Result<(), Failure> {
         let Tally {
             created,

@@ -125,7 +125,7 @@ pub(crate) struct CreateArgs {
     /// A SKU that the promotion sells
     #[arg(long = "sku", value_name = "SKU_ID")]
     skus: Vec<String>,
-    /// Several SKUs, separated by ASCII or Chinese commas
+    /// Several SKUs, separated by commas or semicolons, ASCII or Chinese
     #[arg(long = "skus", value_name = "SKU_IDS", conflicts_with = "skus")]
     sku_list: Option<String>,
     /// Grabs are refused before this time: RFC 3339, or +10m from now

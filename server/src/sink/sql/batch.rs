@@ -1,7 +1,6 @@
-//! What one transaction writes. It is made of flows while the database still has to do with the
-//! batch before.
+//! The contents of one transaction. A batch is built while the previous one is being written.
 //!
-//! Invariant: a batch moves the cursors of its shards over all of its flows, and over no others.
+//! Invariant: a batch advances each shard's cursor over exactly the flows that it contains.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ use super::writer::SessionEnd;
 use crate::sink::flow::SinkFlow;
 use crate::sink::source::{FlowFilter, ShardPage};
 
-/// From where to where the flows of a shard bring its cursor.
+/// A shard's cursor before and after the batch.
 #[derive(Debug, Serialize)]
 struct CursorMove<'a> {
     shard: u16,
@@ -25,7 +24,7 @@ struct CursorMove<'a> {
     at: String,
 }
 
-/// Flows of a shard, for those who want to know how far it is.
+/// A summary of one shard's flows in the batch, for progress reporting.
 #[derive(Debug)]
 pub(super) struct ShardDelivery {
     pub(super) first_index: u64,
@@ -36,16 +35,16 @@ pub(super) struct ShardDelivery {
 /// The rows of one transaction.
 #[derive(Debug)]
 pub(super) struct SqlBatch<'a> {
-    /// Cursors that have to be where these flows follow.
+    /// The compare-and-set updates of the cursors. All must succeed.
     pub(super) moves: Vec<RowParams>,
-    /// What to do then, one after the other.
+    /// The statements to run afterwards, in order.
     pub(super) steps: Vec<(&'a Statement, Vec<RowParams>)>,
     pub(super) delivered: Vec<ShardDelivery>,
 }
 
 impl<'a> SqlBatch<'a> {
-    /// Makes a batch of pages. Flows of other types than these, if any are named, have no row of
-    /// their own.
+    /// Builds a batch from pages. If `types` is not empty, only flows of those types get a row in
+    /// `flows`.
     pub(super) fn of(
         pages: Vec<ShardPage>,
         wanted: &FlowFilter,

@@ -1,7 +1,6 @@
-//! What flows change in the tables: many flows become one row for each order and promotion that
-//! they are about.
+//! Converts flows to table changes, merged into one row per order and per promotion.
 //!
-//! Invariant: folding the same flows in other batches leads to the same tables.
+//! Invariant: the resulting tables do not depend on how the flows are split into batches.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,27 +10,29 @@ use super::rows::{FlowRow, LineRow, OrderRow, PromotionRow, time};
 use crate::program::Failure;
 use crate::sink::flow::SinkFlow;
 
-/// Up to which cursor each promotion was counted when it came into the tables.
+/// For each promotion, the cursor up to which flows were already in its counters when its row was
+/// created.
 pub(super) type CountedCursors = HashMap<String, u64>;
 
-/// In [`CountedCursors`]: neither its creation was read nor does the cluster still know it, so it has no
-/// row and none of its flows is counted.
+/// A value in [`CountedCursors`] for a promotion whose creation was not read and which the cluster
+/// has purged. It has no row, and its flows are not counted.
 const UNCOUNTED: u64 = u64::MAX;
 
-/// Asks the cluster how a promotion stands: the counters, and up to which cursor they have all
-/// flows, this one at least. `None` if it was forgotten.
+/// Fetches a promotion's counters from the cluster, with the cursor that they reflect, which is at
+/// least the given one. `None` if the promotion was purged.
 pub(super) type FetchPromotion<'a> =
     dyn FnMut(&str, u64) -> Result<Option<PromotionRow>, Failure> + 'a;
 
 /// The rows of one transaction.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    /// The only promotion whose units are counted, if not all are: of others only some flows come.
+    /// The `--promotion` filter. Other promotions are not counted, because only some of their flows
+    /// arrive.
     only: Option<String>,
     pub(super) flows: Vec<FlowRow>,
     pub(super) orders: BTreeMap<String, OrderRow>,
     pub(super) lines: BTreeMap<(String, String), LineRow>,
-    /// Units to be taken out of lines that are in the tables already.
+    /// Units to subtract from order lines that are already in the tables.
     pub(super) given_back: BTreeMap<(String, String), LineRow>,
     /// Promotions that are not in the tables yet.
     pub(super) new_promotions: BTreeMap<String, PromotionRow>,
@@ -39,7 +40,7 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// No changes yet, of all promotions or only of this one.
+    /// Creates an empty change set, optionally restricted to one promotion.
     pub(super) fn only_of(promotion_id: Option<String>) -> Self {
         Changes {
             only: promotion_id,
@@ -47,7 +48,7 @@ impl Changes {
         }
     }
 
-    /// Takes in the next flow of a shard. It has a row of its own if `is_kept`.
+    /// Applies the next flow of a shard. It gets a row in `flows` only if `is_kept`.
     pub(super) fn apply(
         &mut self,
         flow: SinkFlow,
@@ -97,7 +98,7 @@ impl Changes {
                         granted_at: at.clone(),
                     };
                     let key = (order_id.clone(), item.promotion_id.clone());
-                    // Units were given back of a former order of this id.
+                    // Any pending release belongs to an earlier order with this id.
                     self.given_back.remove(&key);
                     self.lines.insert(key, line);
                 }
@@ -124,7 +125,7 @@ impl Changes {
                 row.returned_at = Some(at);
                 row.reason.clone_from(&flow.reason);
             }
-            // An order over several shards that came to nothing, in data of before format 7.
+            // An aborted multi-shard order, in data written before format 7.
             "undone" => {
                 row.state = "returned";
                 row.returned_at = Some(at);
@@ -138,7 +139,7 @@ impl Changes {
         }
     }
 
-    /// An order that goes on has fewer units of a promotion.
+    /// Removes some units of a promotion from an order that stays open.
     fn give_back(&mut self, order_id: &str, promotion_id: &str, units: i64, at: &str) {
         let key = (order_id.to_owned(), promotion_id.to_owned());
         if let Some(line) = self.lines.get_mut(&key) {
@@ -188,7 +189,7 @@ impl Changes {
                 ..PromotionRow::default()
             },
             "promotion_forgotten" => {
-                // Its row stays, until another promotion of its id takes it.
+                // Keep the row until a new promotion with the same id replaces it.
                 let is_of_it = |from: &u64| *from == UNCOUNTED || *from < flow.cursor;
                 if let Some(id) = &flow.promotion_id
                     && counted.get(id).is_some_and(is_of_it)
@@ -204,7 +205,7 @@ impl Changes {
         };
         let from = counted.get(promotion_id);
         if flow.kind == "promotion_created" && from.is_none_or(|from| *from < flow.cursor) {
-            // What is still to be added is of a former promotion of this id.
+            // Any pending change belongs to an earlier promotion with this id.
             self.promotions.remove(promotion_id);
             counted.insert(promotion_id.clone(), flow.cursor);
             let row = PromotionRow {
@@ -218,7 +219,7 @@ impl Changes {
         self.add(promotion_id, flow, row, counted, fetch_promotion)
     }
 
-    /// Counts the units that an order takes or gives back.
+    /// Counts the units that an order reserves, confirms or releases.
     fn apply_units(
         &mut self,
         flow: &SinkFlow,
@@ -249,7 +250,7 @@ impl Changes {
         Ok(())
     }
 
-    /// Adds `row` to what is known of a promotion, unless the flow is in its counters already.
+    /// Merges `row` into the promotion's changes, unless its counters already include the flow.
     fn add(
         &mut self,
         promotion_id: &str,
@@ -268,7 +269,7 @@ impl Changes {
         let from = if let Some(from) = counted.get(promotion_id) {
             *from
         } else {
-            // It was created before the flows that were read.
+            // The promotion was created before the first flow that this sink read.
             let base = fetch_promotion(promotion_id, flow.cursor)?;
             let from = base.as_ref().map_or(UNCOUNTED, |base| base.counted_from);
             counted.insert(promotion_id.to_owned(), from);
@@ -293,7 +294,7 @@ impl Changes {
     }
 }
 
-/// Until when a granted order waits for its payment.
+/// The payment deadline of a granted order.
 fn pay_by(flow: &SinkFlow) -> Option<String> {
     let granted_at: Timestamp = flow.at.parse().ok()?;
     let within = SignedDuration::from_millis(flow.pay_within_ms?);

@@ -1,11 +1,11 @@
-//! What flows make of the tables, without a database.
+//! Tests of the conversion from flows to table changes, without a database.
 
 use super::*;
 use crate::sink::end_of_entry;
 
 const AT: &str = "2026-06-18T00:00:00.000Z";
 
-/// A flow of shard 3 in a log entry, with the members of its type.
+/// A flow of shard 3 at log index `index`, with its type-specific `fields`.
 fn flow(index: u64, kind: &str, fields: &str) -> SinkFlow {
     let cursor = index << 16;
     let line = format!(
@@ -35,7 +35,7 @@ fn returned(index: u64, order: &str, from: &str) -> SinkFlow {
     flow(index, "returned", &fields)
 }
 
-/// Folds flows into one batch; promotions of before stand as `base` says.
+/// Applies flows as one batch. `base` is what the cluster returns for a promotion created earlier.
 fn apply(flows: Vec<SinkFlow>, base: Option<&PromotionRow>) -> Changes {
     let mut changes = Changes::default();
     let mut counted = CountedCursors::new();
@@ -69,7 +69,7 @@ fn many_flows_of_an_order_are_one_row_with_its_last_state() {
 }
 
 #[test]
-fn an_earlier_flow_of_another_shard_takes_nothing_back() {
+fn a_late_flow_of_another_shard_does_not_revert_the_order() {
     let mut late = granted(2, "o");
     late.shard = 4;
     let flows = vec![created(1), granted(2, "o"), returned(3, "o", "held"), late];
@@ -77,7 +77,7 @@ fn an_earlier_flow_of_another_shard_takes_nothing_back() {
 }
 
 #[test]
-fn what_the_cluster_has_counted_already_is_not_counted_again() {
+fn flows_included_in_fetched_counters_are_not_counted_again() {
     let base = PromotionRow {
         promotion_id: "A".to_owned(),
         remaining: 6,
@@ -102,7 +102,7 @@ fn types_of_later_versions_are_kept_and_change_nothing() {
 }
 
 #[test]
-fn an_order_that_goes_on_has_fewer_units_or_another_buyer() {
+fn an_order_change_updates_units_and_buyer() {
     let changed = |index, units| {
         let items = format!(r#""items":[{{"promotion_id":"A","quantity":{units}}}]"#);
         let fields = format!(r#""order_id":"o","from":"held","pin":"bob",{items}"#);
@@ -127,8 +127,8 @@ fn forgotten(index: u64) -> SinkFlow {
 }
 
 #[test]
-fn a_promotion_takes_the_row_of_a_forgotten_one_of_its_id() {
-    // A sink that was started anew has not seen it go.
+fn a_new_promotion_replaces_the_row_of_a_purged_one_with_its_id() {
+    // In the second case, a restarted sink has not seen the old promotion being purged.
     for before in [vec![granted(2, "o-1"), forgotten(3)], Vec::new()] {
         let mut changes = Changes::default();
         let mut counted = CountedCursors::from([("A".to_owned(), 1 << 16)]);
@@ -145,7 +145,7 @@ fn a_promotion_takes_the_row_of_a_forgotten_one_of_its_id() {
 }
 
 #[test]
-fn orders_of_a_promotion_that_nobody_knows_any_more_are_kept_and_not_counted() {
+fn orders_of_a_purged_promotion_are_kept_but_not_counted() {
     let mut flows = vec![granted(2, "o"), returned(3, "o", "held"), forgotten(4)];
     let changes = apply(flows.clone(), None);
     assert_eq!(changes.orders["o"].state, "returned");

@@ -1,18 +1,18 @@
-//! The statements, in the words of MySQL, with MariaDB, and of PostgreSQL.
+//! The SQL statements, in the MySQL/MariaDB and PostgreSQL dialects.
 //!
-//! Invariant: the rows that a statement takes are its parameters. So no text of a flow is ever a
-//! part of a statement.
+//! Invariant: rows are always passed as parameters, so no string from a flow becomes part of a
+//! statement's text.
 
 use super::tables::{
     CURSORS, Column, ColumnType, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, TABLES, Table,
 };
 
-/// How long ago the lines of an order must have been granted, in seconds, to be those of an earlier
-/// order with the same id: an id can come again a minute after its order was closed, or later. The
-/// parts of one order are granted together.
+/// Order lines granted more than this many seconds earlier belong to an earlier order with the same
+/// id. An id can be reused no sooner than a minute after its order closed, and all parts of one
+/// order are granted together.
 const FORMER_AFTER_S: u32 = 30;
 
-/// Whose words.
+/// An SQL dialect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
     /// MySQL and MariaDB.
@@ -21,16 +21,16 @@ pub(super) enum Dialect {
     Postgres,
 }
 
-/// A statement on rows.
+/// A statement that takes rows as parameters.
 #[derive(Debug)]
 pub(super) enum Statement {
     /// Its one parameter is a JSON array of the rows.
     OfArray(String),
-    /// Each value is a parameter. MySQL and MariaDB add rows three times as fast by these.
+    /// Each value is a parameter. MySQL and MariaDB insert rows three times as fast this way.
     OfValues(Values),
 }
 
-/// What is around the rows of a statement that has a parameter for each value.
+/// The text before and after the `VALUES` rows of a multi-row statement.
 #[derive(Debug)]
 pub(super) struct Values {
     begin: String,
@@ -39,30 +39,30 @@ pub(super) struct Values {
 }
 
 impl Values {
-    /// The statement for so many rows.
+    /// The statement text for `rows` rows.
     pub(super) fn of_rows(&self, rows: usize) -> String {
         let row = format!("({})", vec!["?"; self.columns.len()].join(","));
         format!("{} {}{}", self.begin, vec![row; rows].join(","), self.end)
     }
 }
 
-/// What the sink says to a database.
+/// All statements that the sink runs.
 #[derive(Debug)]
 pub(super) struct Statements {
-    /// Moves the cursors that still are where they were.
+    /// Advances the cursors that still have their expected value (compare-and-set).
     pub(super) move_cursors: Statement,
-    /// Sets cursors, whether they are there or not.
+    /// Inserts or overwrites cursors.
     pub(super) set_cursors: Statement,
     pub(super) add_flows: Statement,
-    /// Sets orders to their last state, unless a later one is known.
+    /// Upserts orders, unless the stored row comes from a later log entry.
     pub(super) put_orders: Statement,
-    /// Removes the lines of earlier orders that had the ids of these.
+    /// Removes the lines of earlier orders that had the same ids.
     pub(super) remove_former_lines: Statement,
     pub(super) put_lines: Statement,
-    /// Takes units out of the lines of orders that go on.
+    /// Subtracts released units from the lines of orders that stay open.
     pub(super) give_back: Statement,
     pub(super) put_promotions: Statement,
-    /// Adds to the counters of promotions that are there, and takes over terms that are new.
+    /// Adds to the counters of existing promotions, and updates their terms.
     pub(super) change_promotions: Statement,
     pub(super) remove_orders: Statement,
     pub(super) remove_lines: Statement,
@@ -71,7 +71,7 @@ pub(super) struct Statements {
 
 impl Dialect {
     fn type_of(self, holds: ColumnType) -> &'static str {
-        // Ids are compared by their bytes: those that look alike are not the same.
+        // Use binary collations, so that ids that differ only in case or accents stay distinct.
         match (self, holds) {
             (Self::MySql, ColumnType::Id) => "VARCHAR(128) COLLATE utf8mb4_bin",
             (Self::MySql, ColumnType::Keyword) => "VARCHAR(64) COLLATE utf8mb4_bin",
@@ -87,7 +87,7 @@ impl Dialect {
         }
     }
 
-    /// The statements that make all tables that are not there.
+    /// The statements that create all missing tables.
     pub(super) fn schema(self) -> Vec<String> {
         TABLES
             .iter()
@@ -117,7 +117,8 @@ impl Dialect {
         }
     }
 
-    /// The parameter as a table `given` with the columns of `table`.
+    /// An expression that turns the JSON parameter into a table `given` with the columns of
+    /// `table`.
     fn given(self, table: &Table) -> String {
         let column = |column: &Column| {
             let (name, holds) = (column.name, self.type_of(column.holds));
@@ -134,7 +135,7 @@ impl Dialect {
         }
     }
 
-    /// What a column has in the row that an upsert was given.
+    /// An expression for a column's value in the incoming row of an upsert.
     fn of_new(self, column: &str) -> String {
         match self {
             Self::MySql => format!("VALUES({column})"),
@@ -142,7 +143,7 @@ impl Dialect {
         }
     }
 
-    /// Adds rows, with `end` after them.
+    /// An `INSERT` statement, followed by the clause `end`.
     fn add(self, table: &Table, end: String) -> Statement {
         let insert = format!("INSERT INTO {} ({})", table.name, table.names());
         match self {
@@ -158,7 +159,7 @@ impl Dialect {
         }
     }
 
-    /// Adds rows. Where one is there, its columns are set one after the other.
+    /// An upsert. If the row exists, `columns` are assigned in order.
     fn upsert(self, table: &Table, columns: &[(&str, String)]) -> Statement {
         let set = columns
             .iter()
@@ -166,7 +167,7 @@ impl Dialect {
         let set = set.collect::<Vec<_>>().join(", ");
         let end = match self {
             Self::MySql => format!(" ON DUPLICATE KEY UPDATE {set}"),
-            // Without a condition, the conflict could be taken for that of a join.
+            // Without a `WHERE` clause, `ON CONFLICT` could be parsed as a join condition.
             Self::Postgres => {
                 format!(
                     " WHERE true ON CONFLICT ({}) DO UPDATE SET {set}",
@@ -177,7 +178,7 @@ impl Dialect {
         self.add(table, end)
     }
 
-    /// Adds rows, or puts them in the place of those that are there.
+    /// An upsert that replaces all columns.
     fn put(self, table: &Table) -> Statement {
         let columns = table.columns.iter().map(|column| column.name);
         let columns: Vec<(&str, String)> = columns
@@ -186,7 +187,8 @@ impl Dialect {
         self.upsert(table, &columns)
     }
 
-    /// Changes the rows of `table` that meet the condition with any of `of`.
+    /// Updates the rows of `table` that join with the parameter rows, which have the columns of
+    /// `of`.
     fn update(self, table: &str, of: &Table, on: &str, columns: &[(&str, String)]) -> Statement {
         let given = self.given(of);
         let set = columns.iter().map(|(column, value)| match self {
@@ -201,7 +203,8 @@ impl Dialect {
         })
     }
 
-    /// Removes the rows of `table` that meet the condition with any of `of`.
+    /// Deletes the rows of `table` that join with the parameter rows, which have the columns of
+    /// `of`.
     fn remove(self, table: &str, of: &Table, on: &str) -> Statement {
         let given = self.given(of);
         Statement::OfArray(match self {
@@ -271,9 +274,9 @@ impl Dialect {
     }
 }
 
-/// How an order that is there takes over what is given. The parts of an order are on several
-/// shards, whose flows come here in any order, so the later entry of the log wins. A grant, which
-/// alone has the time of it, begins the order anew.
+/// The assignments that merge an incoming order into its stored row. An order may span several
+/// shards, whose flows arrive in any order, so the later log entry wins. A grant, the only flow
+/// with `granted_at`, resets the order.
 fn order_changes(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
     let later = |column: &str, value: &str| {
         format!(
@@ -303,7 +306,7 @@ fn order_changes(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
         given_or_known_since_the_grant("reason"),
         given_or_known("granted_at"),
         given_or_known("pay_by"),
-        // Last: MySQL sets one column after the other, and the others look at it.
+        // Must be last: MySQL assigns columns in order, and the other assignments read this one.
         given("log_index"),
     ]
 }
@@ -317,7 +320,7 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         let value = format!("COALESCE(given.{column}, promotions.{column})");
         (column, value)
     };
-    // Other terms only an open promotion gets: one that had ended goes on by them.
+    // New terms imply that the promotion is open: they reopen one that had ended.
     let known_unless_open = |column: &'static str| {
         let value = format!(
             "CASE WHEN given.terms IS NULL THEN COALESCE(given.{column}, promotions.{column}) \
@@ -325,7 +328,7 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         );
         (column, value)
     };
-    // Terms come as a whole: a price that is absent is none.
+    // Terms are replaced as a whole, so a missing price becomes NULL.
     let of_terms = |column: &'static str| {
         let value = format!(
             "CASE WHEN given.terms IS NULL THEN promotions.{column} ELSE given.{column} END"

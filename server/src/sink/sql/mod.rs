@@ -1,13 +1,12 @@
-//! Flows into the tables of a database.
+//! The database sink.
 //!
-//! `tables` says what there is, `rows` what is in it, `dialect` in which words, `changes` what
-//! flows make of it, `batch` what one transaction has of that. `writer` brings it there, over a
-//! connection of `mysql` or `postgres`. `reconcile` corrects tables that followed another history;
-//! `rebuild` makes a cluster's state of them.
+//! `tables` defines the schema, `rows` the row types, and `dialect` the SQL. `changes` converts
+//! flows to rows, and `batch` groups them into a transaction. `writer` runs the transactions over a
+//! `database` connection. `reconcile` repairs tables that followed another history, and `rebuild`
+//! reconstructs a cluster's state from the tables.
 //!
-//! Invariant: a transaction moves the cursors of its flows from where they were, and writes all
-//! that the flows change. So each flow takes effect once, whatever dies, and however many sinks
-//! there are.
+//! Invariant: one transaction advances the cursors by compare-and-set and writes all changes of
+//! their flows. Each flow is therefore applied exactly once, despite crashes or concurrent sinks.
 
 mod batch;
 mod changes;
@@ -32,7 +31,7 @@ pub(super) use writer::{Writer, WriterOptions};
 /// The variable with the database's password.
 const PASSWORD: &str = "QIANG_DATABASE_PASSWORD";
 
-/// Where a database is.
+/// A validated database URL, without a password.
 #[derive(Debug, Clone)]
 pub(crate) struct DatabaseUrl {
     url: String,
@@ -57,7 +56,7 @@ impl FromStr for DatabaseUrl {
         let user = authority.rsplit_once('@').map_or("", |(user, _)| user);
         if user.contains(':') {
             return Err(format!(
-                "a password in an address is seen by everybody on this machine: give it in {PASSWORD} or --password-file"
+                "a password in an address is visible to every user of this machine: give it in {PASSWORD} or --password-file"
             ));
         }
         let scheme = if dialect == Dialect::MySql {
@@ -73,7 +72,7 @@ impl FromStr for DatabaseUrl {
 }
 
 impl DatabaseUrl {
-    /// The statements that make the tables, as a text.
+    /// The SQL script that creates the tables.
     pub(crate) fn schema(&self) -> String {
         let ended = |statement: String| [statement, ";\n".to_owned()].concat();
         let statements = self.dialect.schema().into_iter().map(ended);
@@ -96,7 +95,7 @@ impl DatabaseUrl {
     }
 }
 
-/// The password in a file, or in the environment.
+/// Reads the password from a file, or else from the environment.
 pub(super) fn password(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
     let Some(path) = file else {
         return Ok(std::env::var(PASSWORD).ok());

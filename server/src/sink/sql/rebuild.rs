@@ -1,13 +1,13 @@
-//! The way back: the state of all shards from the tables, for the day on which the cluster is gone.
+//! Reconstructs the state of all shards from the tables, for when the cluster is lost.
 //!
-//! Orders are carried out anew by the engine, so whatever it could not have decided is refused. A
-//! promotion begins with what its counters have beyond these orders: that is of orders which were
-//! closed too long ago to be remembered.
+//! The engine replays every order, so it rejects data that it could not have produced. A promotion
+//! starts with its counters minus these orders; that remainder comes from closed orders past their
+//! retention.
 //!
-//! An order that was given back needs its units for a moment, though they may have been taken off
-//! sale since: so many are lent meanwhile.
+//! Replaying a returned order reserves its units briefly, although they may have been removed from
+//! sale since. So each promotion is lent enough extra units during the replay.
 //!
-//! Invariant: every counter ends as the tables have it.
+//! Invariant: every counter ends with the value that it has in the tables.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -31,8 +31,9 @@ use crate::sink::flow::SinkFlow;
 const PROMOTIONS: &str = "SELECT promotion_id, original, added, remaining, held, confirmed, granted, returned, \
     stopped, closed, closed_at, created_at, terms FROM promotions ORDER BY created_at, promotion_id";
 
-/// Without the closed orders of forgotten promotions that have no row, or whose row a later one of
-/// the same id has taken. That came later in the log, and at least the shortest retention later.
+/// Excludes closed orders of purged promotions whose row is missing or was replaced by a newer
+/// promotion with the same id. The newer one is later in the log, and was created at least the
+/// minimum retention after the order.
 const ORDERS: &str = "SELECT o.order_id, o.state, o.pin, o.ip, o.channel, o.granted_at, o.pay_by, o.confirmed_at, \
     o.returned_at, o.reason, l.promotion_id, l.quantity FROM orders o \
     JOIN order_lines l ON l.order_id = o.order_id \
@@ -42,34 +43,33 @@ const ORDERS: &str = "SELECT o.order_id, o.state, o.pin, o.ip, o.channel, o.gran
     OR o.log_index * 65536 < p.counted_from AND o.granted_at + INTERVAL '1' MINUTE <= p.created_at)) \
     ORDER BY o.order_id, l.promotion_id";
 
-/// The grants of orders that were changed since, as far as the table has flows.
+/// The original grants of orders that were changed later, where `flows` has them.
 const CHANGED: &str = "SELECT order_id, at, flow FROM flows WHERE type = 'granted' \
     AND order_id IN (SELECT order_id FROM flows WHERE type = 'order_changed')";
 
-/// What was found.
+/// The result of a rebuild.
 #[derive(Debug)]
 pub(in crate::sink) struct RebuiltState {
     /// The state of all shards.
     pub(in crate::sink) state: Replica,
-    /// The last log entry that is in it: cursors grow on from there, so that the tables can be
-    /// kept.
+    /// The last log index in the state. New cursors continue from there, so the tables stay usable.
     pub(in crate::sink) index: u64,
     pub(in crate::sink) promotions: usize,
     pub(in crate::sink) orders: usize,
 }
 
-/// An order with the promotions that it has.
+/// An order with its items.
 struct StoredOrder {
     order_id: OrderId,
     row: ResultRow,
     items: Vec<Item>,
-    /// Who grabbed it, and the units of each item then.
+    /// The buyer and the quantities at the time of the grab.
     grabbed_by: String,
     grabbed: Vec<Item>,
 }
 
 impl StoredOrder {
-    /// What was given back of the order while it went on.
+    /// The units released by changes to the order.
     fn given_back(&self) -> Vec<Item> {
         let items = self.items.iter().zip(&self.grabbed);
         let back = items.map(|(now, then)| Item {
@@ -80,7 +80,7 @@ impl StoredOrder {
     }
 }
 
-/// A column that cannot be what it says.
+/// The failure for a row with an invalid value.
 fn invalid_column(row: &ResultRow, what: &str) -> Failure {
     let key = row.first().cloned().flatten().unwrap_or_default();
     Failure::Check(format!("the row of {key}: {what}"))
@@ -92,10 +92,10 @@ fn text(row: &ResultRow, column: usize) -> Option<&str> {
 
 fn number(row: &ResultRow, column: usize) -> Result<i64, Failure> {
     let number = text(row, column).and_then(|text| text.parse().ok());
-    number.ok_or_else(|| invalid_column(row, &format!("column {} is no number", column + 1)))
+    number.ok_or_else(|| invalid_column(row, &format!("column {} is not a number", column + 1)))
 }
 
-/// A time as both databases print it.
+/// Parses a time in the format that both databases print.
 fn time(row: &ResultRow, column: usize) -> Result<Option<UnixMs>, Failure> {
     let Some(text) = text(row, column) else {
         return Ok(None);
@@ -103,11 +103,11 @@ fn time(row: &ResultRow, column: usize) -> Result<Option<UnixMs>, Failure> {
     let utc = text.trim_end_matches("+00").replacen(' ', "T", 1);
     let time: Option<Timestamp> = format!("{utc}Z").parse().ok();
     let ms = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
-    let ms = ms.ok_or_else(|| invalid_column(row, &format!("{text:?} is no time")))?;
+    let ms = ms.ok_or_else(|| invalid_column(row, &format!("{text:?} is not a time")))?;
     Ok(Some(UnixMs(ms)))
 }
 
-/// Reads the tables at an address.
+/// Reads the tables at `address` and rebuilds the state.
 pub(in crate::sink) fn read(
     address: &DatabaseUrl,
     password: Option<&str>,
@@ -157,7 +157,7 @@ fn apply(state: &mut Replica, shard: u16, record: &Record) -> Result<(), Failure
     applied.map_err(|error| Failure::Check(format!("the tables contradict themselves: {error}")))
 }
 
-/// All orders that are to be remembered.
+/// Reads all orders that are still within their retention.
 fn orders(database: &mut dyn Database, now: UnixMs) -> Result<Vec<StoredOrder>, Failure> {
     let mut orders: Vec<StoredOrder> = Vec::new();
     let remembered_ms = ClusterConfig::default().order_retention_ms;
@@ -172,7 +172,8 @@ fn orders(database: &mut dyn Database, now: UnixMs) -> Result<Vec<StoredOrder>, 
         let promotion_id =
             PromotionId::new(id(10)).map_err(|error| invalid_column(&row, &error.to_string()))?;
         let quantity = u32::try_from(number(&row, 11)?);
-        let quantity = quantity.map_err(|_| invalid_column(&row, "its quantity cannot be"))?;
+        let quantity =
+            quantity.map_err(|_| invalid_column(&row, "its quantity is out of range"))?;
         let item = Item {
             promotion_id,
             quantity,
@@ -192,7 +193,7 @@ fn orders(database: &mut dyn Database, now: UnixMs) -> Result<Vec<StoredOrder>, 
     for order in &mut orders {
         order.grabbed.clone_from(&order.items);
         let (id, granted_at) = (order.order_id.as_str(), text(&order.row, 5));
-        // Of earlier orders with the same id there are flows, too.
+        // The table may also hold grants of earlier orders with the same id.
         let grants = grants.get(id).into_iter().flatten();
         for (_, flow) in grants.filter(|(at, _)| Some(at.as_str()) == granted_at) {
             order.grabbed_by = flow.pin.clone().unwrap_or_default();
@@ -205,13 +206,13 @@ fn orders(database: &mut dyn Database, now: UnixMs) -> Result<Vec<StoredOrder>, 
             }
         }
     }
-    // As they were granted: what remained after each is a part of its answer.
+    // Replay in grant order, because a grab's response includes the units that remained after it.
     let granted_at = |order: &StoredOrder| text(&order.row, 5).map(str::to_owned);
     orders.sort_by_cached_key(granted_at);
     Ok(orders)
 }
 
-/// By order id, when changed orders were granted, and how.
+/// The grant times and flows of changed orders, by order id.
 fn grants_of_changed(
     database: &mut dyn Database,
 ) -> Result<HashMap<String, Vec<(String, SinkFlow)>>, Failure> {
@@ -227,8 +228,7 @@ fn grants_of_changed(
     Ok(grants)
 }
 
-/// What orders have taken and given back of each promotion; as `added`, the most that one order
-/// gave back.
+/// Sums the orders' units per promotion. `added` holds the most units that any one order released.
 fn units_of(orders: &[StoredOrder]) -> HashMap<PromotionId, Counters> {
     let mut units: HashMap<PromotionId, Counters> = HashMap::new();
     for order in orders {
@@ -248,7 +248,7 @@ fn units_of(orders: &[StoredOrder]) -> HashMap<PromotionId, Counters> {
     units
 }
 
-/// A promotion as it was before the orders, and what is to follow them.
+/// Returns the promotion as it was before its orders, and the records to apply after them.
 fn promotion(
     row: &ResultRow,
     units: &HashMap<PromotionId, Counters>,
@@ -315,7 +315,7 @@ fn promotion(
     Ok((promotion, then))
 }
 
-/// Has the engine carry out an order anew: its grant, and what became of it.
+/// Replays one order in the engine: its grant and all later changes.
 fn put(state: &mut Replica, order: &StoredOrder) -> Result<(), Failure> {
     let row = &order.row;
     let ip = text(row, 3).and_then(|ip| ip.parse().ok());
@@ -326,10 +326,9 @@ fn put(state: &mut Replica, order: &StoredOrder) -> Result<(), Failure> {
         .into_iter()
         .find(|known| Some(known.as_str()) == channel);
     let (Some(ip), Ok(pin), Ok(grabbed_by), Some(channel)) = (ip, pin, grabbed_by, channel) else {
-        return Err(invalid_column(row, "its buyer cannot be"));
+        return Err(invalid_column(row, "its pin, ip or channel is invalid"));
     };
-    let granted_at =
-        time(row, 5)?.ok_or_else(|| invalid_column(row, "nobody knows when it was granted"))?;
+    let granted_at = time(row, 5)?.ok_or_else(|| invalid_column(row, "it has no granted_at"))?;
     let pay_by = time(row, 6)?.unwrap_or(granted_at);
     let given_back = order.given_back();
     let is_changed = grabbed_by != pin || given_back.iter().any(|item| item.quantity > 0);
@@ -392,7 +391,7 @@ fn put(state: &mut Replica, order: &StoredOrder) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The items that are on each shard.
+/// Groups items by shard.
 fn by_shard(items: &[Item]) -> BTreeMap<u16, Items> {
     let mut by_shard: BTreeMap<u16, Items> = BTreeMap::new();
     for item in items {
@@ -402,7 +401,7 @@ fn by_shard(items: &[Item]) -> BTreeMap<u16, Items> {
     by_shard
 }
 
-/// All items of an order over several shards, with what remains of each.
+/// All items of a multi-shard order, with each promotion's remaining units.
 fn all_items(state: &Replica, items: &[Item]) -> GrantedItems {
     let granted = items.iter().map(|item| {
         let shard = state.shard(shard_of(&item.promotion_id).place());
@@ -416,7 +415,7 @@ fn all_items(state: &Replica, items: &[Item]) -> GrantedItems {
     granted.collect()
 }
 
-/// What became of an order after its grant, on a shard that has these items of it.
+/// The confirm and return records of an order, for the shard that holds `items`.
 fn outcome(order: &StoredOrder, items: &Items) -> Result<Vec<Record>, Failure> {
     let row = &order.row;
     let mut records = Vec::new();

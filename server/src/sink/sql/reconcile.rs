@@ -1,12 +1,12 @@
-//! Brings tables that followed another history, or that lack flows which nobody has any more, to
-//! where the cluster can go on with them.
+//! Repairs tables that followed another history, or that lack flows which have been purged, so that
+//! the sink can continue.
 //!
-//! All shards share a log. Up to some entry the tables and the cluster have the same flows. What
-//! the tables have beyond it never was, as far as the cluster knows: those flows are put into a
-//! file, the orders that they were about are taken from the cluster, and so is every promotion.
+//! All shards share one log. The tables and the cluster have the same flows up to some entry. The
+//! cluster does not know the flows that the tables have after it. Those flows are saved to a file,
+//! and their orders and all promotions are fetched again from the cluster.
 //!
-//! Invariant: the tables change as a whole, in one transaction. An order or promotion that was
-//! asked for is at least as new as the cursors, and what follows these sets it anew.
+//! Invariant: the tables change in one transaction. A fetched order or promotion is at least as new
+//! as the cursors, and later flows update it as usual.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -38,16 +38,16 @@ struct Key<'a> {
     promotion_id: &'a str,
 }
 
-/// What a shard's tables and the cluster have in common.
+/// The flows of one shard that the tables and the cluster have in common.
 struct CommonPrefix {
     cursor: u64,
-    /// Flows are missing between what the tables have and this.
+    /// Whether flows are missing between the tables' last flow and `cursor`.
     has_gap: bool,
 }
 
 impl Writer {
-    /// Corrects the tables; nothing where they have no cursors yet. Flows that never were go to
-    /// `lost`.
+    /// Repairs the tables; does nothing if they have no cursors yet. Flows that the cluster does
+    /// not have are saved to `lost`.
     pub(super) fn reconcile(
         &self,
         database: &mut dyn Database,
@@ -106,7 +106,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Up to where the tables have the flows that the cluster has of a shard.
+    /// Finds the last flow of a shard that the tables and the cluster have in common.
     fn common(
         &self,
         database: &mut dyn Database,
@@ -121,7 +121,7 @@ impl Writer {
                 has_gap: cursor < oldest && cursor > 0,
             });
         }
-        // Both begin with the same flows and go on with others: the seam is found by halves.
+        // Binary search for the point where the two histories diverge.
         let (mut same, mut other) = (oldest, cursor + 1);
         while other - same > 1 {
             let middle = same + (other - same) / 2;
@@ -148,7 +148,7 @@ impl Writer {
         })
     }
 
-    /// The cursor that all flows follow which the cluster has of a shard.
+    /// The cursor just before the shard's oldest available flow.
     fn oldest(&self, shard: u16) -> Result<u64, Failure> {
         let path = format!("/v1/flows?shard={shard}&after={BEGINNING}&limit=1");
         let refusal = self.runtime.block_on(self.client.refusal(&path))?;
@@ -161,8 +161,9 @@ impl Writer {
         oldest.ok_or_else(|| Failure::from_problem(503, refusal.to_string().as_bytes()))
     }
 
-    /// Orders that changed after log entry `last`, or, where flows are missing, that could have
-    /// changed: as the cluster has them, their lines, and those that it does not know.
+    /// Fetches the orders that changed after log entry `last` and, if there is a gap, all that
+    /// could have changed. Returns the orders, their lines, and the ids that the cluster does not
+    /// know.
     fn orders(
         &self,
         database: &mut dyn Database,
@@ -184,7 +185,7 @@ impl Writer {
             };
             let path = format!("/v1/orders/{}", url_encode(order_id));
             match self.runtime.block_on(self.client.refusal(&path))? {
-                // An older one was forgotten by the cluster, as closed orders are, and stays here.
+                // Keep an order from before `last`: the cluster purged it after its retention.
                 Some(refusal) if refusal["code"] == "order_not_found" => {
                     if matches!(is_new.as_str(), "1" | "t") {
                         gone.push(order_id.clone());
@@ -204,8 +205,9 @@ impl Writer {
         Ok((orders, lines, gone))
     }
 
-    /// Every promotion of the tables as the cluster has it, and those that came after log entry
-    /// `last` and that it does not know. An older one was forgotten, and stays here.
+    /// Fetches every promotion in the tables from the cluster. Also returns the ids of those
+    /// created after log entry `last` that the cluster does not know. An unknown older promotion
+    /// was purged, and keeps its row.
     fn promotions(
         &self,
         database: &mut dyn Database,
@@ -228,7 +230,7 @@ impl Writer {
     }
 }
 
-/// An order as `GET /v1/orders/{id}` shows it.
+/// Converts the response of `GET /v1/orders/{id}` to a row.
 fn order_of(view: &Value, log_index: u64) -> OrderRow {
     let text = |name: &str| view[name].as_str().map(str::to_owned);
     let at = |name: &str| view[name].as_str().map(time);
@@ -253,7 +255,7 @@ fn order_of(view: &Value, log_index: u64) -> OrderRow {
     }
 }
 
-/// Puts the flows that the cluster does not have into a file, and says how many there were.
+/// Appends the flows that the cluster does not have to a file. Returns their number.
 fn save_lost_flows(
     database: &mut dyn Database,
     common: &BTreeMap<u16, CommonPrefix>,

@@ -1,7 +1,7 @@
-//! The rows of the tables: their columns, how they are read from what a node shows, and how a row
-//! takes over what is new of it.
+//! The row types: their columns, their conversion from a node's responses, and how updates are
+//! merged into them.
 //!
-//! Invariant: a row takes over what is new in the same way as the database does.
+//! Invariant: merging in memory gives the same result as the SQL statements in `dialect`.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -21,7 +21,7 @@ pub(super) struct FlowRow {
     pub(super) flow: String,
 }
 
-/// A row of `orders`, or what is new of one.
+/// A row of `orders`, or an update to one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct OrderRow {
     pub(super) order_id: String,
@@ -46,7 +46,7 @@ pub(super) struct LineRow {
     pub(super) granted_at: String,
 }
 
-/// A row of `promotions`, or what is to be added to one.
+/// A row of `promotions`, or a delta to one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct PromotionRow {
     pub(super) promotion_id: String,
@@ -68,11 +68,11 @@ pub(super) struct PromotionRow {
     pub(super) closed_at: Option<String>,
     pub(super) created_at: Option<String>,
     pub(super) terms: Option<String>,
-    /// The counters have all flows up to this cursor.
+    /// The counters include all flows up to this cursor.
     pub(super) counted_from: u64,
 }
 
-/// What a promotion has in its terms.
+/// The fields of a promotion's terms.
 const TERMS: [&str; 10] = [
     "kind",
     "title",
@@ -86,13 +86,13 @@ const TERMS: [&str; 10] = [
     "price",
 ];
 
-/// A time of the contract as both databases read it, in UTC.
+/// Converts an RFC 3339 time in UTC to the format that both databases accept.
 pub(super) fn time(rfc3339: &str) -> String {
     rfc3339.trim_end_matches('Z').replacen('T', " ", 1)
 }
 
 impl OrderRow {
-    /// Takes over what a flow makes of it, as the database does with a row that is there.
+    /// Merges an update into the row, like the upsert of orders.
     pub(super) fn merge(&mut self, new: OrderRow) {
         if new.log_index < self.log_index {
             return;
@@ -112,7 +112,7 @@ impl OrderRow {
 }
 
 impl LineRow {
-    /// The lines of an order as `GET /v1/orders/{id}` shows it.
+    /// The lines of an order, from the response of `GET /v1/orders/{id}`.
     pub(super) fn of_view(view: &Value) -> Vec<Self> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let items = view["items"].as_array().into_iter().flatten();
@@ -127,7 +127,7 @@ impl LineRow {
 }
 
 impl PromotionRow {
-    /// The terms in a line, if it has any.
+    /// A row with the terms in a flow's line; an empty row if the line has none.
     pub(super) fn of_line(line: &str) -> Self {
         let Ok(Value::Object(mut fields)) = serde_json::from_str(line) else {
             return Self::default();
@@ -143,7 +143,7 @@ impl PromotionRow {
     fn of_terms(terms: &Value) -> Self {
         let text = |name: &str| terms[name].as_str();
         PromotionRow {
-            // The one text that may have a zero in it, which PostgreSQL takes in no text.
+            // Only the title can contain a NUL character, which PostgreSQL rejects in text.
             title: Some(text("title").unwrap_or_default().replace('\0', "\u{fffd}")),
             starts_at: text("starts_at").map(time),
             ends_at: text("ends_at").map(time),
@@ -154,8 +154,8 @@ impl PromotionRow {
         }
     }
 
-    /// A promotion as `GET /v1/promotions/{id}?consistency=stale` shows it; `None` if that lacks
-    /// anything.
+    /// Converts the response of `GET /v1/promotions/{id}?consistency=stale`; `None` if a field is
+    /// missing.
     pub(super) fn of_view(view: &Value) -> Option<Self> {
         let units = |name: &str| view[name].as_i64();
         let state = view["state"].as_str()?;
@@ -179,7 +179,7 @@ impl PromotionRow {
         })
     }
 
-    /// Adds what a flow changes, as the database does with a row that is there.
+    /// Merges a delta into the row, like the update of promotions.
     pub(super) fn merge(&mut self, new: PromotionRow) {
         self.added += new.added;
         self.remaining += new.remaining;
@@ -192,7 +192,7 @@ impl PromotionRow {
             self.closed = new.closed.or(self.closed.take());
             self.closed_at = new.closed_at.or(self.closed_at.take());
         } else {
-            // Only an open promotion gets other terms: one that had ended goes on by them.
+            // New terms imply that the promotion is open: they reopen one that had ended.
             self.closed = new.closed;
             self.closed_at = new.closed_at;
             self.title = new.title;

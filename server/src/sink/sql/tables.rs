@@ -1,20 +1,19 @@
-//! The tables, and how rows come into them: each statement takes its rows as one JSON array, so it
-//! is the same text for any number of them.
+//! The table definitions.
 //!
-//! Invariant: a column is described here once. The schema, the rows that statements take and the
-//! check of tables that are there already all follow from that.
+//! Invariant: each column is defined only here. The schema, the statement parameters and the check
+//! of existing tables are all derived from these definitions.
 
 /// What a column holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ColumnType {
     /// An id: up to 128 bytes, compared byte by byte.
     Id,
-    /// One of our own words, or an address.
+    /// A short fixed string, such as a state, or an IP address.
     Keyword,
     Title,
-    /// A document of any length, as a text: it stays as the node told it.
+    /// A JSON document of any length, stored as text exactly as the node sent it.
     Json,
-    /// A moment, in UTC.
+    /// A timestamp in UTC.
     Time,
     Shard,
     Number,
@@ -35,7 +34,7 @@ pub(super) struct Table {
     pub(super) name: &'static str,
     pub(super) columns: &'static [Column],
     pub(super) key: &'static str,
-    /// Columns that are searched by.
+    /// The column lists of the secondary indexes.
     pub(super) indexes: &'static [&'static str],
 }
 
@@ -55,7 +54,7 @@ const fn may(name: &'static str, holds: ColumnType) -> Column {
     }
 }
 
-/// Every flow, as the node told it.
+/// Every flow, as the node sent it.
 pub(super) const FLOWS: Table = Table {
     name: "flows",
     columns: &[
@@ -71,7 +70,7 @@ pub(super) const FLOWS: Table = Table {
     indexes: &["order_id"],
 };
 
-/// Every order as it stands.
+/// The current state of every order.
 pub(super) const ORDERS: Table = Table {
     name: "orders",
     columns: &[
@@ -91,7 +90,7 @@ pub(super) const ORDERS: Table = Table {
     indexes: &["pin", "state, pay_by"],
 };
 
-/// What each order has of each promotion.
+/// The quantity of each promotion in each order.
 pub(super) const LINES: Table = Table {
     name: "order_lines",
     columns: &[
@@ -133,7 +132,7 @@ pub(super) const PROMOTIONS: Table = Table {
     indexes: &[],
 };
 
-/// How far the flows of each shard are in the other tables.
+/// The cursor of the last applied flow of each shard.
 pub(super) const CURSORS: Table = Table {
     name: "cursors",
     columns: &[
@@ -146,7 +145,7 @@ pub(super) const CURSORS: Table = Table {
     indexes: &[],
 };
 
-/// What moves cursors: from where to where.
+/// Not a real table: the parameter rows of the cursors' compare-and-set update.
 pub(super) const MOVES: Table = Table {
     name: "moves",
     columns: &[
@@ -160,7 +159,7 @@ pub(super) const MOVES: Table = Table {
     indexes: &[],
 };
 
-/// Rows that are to be removed.
+/// Not a real table: the keys of rows to delete.
 pub(super) const KEYS: Table = Table {
     name: "keys",
     columns: &[
@@ -171,7 +170,7 @@ pub(super) const KEYS: Table = Table {
     indexes: &[],
 };
 
-/// All that there are in a database.
+/// The tables that exist in the database.
 pub(super) const TABLES: [&Table; 5] = [&FLOWS, &ORDERS, &LINES, &PROMOTIONS, &CURSORS];
 
 impl Table {
@@ -188,7 +187,7 @@ impl Table {
         names.join(", ")
     }
 
-    /// A line for each column, as a schema has them.
+    /// The column definitions and the primary key, for `CREATE TABLE`.
     pub(super) fn lines(&self, type_of: impl Fn(ColumnType) -> &'static str) -> String {
         let width = self.columns.iter().map(|column| column.name.len()).max();
         let width = width.unwrap_or(0);

@@ -1,11 +1,10 @@
-//! Writes flows to a database, one transaction after the other.
+//! Writes flows to a database, one transaction at a time.
 //!
-//! A session begins with the cursors that the database has, and ends with the first thing that goes
-//! wrong: whether a transaction that broke off has taken effect, the cursors say at the next one's
-//! beginning.
+//! A session starts from the cursors in the database and ends at the first error. The next session
+//! learns from the cursors whether an interrupted transaction was committed.
 //!
-//! Invariant: one sink writes at a time, and others wait for its lock. Should two write all the
-//! same, the cursors let only one of them through.
+//! Invariant: one sink writes at a time, and others wait for its lock. If two write anyway, the
+//! compare-and-set on the cursors lets only one commit.
 
 use std::collections::BTreeMap;
 use std::panic::resume_unwind;
@@ -38,33 +37,34 @@ use crate::sink::{StartPosition, begin};
 /// The history that the tables follow, and the cursor of each shard.
 type StoredCursors = (String, BTreeMap<u16, u64>);
 
-/// Flows in one transaction, about: beyond this no further page is taken into it. More would save
-/// no more syncs that count, and a transaction that breaks off is done again.
+/// No further page is added to a transaction with this many flows. Larger transactions save no
+/// significant fsync time, and must be redone in full if they fail.
 const BATCH_FLOWS: usize = 8000;
 
-/// Bytes of rows in one statement, about: databases refuse messages of more than some megabytes.
+/// The approximate maximum bytes per statement. Databases reject messages above a few megabytes.
 const STATEMENT_BYTES: usize = 1 << 20;
 
-/// Pause before a database that failed is tried again, at first and at most.
+/// The initial and maximum backoff after a database error.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(15);
 
-/// How often a sink that waits for another one looks.
+/// How often a standby sink tries to take the lock.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often the database hears of a sink that has nothing to write. It lets the lock of one go
-/// that it has not heard of for some times as long.
+/// How often an idle sink pings the database. The database releases the lock of a session that is
+/// silent for several times as long.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
-/// How long a replica may take to come to a flow that another node has told already.
+/// The time allowed for a replica to apply a flow that another node has already delivered.
 const REPLICA_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What is to be written, and how.
+/// The writer's options.
 #[derive(Debug, Clone)]
 pub(in crate::sink) struct WriterOptions {
     pub(in crate::sink) begin: StartPosition,
     pub(in crate::sink) create_tables: bool,
-    /// Corrects the tables first; the file for flows that the cluster does not have.
+    /// If set, reconcile the tables first, and save flows that the cluster does not have to this
+    /// file.
     pub(in crate::sink) reconcile: Option<PathBuf>,
     /// Types of flows that have a row in `flows`; empty for all.
     pub(in crate::sink) types: Vec<String>,
@@ -72,7 +72,7 @@ pub(in crate::sink) struct WriterOptions {
     pub(in crate::sink) promotion: Option<(String, u16)>,
 }
 
-/// Writes until it is told to stop.
+/// Writes flows until it is stopped.
 pub(in crate::sink) struct Writer {
     pub(in crate::sink) address: DatabaseUrl,
     pub(in crate::sink) password: Option<String>,
@@ -85,13 +85,13 @@ pub(in crate::sink) struct Writer {
 
 /// Why a session ended.
 pub(super) enum SessionEnd {
-    /// It was told to.
+    /// The sink received a stop signal.
     Stopped,
     /// The database failed.
     Database(Error),
-    /// Another sink has written.
+    /// Another sink has advanced the cursors.
     Overtaken,
-    /// It cannot go on, and the next one could not either.
+    /// A fatal error, which a new session would hit too.
     Failed(Failure),
 }
 
@@ -108,7 +108,7 @@ impl From<Failure> for SessionEnd {
 }
 
 impl Writer {
-    /// Writes until it is told to stop, or cannot go on. Blocks.
+    /// Writes until it is stopped or a fatal error occurs. Blocks the thread.
     pub(in crate::sink) fn run(mut self) -> Result<(), Failure> {
         let mut pause = RETRY_AFTER;
         let mut has_written = false;
@@ -124,7 +124,7 @@ impl Writer {
                     let message = failure.to_string();
                     if message.contains("other_history") || message.contains("flows_forgotten") {
                         print_stderr(
-                            "--reconcile FILE corrects the tables and goes on: see docs/guides/sinks.md",
+                            "--reconcile FILE repairs the tables and continues: see docs/guides/sinks.md",
                         );
                     }
                     return Err(failure);
@@ -132,7 +132,7 @@ impl Writer {
                 Err(SessionEnd::Overtaken) => {
                     print_stderr("another sink has written to these tables");
                 }
-                // At the first attempt it is told to whoever has started it.
+                // Errors during startup are not retried, so that the operator sees them.
                 Err(SessionEnd::Database(error)) if has_written && error.is_transient() => {
                     print_stderr(format_args!("{error}; trying again"));
                 }
@@ -147,7 +147,7 @@ impl Writer {
 
     fn is_stopped_within(&mut self, pause: Duration) -> bool {
         let stopped = self.stop.wait_for(|stop| *stop);
-        // A timer is made within the runtime.
+        // The timer must be created inside the runtime.
         let waited = async { tokio::time::timeout(pause, stopped).await.is_ok() };
         self.runtime.block_on(waited)
     }
@@ -188,7 +188,7 @@ impl Writer {
         };
         let (client, progress) = (&self.client, &self.progress);
         let mut source = FlowSource::begin(client, cursors, &wanted, progress, &self.runtime);
-        // The next batch is made while one is written, and waits until that is done.
+        // A rendezvous channel: the next batch is built while the current one is written.
         let (to, batches) = sync_channel(0);
         let (is_writing, mut has_ended) = oneshot::channel::<()>();
         thread::scope(|scope| {
@@ -228,7 +228,7 @@ impl Writer {
         })
     }
 
-    /// Waits until no other sink writes to these tables.
+    /// Waits for the lock that excludes other sinks from these tables.
     fn lock(&mut self, database: &mut dyn Database) -> Result<(), SessionEnd> {
         let lock = match self.address.dialect {
             Dialect::MySql => "SELECT GET_LOCK(CONCAT('qiang ', SHA2(DATABASE(), 224)), 0) = 1",
@@ -261,8 +261,12 @@ impl Writer {
         let mut known = None;
         for row in database.read("SELECT shard, flow_cursor, history FROM cursors")? {
             if let [Some(shard), Some(cursor), Some(history)] = &row[..] {
-                let wrong =
-                    |_| Error::new(ErrorCause::Other, "the table cursors has what is no number");
+                let wrong = |_| {
+                    Error::new(
+                        ErrorCause::Other,
+                        "the table cursors has a non-numeric value",
+                    )
+                };
                 let shard = shard.parse().map_err(wrong)?;
                 cursors.insert(shard, cursor.parse().map_err(wrong)?);
                 known = Some(history.clone());
@@ -271,7 +275,7 @@ impl Writer {
         Ok(known.map(|history| (history, cursors)))
     }
 
-    /// The same. Where there are none, they are set as was asked for.
+    /// The stored history and cursors. If there are none, initialises them from `--from`.
     fn cursors(
         &self,
         database: &mut dyn Database,
@@ -288,7 +292,7 @@ impl Writer {
         Ok((history, cursors))
     }
 
-    /// Waits for flows, and takes what else is at hand.
+    /// Waits for one page, then adds the pages that are ready, up to the batch size.
     fn gather(
         &self,
         source: &mut FlowSource,
@@ -315,8 +319,8 @@ impl Writer {
         Ok(pages)
     }
 
-    /// How a promotion stands that was created before the flows that were read: as a replica has it
-    /// that is as far as these. `None` if the cluster has no such promotion any more.
+    /// Fetches a promotion that was created before the first flow read, from a replica that has
+    /// applied the cursor `reached`. `None` if the cluster has purged the promotion.
     pub(super) fn fetch_promotion(
         &self,
         promotion_id: &str,
@@ -331,9 +335,11 @@ impl Writer {
             let why = match self.runtime.block_on(self.client.get(&path)) {
                 Ok(response) => match PromotionRow::of_view(&response.json()?) {
                     Some(row) if row.counted_from >= reached => return Ok(Some(row)),
-                    _ => format!("no replica that is asked has promotion {promotion_id} as it is"),
+                    _ => format!(
+                        "the queried replica has no up-to-date state of promotion {promotion_id}"
+                    ),
                 },
-                // A replica may not know of it yet; the leader tells.
+                // The replica may only be lagging, so confirm with the leader.
                 Err(_) if self.is_unknown(promotion_id).unwrap_or(false) => return Ok(None),
                 Err(failure) => failure.to_string(),
             };
@@ -344,7 +350,7 @@ impl Writer {
         }
     }
 
-    /// Whether the leader says that there is no such promotion.
+    /// Whether the leader reports that the promotion does not exist.
     pub(super) fn is_unknown(&self, promotion_id: &str) -> Result<bool, Failure> {
         let path = format!("/v1/promotions/{}", url_encode(promotion_id));
         match self.runtime.block_on(self.client.refusal(&path))? {
@@ -394,7 +400,7 @@ fn write(
     Ok(())
 }
 
-/// Sets cursors, whether they are there or not.
+/// Inserts or overwrites cursors.
 pub(super) fn set_cursors(
     database: &mut dyn Database,
     statements: &Statements,
@@ -415,7 +421,7 @@ pub(super) fn set_cursors(
     run(database, &statements.set_cursors, cursors.map(row)).map(drop)
 }
 
-/// Runs a statement on rows, and says how many rows of the database it changed.
+/// Runs a statement with rows as parameters. Returns the number of affected rows.
 pub(super) fn run<R: Serialize>(
     database: &mut dyn Database,
     statement: &Statement,
@@ -424,7 +430,7 @@ pub(super) fn run<R: Serialize>(
     run_with_params(database, statement, given(rows)?)
 }
 
-/// The same, in several parts if the rows are many.
+/// Like [`run`], for converted rows. Splits them over several statements if they are large.
 fn run_with_params(
     database: &mut dyn Database,
     statement: &Statement,

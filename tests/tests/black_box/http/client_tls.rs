@@ -78,8 +78,7 @@ fn plain_http_on_the_tls_port_gets_tls_required() {
         .fails_naming(2, &["tls_required", "https://"]);
     // The opposite case: a TLS client and a plaintext server.
     let plain = Node::start();
-    cli_over_tls(&plain, &authority, &["promo", "list"])
-        .fails_naming(3, &["does not answer in TLS"]);
+    cli_over_tls(&plain, &authority, &["promo", "list"]).fails_naming(3, &["does not use TLS"]);
 }
 
 #[test]

@@ -378,7 +378,7 @@ fn reports_setup_errors(kind: DatabaseKind) {
     if kind == DatabaseKind::Postgres {
         database.query("ALTER TABLE orders OWNER TO shop");
     }
-    run(&mut sink(&["--create-tables"])).fails_naming(2, &["another shape"]);
+    run(&mut sink(&["--create-tables"])).fails_naming(2, &["different columns"]);
 }
 
 #[test]
@@ -460,7 +460,7 @@ fn survives_full_disk(kind: DatabaseKind) {
     wait_until(WITHIN, "the sink reports the full disk", || {
         let reported = std::fs::read_to_string(&log).expect("a log");
         reported
-            .contains("make space")
+            .contains("free some disk space")
             .then_some(())
             .ok_or(reported)
     });

@@ -1,7 +1,7 @@
-//! A connection to a database, whichever it is.
+//! A database connection, independent of the database product.
 //!
-//! Invariant: every failure is told by its cause, with what to do about it, and by whether it may
-//! pass by itself.
+//! Invariant: every error is classified by its cause, which determines the advice in the message
+//! and whether it is retried.
 
 pub(super) mod mysql;
 pub(super) mod postgres;
@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use super::dialect::Statement;
 use crate::program::Failure;
 
-/// Why a database did not do what it was asked.
+/// A database error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub(super) struct Error {
@@ -21,20 +21,20 @@ pub(super) struct Error {
     pub(super) message: String,
 }
 
-/// The causes that are told apart.
+/// The kinds of database error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ErrorCause {
-    /// What the address names cannot be used.
+    /// The URL is invalid, or names an unusable file.
     DatabaseUrl,
-    /// Nobody answers, or the connection broke.
+    /// The server is unreachable, or the connection broke.
     Connection,
-    /// User, password or rights.
+    /// Wrong user or password, or missing privileges.
     Access,
     NoDatabase,
     NoTable,
     NoColumn,
     DiskFull,
-    /// It was in the way of others, or is being restarted: the same may succeed.
+    /// A lock conflict, a resource limit or a restart. A retry may succeed.
     Transient,
     Other,
 }
@@ -44,15 +44,15 @@ impl Error {
         let message = message.into();
         let advice = match cause {
             ErrorCause::Access => {
-                "is the password right in QIANG_DATABASE_PASSWORD or --password-file, and has the user all rights on the database?"
+                "check the password in QIANG_DATABASE_PASSWORD or --password-file, and that the user has all privileges on the database"
             }
             ErrorCause::NoDatabase => "create it, or name another at the end of the address",
-            ErrorCause::NoTable => "--create-tables makes the tables",
+            ErrorCause::NoTable => "--create-tables creates the tables",
             ErrorCause::NoColumn => {
-                "a table with this name is there and is of another shape: give the sink a database of its own"
+                "a table with this name exists with different columns: give the sink its own database"
             }
             ErrorCause::DiskFull => {
-                "make space: nothing is lost, the sink goes on from its cursors"
+                "free some disk space: nothing is lost, and the sink resumes from its cursors"
             }
             ErrorCause::DatabaseUrl
             | ErrorCause::Connection
@@ -67,7 +67,7 @@ impl Error {
         }
     }
 
-    /// Whether trying again may help without anybody's doing.
+    /// Whether the sink should retry after this error.
     pub(super) fn is_transient(&self) -> bool {
         matches!(
             self.cause,
@@ -92,16 +92,19 @@ impl From<Error> for Failure {
     }
 }
 
-/// A row for a statement: its columns by their names.
+/// The parameters of one row, by column name.
 pub(super) type RowParams = Map<String, Value>;
 
-/// The same of whatever has a member for each column.
+/// Converts structs with one field per column to row parameters.
 pub(super) fn given<R: Serialize>(
     rows: impl IntoIterator<Item = R>,
 ) -> Result<Vec<RowParams>, Error> {
     let given = |row| match serde_json::to_value(row) {
         Ok(Value::Object(row)) => Ok(row),
-        Ok(other) => Err(Error::new(ErrorCause::Other, format!("{other} is no row"))),
+        Ok(other) => Err(Error::new(
+            ErrorCause::Other,
+            format!("{other} is not a row"),
+        )),
         Err(error) => Err(Error::new(ErrorCause::Other, error.to_string())),
     };
     rows.into_iter().map(given).collect()
@@ -112,17 +115,17 @@ pub(super) fn in_json(rows: &[RowParams]) -> Result<String, Error> {
     serde_json::to_string(rows).map_err(|error| Error::new(ErrorCause::Other, error.to_string()))
 }
 
-/// One row of an answer, each column as text.
+/// One result row, with each column as text.
 pub(super) type ResultRow = Vec<Option<String>>;
 
 /// A connection.
 pub(super) trait Database: Send {
-    /// Runs a statement without rows.
+    /// Runs a statement without parameters.
     fn execute(&mut self, statement: &str) -> Result<(), Error>;
 
-    /// Runs a statement on rows, and says how many rows of the database it changed.
+    /// Runs a statement with rows as parameters. Returns the number of affected rows.
     fn execute_with(&mut self, statement: &Statement, rows: Vec<RowParams>) -> Result<u64, Error>;
 
-    /// Reads an answer.
+    /// Runs a query and returns its rows.
     fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, Error>;
 }

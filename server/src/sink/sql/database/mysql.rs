@@ -10,26 +10,26 @@ use super::{Database, Error, ErrorCause, ResultRow, RowParams, in_json};
 use crate::client::trust;
 use crate::sink::sql::dialect::Statement;
 
-/// How long connecting may take.
+/// The connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a statement may take until the connection is given up.
+/// The connection is dropped if a statement takes longer than this.
 const STATEMENT_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// What every session begins with. Locks of gaps between rows would be of no use here.
+/// Session settings. READ COMMITTED avoids gap locks, which the sink does not need.
 const SESSION_SETUP: [&str; 4] = [
     "SET NAMES utf8mb4 COLLATE utf8mb4_bin",
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
     "SET SESSION innodb_lock_wait_timeout = 20",
-    // A machine that is gone keeps its lock for no longer, in seconds.
+    // In seconds. Limits how long a crashed sink's machine keeps the lock.
     "SET SESSION wait_timeout = 90",
 ];
 
-/// Rows in one statement that has a parameter for each value: a power of two. More are not written
-/// any faster.
+/// The maximum rows per multi-row statement; a power of two. Larger statements are no faster.
 const ROWS_MAX: usize = 512;
 
-/// Statements that the server remembers: for each power of two one of every kind.
+/// The size of the prepared statement cache: enough for each kind of statement at each power of
+/// two.
 const STATEMENTS_MAX: usize = 128;
 
 /// A connection.
@@ -45,7 +45,7 @@ impl MySql {
                 "the address names no database",
             ));
         }
-        // The driver would not say which file it is.
+        // Check the CA file here, because the driver's error would not name it.
         if let Some(authority) = opts.get_ssl_opts().and_then(SslOpts::root_cert_path) {
             let trusted = trust::with_roots(Some(authority));
             trusted.map_err(|error| Error::new(ErrorCause::DatabaseUrl, error.to_string()))?;
@@ -79,7 +79,7 @@ impl Database for MySql {
         };
         let (mut rows, mut changed) = (rows.into_iter(), 0);
         while rows.len() > 0 {
-            // The server reads each of these texts once.
+            // Use power-of-two row counts, so that only a few distinct statements are prepared.
             let now = 1 << rows.len().min(ROWS_MAX).ilog2();
             let mut parameters = Vec::with_capacity(now * values.columns.len());
             for mut row in rows.by_ref().take(now) {
@@ -105,7 +105,7 @@ impl Database for MySql {
     }
 }
 
-/// What a row has in a column.
+/// Converts a JSON value to a statement parameter.
 fn value(given: Option<Json>) -> Value {
     match given {
         Some(Json::String(text)) => text.into(),
@@ -115,7 +115,7 @@ fn value(given: Option<Json>) -> Value {
     }
 }
 
-/// What an error means, by the server's numbers for them.
+/// Classifies an error by its MySQL error code.
 fn classify(error: &mysql::Error) -> Error {
     let mysql::Error::MySqlError(refused) = error else {
         let cause = match error {
@@ -137,9 +137,9 @@ fn classify(error: &mysql::Error) -> Error {
         1146 => ErrorCause::NoTable,
         1054 | 1364 | 1366 => ErrorCause::NoColumn,
         1021 | 1114 => ErrorCause::DiskFull,
-        // Of a file that could not be written, with the system's number for the reason.
+        // A file write error with errno 28 (ENOSPC).
         3 | 1026 | 1030 if message.contains("28") => ErrorCause::DiskFull,
-        // Too many connections; a shutdown; a lock that was not to be had, or that a deadlock cost.
+        // Too many connections, a shutdown, a lock timeout or a deadlock.
         1040 | 1053 | 1077 | 1079 | 1205 | 1213 | 1290 | 1927 | 3024 => ErrorCause::Transient,
         _ => ErrorCause::Other,
     };

@@ -12,15 +12,15 @@ use super::postgres_tls::MakeTls;
 use super::{Database, Error, ErrorCause, ResultRow, RowParams, in_json};
 use crate::sink::sql::dialect::Statement as OnRows;
 
-/// How long connecting may take.
+/// The connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a session begins with. Times are written and read in UTC.
-/// A machine that is gone keeps its lock for no longer than a minute and a half.
+/// Session settings. Times are in UTC. TCP keepalives release the lock of a crashed sink's machine
+/// within 90 seconds.
 const SESSION_SETUP: &str = "SET TIME ZONE 'UTC'; SET client_min_messages = warning; \
     SET tcp_keepalives_idle = 30; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 6";
 
-/// The parameter of an address that names the authority to trust. The driver has no word for it.
+/// The URL parameter that names the CA file. The driver does not support it.
 const CA_PARAMETER: &str = "sslrootcert";
 
 /// A connection.
@@ -71,7 +71,7 @@ impl Postgres {
     }
 }
 
-/// The address without the authority that it names, and that.
+/// Splits a URL into the URL without the CA parameter and that parameter's value.
 fn split_ca_parameter(url: &str) -> (String, Option<PathBuf>) {
     let Some((address, parameters)) = url.split_once('?') else {
         return (url.to_owned(), None);
@@ -111,10 +111,10 @@ impl Database for Postgres {
     }
 }
 
-/// What an error means, by its SQLSTATE.
+/// Classifies an error by its SQLSTATE.
 fn classify(error: &postgres::Error) -> Error {
     let Some(refused) = error.as_db_error() else {
-        // The driver says only where it arose.
+        // The driver's own message only names the stage that failed, so use the innermost cause.
         let mut cause: &dyn std::error::Error = error;
         while let Some(deeper) = cause.source() {
             cause = deeper;
@@ -138,7 +138,7 @@ fn classify(error: &postgres::Error) -> Error {
         }
         _ if *code == SqlState::DISK_FULL => ErrorCause::DiskFull,
         Some("28") => ErrorCause::Access,
-        // Connections, transactions that were in each other's way, resources, an operator's doing.
+        // Connection errors, transaction conflicts, resource limits, and operator intervention.
         Some("08" | "40" | "53" | "55" | "57") => ErrorCause::Transient,
         _ => ErrorCause::Other,
     };
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_authority_is_taken_out_of_the_address() {
+    fn the_ca_parameter_is_removed_from_the_url() {
         let url = "postgres://shop@db/shop?sslmode=require&sslrootcert=/etc/ca.pem";
         let (url, authority) = split_ca_parameter(url);
         assert_eq!(url, "postgres://shop@db/shop?sslmode=require");

@@ -1,4 +1,4 @@
-//! TLS to PostgreSQL, by the same library as everywhere else here.
+//! TLS for PostgreSQL connections, using rustls like the rest of qiang.
 
 use std::future::Future;
 use std::io;
@@ -15,13 +15,12 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::client::trust;
 
-/// Makes TLS of connections.
+/// Creates TLS connectors for the driver.
 #[derive(Clone)]
 pub(super) struct MakeTls(Arc<ClientConfig>);
 
 impl MakeTls {
-    /// For servers with a certificate of the authority in a file, or of one that this machine
-    /// trusts.
+    /// Trusts the CA certificates in a file, or else the system's trust store.
     pub(super) fn trusting(authority: Option<&Path>) -> Result<Self, String> {
         let trusted = trust::with_roots(authority).map_err(|error| error.to_string())?;
         Ok(Self(Arc::new(trusted)))
@@ -33,10 +32,10 @@ impl MakeTls {
     }
 }
 
-/// The same, with whom to expect.
+/// A TLS connector for one expected server name.
 pub(super) struct Connector(MakeTls, ServerName<'static>);
 
-/// A connection in TLS.
+/// A TLS stream.
 pub(super) struct SecureStream<S>(client::TlsStream<S>);
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> MakeTlsConnect<S> for MakeTls {
@@ -45,7 +44,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> MakeTlsConnect<S> for M
     type Error = io::Error;
 
     fn make_tls_connect(&mut self, domain: &str) -> io::Result<Connector> {
-        // A socket of this machine has no name, and no TLS.
+        // A Unix socket has no host name, and does not use TLS.
         let name = if domain.is_empty() {
             "localhost"
         } else {
