@@ -15,7 +15,7 @@
 //! 11. [`settings`], `program` (exit codes, terminal output, signals) and `striped` (per-thread
 //!     counters).
 
-// These macros panic when nobody reads on; `cli::Output` and `terminal::tell` do not.
+// These macros panic on a closed pipe. `cli::Output` and `terminal::print_stderr` do not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod api;

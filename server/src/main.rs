@@ -1,4 +1,4 @@
-//! The `qiang` binary: arguments in, exit code out. Everything else is in the library.
+//! The `qiang` binary. It passes its arguments to the library and returns the exit code.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! One node from start to stop. This file puts the parts together: listener, storage and groups,
-//! service, HTTP, the front, and the signals that end it.
+//! Runs one node from start to stop. This file wires up the listeners, storage, Raft groups,
+//! service, HTTP, fast path and signal handlers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,29 +20,29 @@ use crate::service::{Service, initial_policy};
 use crate::settings::node_config::NodeConfig;
 use crate::timeline::Timeline;
 
-/// How long a node that was told to stop still takes requests while it says that it is not ready,
-/// so that whoever balances load stops sending them.
+/// How long a stopping node keeps serving while it reports not ready, so that load balancers can
+/// stop sending traffic.
 const DRAIN_NOTICE: Duration = Duration::from_millis(300);
 
-/// Connections that may wait to be accepted, as far as the system allows (`net.core.somaxconn`).
+/// The listen backlog. The system caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 65_535;
 
-/// Entries that Raft keeps behind a snapshot, for followers that are a little
-/// behind: a few seconds of full load.
+/// Log entries that Raft keeps before a snapshot for slightly lagging followers: a few seconds at
+/// full load.
 const ENTRIES_KEPT: u64 = 8192;
 
-/// Why a node did not start or did not go on.
+/// Why a node failed to start or to keep running.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// It cannot listen.
+    /// The node cannot listen on an address.
     #[error("cannot listen on {address}: {source}")]
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// It may not listen there.
+    /// A client address is not a loopback address, and no tokens are configured.
     #[error(
         "{key} is {address}, which others can reach: without tokens only a loopback address such as 127.0.0.1:7400 is served"
     )]
@@ -52,27 +52,27 @@ pub enum ServeError {
         /// The address.
         address: SocketAddr,
     },
-    /// Tokens, or its certificate for clients, cannot be used.
+    /// The tokens or the certificate for clients cannot be used.
     #[error(transparent)]
     Auth(#[from] AuthError),
-    /// Its certificate for peers cannot be used.
+    /// The certificate for peers cannot be used.
     #[error("no TLS between nodes: {0}")]
     Tls(#[from] TlsError),
     /// The node cannot start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The system refused something.
+    /// An operating system call failed.
     #[error("cannot {doing}: {source}")]
     System {
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
 }
 
 impl ServeError {
-    /// Whether the settings are wrong, rather than the machine.
+    /// Whether the cause is the settings rather than the machine.
     pub fn is_usage(&self) -> bool {
         matches!(
             self,
@@ -88,9 +88,9 @@ impl ServeError {
     }
 }
 
-/// Runs a node until SIGTERM or SIGINT, its connections on `workers`. `begin` says what
-/// an empty data directory becomes. Unless the node `is_numbered` by its settings, it finds its
-/// number by itself.
+/// Runs a node until SIGTERM or SIGINT, serving connections on `workers`. `start_mode` determines
+/// how an empty data directory is initialized. If `is_numbered` is false, the settings give no node
+/// number, and the node finds one itself.
 pub async fn run(
     mut config: NodeConfig,
     start_mode: StartMode,
@@ -106,11 +106,12 @@ pub async fn run(
     {
         return Err(ServeError::NotLoopback { key, address });
     }
-    // The signals are caught before anything is started that they would have to stop.
+    // Install the signal handlers before starting anything that needs a graceful shutdown.
     let stop_requested = stop_signal()?;
     let hang_up = watch(SignalKind::hangup())?;
     tokio::spawn(reload(auth.clone(), config.clone(), hang_up));
-    // Nobody is let in before there is an answer: whoever calls then goes to another node.
+    // Bind now, but listen only when the node can serve. Until then, clients are refused and try
+    // another node.
     let callers = bind(&mut config.http.listen)?;
     let redis = config.redis.listen.0.as_mut().map(bind).transpose()?;
     let peers = bind(&mut config.peer.listen)?;
@@ -134,7 +135,7 @@ pub async fn run(
     );
     let (timeline, recording) =
         Timeline::start(&mut service).map_err(|source| ServeError::System {
-            doing: "start the thread of the timeline",
+            doing: "start the timeline thread",
             source,
         })?;
     let (context, phase) = ServerContext::new(
@@ -156,7 +157,7 @@ pub async fn run(
         tokio::spawn(redis::serve(listener, context.clone(), to_fast_path));
     }
     let served = match (auth.needs_tokens(), config.peer.listen.ip().is_loopback()) {
-        (true, _) => "callers must show a token",
+        (true, _) => "clients must present a token",
         (false, true) => "no tokens are configured, so only this machine is served",
         (false, false) => "no tokens are configured, so HTTP is on loopback; the peer port is not",
     };
@@ -170,7 +171,7 @@ pub async fn run(
         tracing::warn!(
             %key,
             %address,
-            "tokens travel in the clear: set http.tls_certificate and http.tls_key, unless a gateway in front of this node speaks TLS"
+            "tokens are sent unencrypted: set http.tls_certificate and http.tls_key, unless a gateway in front of this node terminates TLS"
         );
     }
     for warning in warnings(&config, &auth) {
@@ -179,7 +180,7 @@ pub async fn run(
     let draining = node.clone();
     let shutdown = async move {
         stop_requested.await;
-        tracing::info!("told to stop: handing leaderships over, finishing what is under way");
+        tracing::info!("shutting down: transferring leadership and finishing requests in flight");
         draining.drain().await;
         tokio::time::sleep(DRAIN_NOTICE).await;
     };
@@ -196,42 +197,42 @@ pub async fn run(
     })
 }
 
-/// What a node starts with, and operators should know of.
+/// Startup warnings for operators.
 fn warnings(config: &NodeConfig, auth: &Auth) -> Vec<String> {
     let all = [open_peer_port(config), auth.certificate_warning()];
     all.into_iter().flatten().collect()
 }
 
-/// What to tell operators where other machines can reach the peer port and need no certificate.
+/// A warning if other machines can reach the peer port without a certificate.
 fn open_peer_port(config: &NodeConfig) -> Option<String> {
     let address = config.peer.listen;
     (!address.ip().is_loopback() && config.peer_tls().is_none()).then(|| {
         format!(
-            "the peer port {address} is open to the network without TLS: whoever reaches it can \
+            "the peer port {address} is open to the network without TLS: anyone who reaches it can \
              act as a node, without a token; set peer.tls_certificate, peer.tls_key and \
              peer.tls_authority, or let a firewall admit only the other nodes"
         )
     })
 }
 
-/// Reads the files that settings name; what a start would warn of.
+/// Reads the files named in the settings, and returns the warnings that a start would log.
 ///
 /// # Errors
-/// What a start would refuse.
+/// The errors that would prevent a start.
 pub fn check_files(config: &NodeConfig) -> Result<Vec<String>, ServeError> {
     let auth = Auth::load(&config.http)?;
     config.peer_tls().as_ref().map(Tls::load).transpose()?;
     Ok(warnings(config, &auth))
 }
 
-/// Takes `address`, which then has the port that the system chose for port 0.
+/// Binds to `address`. Port 0 is replaced by the port that the system chose.
 fn bind(address: &mut SocketAddr) -> Result<TcpSocket, ServeError> {
     let take = || {
         let socket = match address {
             SocketAddr::V4(_) => TcpSocket::new_v4()?,
             SocketAddr::V6(_) => TcpSocket::new_v6()?,
         };
-        // Connections of the process before this one may still be ending.
+        // The previous process's connections may still be in `TIME_WAIT`.
         socket.set_reuseaddr(true)?;
         socket.bind(*address)?;
         Ok((socket.local_addr()?, socket))
@@ -272,16 +273,16 @@ fn node_options(config: &NodeConfig, start_mode: StartMode) -> NodeOptions {
     }
 }
 
-/// Reads tokens and certificate again whenever `hang_up` comes: who has left may no
-/// more, and nobody else notices.
+/// Reloads the tokens and the certificate on every SIGHUP. Revoked tokens stop working, and other
+/// clients are not affected.
 async fn reload(auth: Arc<Auth>, config: NodeConfig, mut hang_up: Signal) {
     let address = config.http_address();
     let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
     while hang_up.recv().await.is_some() {
         match auth.reload(&config.http, host.trim_matches(['[', ']'])) {
-            Ok(()) => tracing::info!("tokens and certificate for clients were read again"),
+            Ok(()) => tracing::info!("reloaded the tokens and the certificate for clients"),
             Err(error) => {
-                tracing::error!(%error, "tokens and certificate for clients stay as they were");
+                tracing::error!(%error, "cannot reload the tokens and the certificate for clients; the previous ones stay in use");
             }
         }
     }
@@ -294,7 +295,7 @@ fn watch(kind: SignalKind) -> Result<Signal, ServeError> {
     })
 }
 
-/// Ends when the process is told to stop, by SIGTERM or by Ctrl-C.
+/// Returns a future that completes on SIGTERM or SIGINT (Ctrl-C).
 fn stop_signal() -> Result<impl Future<Output = ()>, ServeError> {
     let mut terminate = watch(SignalKind::terminate())?;
     let mut interrupt = watch(SignalKind::interrupt())?;
@@ -311,7 +312,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_port_that_the_system_chose_is_the_one_that_is_told() {
+    async fn binding_to_port_0_reports_the_chosen_port() {
         let mut address = SocketAddr::from(([127, 0, 0, 1], 0));
         let socket = bind(&mut address).unwrap();
         assert_ne!(address.port(), 0);

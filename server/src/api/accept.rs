@@ -9,11 +9,11 @@ use tokio::time::sleep;
 use super::ServerContext;
 use super::connection::client::ClientInfo;
 
-/// How long to wait after the system refused a connection, mostly for want of file descriptors.
+/// Pause after a failed `accept`. The usual cause is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The next connection for which there is a place; those before it are closed. It is not yet bound
-/// to a thread.
+/// Accepts the next connection, closing those that exceed the connection limit. The stream is not
+/// yet bound to a thread.
 pub(crate) async fn accept(
     listener: &TcpListener,
     context: &ServerContext,
@@ -38,7 +38,7 @@ pub(crate) async fn accept(
     }
 }
 
-/// Whether only the connection that was to be accepted is gone.
+/// Whether the error affects only the incoming connection, not the listener.
 fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -46,7 +46,7 @@ fn is_connection_error(error: &io::Error) -> bool {
     )
 }
 
-/// A new connection's stream, on the thread that is to serve it.
+/// Registers a new connection with the runtime of the current thread.
 pub(crate) fn bind_to_thread(stream: std::net::TcpStream) -> Option<TcpStream> {
     let stream = match TcpStream::from_std(stream) {
         Ok(stream) => stream,
@@ -55,7 +55,8 @@ pub(crate) fn bind_to_thread(stream: std::net::TcpStream) -> Option<TcpStream> {
             return None;
         }
     };
-    // A reply must not wait for the acknowledgement of the one before it.
+    // Disable Nagle's algorithm, so a response does not wait for the previous one to be
+    // acknowledged.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "cannot set TCP_NODELAY");
     }

@@ -49,7 +49,7 @@ impl From<Denied> for Problem {
     }
 }
 
-/// The role that a request needs; `None`: whoever reaches this node may ask.
+/// The role that a request needs, or `None` if the route is public.
 fn required_role(route: Route<'_>, method: &Method) -> Option<Role> {
     let by_method = if matches!(*method, Method::GET | Method::HEAD) {
         Role::Client
@@ -79,8 +79,8 @@ fn required_role(route: Route<'_>, method: &Method) -> Option<Role> {
         | Route::ConfigRollback
         | Route::Cluster(_)
         | Route::Metrics => Some(by_method),
-        // Those who balance load have no token, the interface is no secret, and the console's page
-        // asks for one. Of what does not exist there is nothing to keep.
+        // Load balancers have no token, the API description is not secret, and the console prompts
+        // for a token itself. An unknown route has nothing to protect.
         Route::Livez | Route::Readyz | Route::OpenApi | Route::Console(_) | Route::Unknown => None,
     }
 }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_whole_token_of_the_right_scheme_counts() {
+    fn only_an_exact_bearer_token_is_accepted() {
         let status_with = |value: &str| status_of("GET", "/v1/config", Some(value));
         assert_eq!(status_with(&format!("bEARER   {CLIENT}")), 200);
         let wrong = [

@@ -15,21 +15,21 @@ use crate::service::{AdmissionControl, Service};
 use crate::settings::node_config::HttpSection;
 use crate::timeline::Timeline;
 
-/// The bounds of the public interface.
+/// Limits and timeouts of the client interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServerLimits {
-    /// Connections served at a time; further ones are closed at once.
+    /// Maximum number of open connections. Further connections are closed immediately.
     pub connections_max: usize,
-    /// How long a client may take to send a request's head.
+    /// How long a client may take to send the request headers.
     pub header_timeout: Duration,
     /// How long a client may take to send a request's body.
     pub body_timeout: Duration,
-    /// How long requests in flight are given when the node stops.
+    /// How long in-flight requests may take to finish during shutdown.
     pub drain_timeout: Duration,
 }
 
 impl ServerLimits {
-    /// How many connections there is place for.
+    /// The connection limit, capped at the capacity of a semaphore.
     pub(crate) fn connection_limit(&self) -> usize {
         self.connections_max.min(Semaphore::MAX_PERMITS)
     }
@@ -46,17 +46,17 @@ impl From<&HttpSection> for ServerLimits {
     }
 }
 
-/// How far the end of this interface has come.
+/// The phase of a graceful shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     Serving,
-    /// No new connections; what is in flight is finished.
+    /// New connections are refused, and in-flight requests finish.
     Draining,
-    /// What is still in flight is given up.
+    /// Requests still in flight are abandoned.
     Closing,
 }
 
-/// What every request needs.
+/// The state shared by all request handlers.
 pub(crate) struct ServerContext {
     pub(crate) service: Service,
     pub(crate) timeline: &'static Timeline,
@@ -65,11 +65,11 @@ pub(crate) struct ServerContext {
     pub(crate) settings: ServerLimits,
     pub(crate) auth: Arc<Auth>,
     pub(crate) connections: Connections,
-    /// One permit for each further connection.
+    /// One permit for each connection that may still be opened.
     pub(crate) connection_permits: Arc<Semaphore>,
     /// The threads that serve connections.
     pub(crate) workers: Workers,
-    /// What there is to tell of promotions. Receivers are listeners.
+    /// Promotion state changes. Each receiver is a subscriber.
     pub(crate) event_feed: watch::Sender<EventFeed>,
     pub(crate) phase: watch::Receiver<Phase>,
 }
@@ -92,7 +92,7 @@ impl ServerContext {
             admission.clone(),
             connection_permits.clone(),
         );
-        // No other process has the same number and began at the same moment.
+        // The node id and the start time identify this process.
         let origin = format!("{}-{}", service.node().node_id(), service.now().0);
         let context = Arc::new(ServerContext {
             service,
@@ -110,20 +110,20 @@ impl ServerContext {
         (context, phase)
     }
 
-    /// Connections that are open now.
+    /// The number of open connections.
     pub(crate) fn open_connections(&self) -> usize {
         let free = self.connection_permits.available_permits();
         self.settings.connection_limit().saturating_sub(free)
     }
 
-    /// Where another node leads: its HTTP address, for callers who want the shortest way.
+    /// The leader's HTTP address if another node leads, so that clients can contact it directly.
     pub(crate) fn leader_elsewhere(&self) -> Option<HeaderValue> {
         let address = self.service.node().leader_elsewhere()?;
         HeaderValue::try_from(address).ok()
     }
 }
 
-/// Ends when `phase` is past the given one.
+/// Waits until `phase` is later than `than`.
 pub(crate) async fn wait_past_phase(phase: &mut watch::Receiver<Phase>, than: Phase) {
     // The sender is dropped after the last phase.
     let _ = phase.wait_for(|now| *now > than).await;

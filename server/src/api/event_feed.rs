@@ -1,10 +1,8 @@
-//! What there is to tell of promotions: of each the last change of its state, numbered in the
-//! order in which they were seen.
+//! The event feed: the latest state change of each promotion, numbered in the order of detection.
 //!
-//! Invariant: whoever has heard all up to some number, and then what comes after it, knows the
-//! state of every promotion that is looked at, however many changes it has missed. Of one that is
-//! *past*, which is looked at no more, the last message is kept a while for those who listened
-//! before.
+//! Invariant: a subscriber that has all messages up to some number, and then reads the later ones,
+//! knows the state of every scanned promotion, even if it missed intermediate changes. A *closed*
+//! promotion is no longer scanned. Its last message is kept for a while, for existing subscribers.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt::Write;
@@ -19,10 +17,10 @@ use tokio::sync::watch;
 
 use super::reply::time::Time;
 
-/// Messages that a listener is told at once.
+/// Maximum number of messages sent to a subscriber at once.
 pub(crate) const MESSAGES_MAX: usize = 256;
 
-/// How long the last message of a past promotion waits for listeners that are slow or away.
+/// How long the last message of a closed promotion is kept for slow or disconnected subscribers.
 const CLOSED_RETENTION: Duration = Duration::from_mins(10);
 
 /// A change of a promotion's state.
@@ -33,13 +31,13 @@ pub(crate) struct StateChange {
     state: PromotionState,
 }
 
-/// The states that the last look found.
+/// The promotion states found by the last scan.
 #[derive(Debug, Default)]
 pub(crate) struct LastStates(HashMap<PromotionId, PromotionState>);
 
 impl LastStates {
-    /// Takes in the next look: what has changed, and which promotions are past. `state_of` tells
-    /// what became of these.
+    /// Compares a new scan with the last one. Returns the state changes, and the promotions that
+    /// have closed since. `state_of` looks up the final state of a closed promotion.
     pub(crate) fn scan(
         &mut self,
         states: Vec<(PromotionId, PromotionState)>,
@@ -58,7 +56,7 @@ impl LastStates {
         let has_started = |state: &PromotionState| *state != PromotionState::Scheduled;
         let mut before = std::mem::replace(&mut self.0, HashMap::with_capacity(states.len()));
         for (id, state) in states.into_iter().filter(|(_, state)| has_started(state)) {
-            // One that was closed during the look comes twice.
+            // A promotion that closed during the scan appears twice.
             let known = before.remove(&id).or_else(|| self.0.get(&id).copied());
             note(&id, known, state);
             self.0.insert(id, state);
@@ -72,7 +70,7 @@ impl LastStates {
     }
 }
 
-/// What the public contract calls it when a promotion comes into a state.
+/// The public event name for a state transition.
 fn event(before: Option<PromotionState>, state: PromotionState) -> &'static str {
     match (before, state) {
         (Some(PromotionState::SoldOut), PromotionState::Active) => "restocked",
@@ -84,14 +82,15 @@ fn event(before: Option<PromotionState>, state: PromotionState) -> &'static str 
 /// The last message of each promotion.
 #[derive(Debug)]
 pub(crate) struct EventFeed {
-    /// Stands in every id: numbers of another node, or from before a start, mean nothing here.
+    /// The prefix of every event id. It identifies this process, because numbers from another node
+    /// or from before a restart are not valid here.
     origin: String,
     last: u64,
     numbers: HashMap<PromotionId, u64>,
     messages: BTreeMap<u64, EventMessage>,
-    /// Since when promotions are past, and the numbers of their messages; the earliest first.
+    /// For each closed promotion: when it closed, its id and its message number. Oldest first.
     closed: VecDeque<(Instant, PromotionId, u64)>,
-    /// When the last look began that is all in here.
+    /// The start time of the last completed scan.
     pub(crate) scanned_at: watch::Sender<Instant>,
 }
 
@@ -110,7 +109,7 @@ struct EventData<'a> {
 }
 
 impl EventFeed {
-    /// None yet.
+    /// Creates an empty feed.
     pub(crate) fn new(origin: String) -> Self {
         EventFeed {
             origin,
@@ -122,14 +121,14 @@ impl EventFeed {
         }
     }
 
-    /// Takes in a change that was seen `at` this time.
+    /// Adds a change that was detected at time `at`.
     pub(crate) fn add(&mut self, change: &StateChange, at: UnixMs) {
         let payload = EventData {
             promotion_id: &change.promotion_id,
             state: change.state.as_str(),
             at: Time(at),
         };
-        let data = serde_json::to_string(&payload).expect("all keys are texts");
+        let data = serde_json::to_string(&payload).expect("all keys are strings");
         self.last += 1;
         let before = self.numbers.insert(change.promotion_id.clone(), self.last);
         if let Some(before) = before {
@@ -141,7 +140,8 @@ impl EventFeed {
             .insert(self.last, EventMessage { text, is_closed });
     }
 
-    /// All changes of the look that `started_at` then were added, and it found these promotions past.
+    /// Completes the scan that began at `started_at`, after all its changes were added. `closed`
+    /// lists the promotions that it found closed.
     pub(crate) fn end_scan(&mut self, closed: &[PromotionId], started_at: Instant) {
         for id in closed {
             if let Some(number) = self.numbers.get(id)
@@ -155,7 +155,7 @@ impl EventFeed {
             .closed
             .partition_point(|(since, ..)| *since + CLOSED_RETENTION <= started_at);
         for (_, id, number) in self.closed.drain(..old) {
-            // Otherwise there has been news of it since.
+            // If the message is gone, a newer one has replaced it and the promotion stays.
             if self.messages.remove(&number).is_some() {
                 self.numbers.remove(&id);
             }
@@ -168,16 +168,18 @@ impl EventFeed {
         self.last
     }
 
-    /// The number that an id stands for; 0, which is before everything, if it is not of here.
+    /// The message number in an event id. An id from another process gives 0, which precedes all
+    /// messages.
     pub(crate) fn number_of(&self, id: &str) -> u64 {
         let number = id.strip_prefix(&self.origin);
         let number = number.and_then(|rest| rest.strip_prefix('-')?.parse().ok());
         number.unwrap_or(0)
     }
 
-    /// The next messages after `number`, as [server-sent
-    /// events](https://html.spec.whatwg.org/multipage/server-sent-events.html), and the number of
-    /// the last; `None` if there are none. Of past promotions only those after `since`.
+    /// Returns the next messages after `number` as [server-sent
+    /// events](https://html.spec.whatwg.org/multipage/server-sent-events.html), with the number of
+    /// the last one, or `None` if there are none. Messages of closed promotions are included only
+    /// if their number is above `since`.
     pub(crate) fn after(&self, number: u64, since: u64) -> Option<(Bytes, u64)> {
         let after = (Bound::Excluded(number), Bound::Unbounded);
         let (mut text, mut last) = (String::new(), None);
@@ -185,7 +187,7 @@ impl EventFeed {
         let messages = messages.filter(|(number, message)| !message.is_closed || **number > since);
         for (number, message) in messages.take(MESSAGES_MAX) {
             write!(text, "id: {}-{number}\n{}", self.origin, message.text)
-                .expect("memory takes every text");
+                .expect("writing to a string cannot fail");
             last = Some(*number);
         }
         Some((text.into(), last?))

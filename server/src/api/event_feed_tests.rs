@@ -1,4 +1,4 @@
-//! What is told of a row of looks, and to whom.
+//! Which events a sequence of scans produces, and which subscribers receive them.
 
 use super::*;
 use PromotionState::{Active, Deleted, Ended, Scheduled, SoldOut, Stopped};
@@ -7,7 +7,7 @@ fn id(text: &str) -> PromotionId {
     PromotionId::new(text).unwrap()
 }
 
-/// News of these looks at promotions, one after the other.
+/// The feed after these scans.
 fn feed_of(scans: &[&[(&str, PromotionState)]]) -> EventFeed {
     let (mut known, mut feed) = (LastStates::default(), EventFeed::new("1-5".to_owned()));
     for scan in scans {
@@ -21,7 +21,7 @@ fn feed_of(scans: &[&[(&str, PromotionState)]]) -> EventFeed {
     feed
 }
 
-/// Ids, events and promotions after `number`.
+/// The id, event name and promotion of each message after `number`.
 fn events_after(feed: &EventFeed, number: u64) -> Vec<String> {
     let text = feed
         .after(number, number)
@@ -70,7 +70,7 @@ fn a_message_is_an_event_with_an_id_and_the_state() {
 }
 
 #[test]
-fn of_each_promotion_the_last_change_is_told_and_only_to_who_has_not_heard_it() {
+fn subscribers_get_only_the_latest_unseen_change_of_each_promotion() {
     let feed = feed_of(&[
         &[("A", Active), ("B", Active)],
         &[("A", SoldOut), ("B", Active)],
@@ -85,7 +85,7 @@ fn of_each_promotion_the_last_change_is_told_and_only_to_who_has_not_heard_it() 
 }
 
 #[test]
-fn an_id_from_elsewhere_is_before_everything() {
+fn an_id_from_another_process_precedes_all_messages() {
     let feed = feed_of(&[]);
     for (id, number) in [
         ("1-5-17", 17),
@@ -99,7 +99,7 @@ fn an_id_from_elsewhere_is_before_everything() {
 }
 
 #[test]
-fn much_is_told_in_parts() {
+fn many_messages_are_sent_in_batches() {
     let many: Vec<String> = (0..=MESSAGES_MAX)
         .map(|number| format!("P{number}"))
         .collect();
@@ -110,7 +110,7 @@ fn much_is_told_in_parts() {
 }
 
 #[test]
-fn a_past_promotion_is_told_for_a_while_and_only_to_who_listened_before() {
+fn a_closed_promotion_is_kept_for_a_while_for_existing_subscribers() {
     let mut feed = feed_of(&[&[("A", Active)], &[]]);
     assert_eq!(events_after(&feed, 1), ["1-5-2 ended A"]);
     assert_eq!(feed.after(0, feed.last()), None);
@@ -122,7 +122,7 @@ fn a_past_promotion_is_told_for_a_while_and_only_to_who_listened_before() {
 }
 
 #[test]
-fn a_past_promotion_that_goes_on_stays() {
+fn a_reopened_promotion_stays_in_the_feed() {
     let mut feed = feed_of(&[&[("A", Active)], &[], &[("A", Active)]]);
     feed.end_scan(&[], Instant::now() + CLOSED_RETENTION);
     assert_eq!(events_after(&feed, 0), ["1-5-3 active A"]);

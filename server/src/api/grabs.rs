@@ -9,7 +9,7 @@ use super::reply::response::{Media, Reply};
 use super::{Problem, ServerContext};
 use crate::service::GrabPermit;
 
-/// What metrics count it as.
+/// The metric label of a successful grab.
 pub(crate) fn result_label(granted: &Granted) -> &'static str {
     if granted.replayed {
         "replayed"
@@ -18,13 +18,12 @@ pub(crate) fn result_label(granted: &Granted) -> &'static str {
     }
 }
 
-/// Lets so many grabs in that came together.
+/// Applies admission control to `grabs` grabs that arrived together.
 ///
 /// # Errors
-/// 429 where there are too many.
+/// 429 if too many grabs are in flight.
 pub(crate) fn admit(context: &ServerContext, grabs: usize) -> Result<GrabPermit<'_>, Problem> {
-    let detail =
-        "as many grabs are in flight on this node as its configuration allows; nothing was done";
+    let detail = "this node has reached its limit of grabs in flight; nothing was done";
     context
         .admission
         .try_acquire(grabs as u64, context.service.grabs_max())
@@ -35,8 +34,8 @@ pub(crate) fn admit(context: &ServerContext, grabs: usize) -> Result<GrabPermit<
         })
 }
 
-/// The answer to a grab, which is counted with it. Its body is appended to `body`, so that whoever
-/// answers many needs one buffer for all.
+/// Builds the response to a grab and counts it in the metrics. The body is appended to `body`, so
+/// one buffer can serve many responses.
 pub(crate) fn reply_to_grab(
     context: &ServerContext,
     outcome: Result<Granted, Problem>,
@@ -62,7 +61,7 @@ pub(crate) fn reply_to_grab(
     reply
 }
 
-/// Whose orders come from an ip only admins are told.
+/// Removes the list of an IP address's orders, unless the caller is an admin.
 pub(crate) fn redact(problem: Problem, to_admin: bool) -> Problem {
     if to_admin {
         problem

@@ -7,12 +7,12 @@ use serde::de::{Deserialize, Deserializer, Error, Unexpected};
 use super::reply::order_view::OrderJson;
 use super::reply::response::{ApiResult, Reply};
 
-/// The reasons that callers may give; `expired` is the engine's own.
+/// A cancel reason that clients may give. Only the engine sets `expired`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CancelReason(pub(crate) ReturnReason);
 
 impl CancelReason {
-    /// The reason of this name.
+    /// Looks up a reason by name.
     pub(crate) fn of(name: &str) -> Option<Self> {
         const KNOWN: [ReturnReason; 3] = [
             ReturnReason::User,
@@ -34,10 +34,10 @@ impl<'de> Deserialize<'de> for CancelReason {
     }
 }
 
-/// The order as the contract shows it.
+/// Builds the JSON response for an order.
 ///
 /// # Errors
-/// 404 for one that an old log has left undecided.
+/// 404 for an order that an old log left in the tentative state.
 pub(crate) fn order_reply(order: &Order) -> ApiResult {
     if order.state == OrderState::Tentative {
         return Err(Rejection::new(Code::OrderNotFound, None).into());

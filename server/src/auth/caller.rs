@@ -1,13 +1,13 @@
-//! What a request's headers say of whoever asks. Of a header that is there twice the first counts.
+//! The request headers that identify the caller. If a header is repeated, the first value is used.
 
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, ORIGIN};
 
-/// In what relation the site of a page stands to the one that it asks: [Fetch
+/// How the requesting page's site relates to the target site. See [Fetch
 /// Metadata](https://www.w3.org/TR/fetch-metadata/).
 pub(crate) static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// Whoever asks.
+/// The headers that identify the sender of a request.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Caller<'a> {
     pub(crate) authorization: Option<&'a [u8]>,
@@ -17,7 +17,7 @@ pub(crate) struct Caller<'a> {
 }
 
 impl<'a> Caller<'a> {
-    /// Whoever sends these headers.
+    /// Extracts the caller from request headers.
     pub(crate) fn of(headers: &'a HeaderMap) -> Self {
         let value = |name| headers.get(name).map(HeaderValue::as_bytes);
         Caller {

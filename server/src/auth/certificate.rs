@@ -1,10 +1,10 @@
-//! What the certificate for clients says of its time and its hosts, and whether another one may
-//! take its place.
+//! Reads the validity period and host names of the server certificate, and checks whether a new
+//! certificate may replace it.
 //!
-//! The TLS library shows a certificate without reading it, and has no way to list what it names. So
-//! these two things are read here, by RFC 5280, section 4.1.
+//! The TLS library serves a certificate without parsing it and cannot list its names. So this
+//! module parses these two parts, following RFC 5280, section 4.1.
 //!
-//! Invariant: nothing is vouched for here. That is for clients, who know the authority.
+//! Invariant: this module does not verify signatures. Clients do, with their certificate authority.
 
 use std::net::IpAddr;
 
@@ -12,35 +12,35 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 
-/// How far the clock of whoever has just issued a certificate may be ahead.
+/// Tolerated clock skew of the issuer of a new certificate.
 const ISSUED_AHEAD: SignedDuration = SignedDuration::from_mins(1);
 
-/// Tags of DER.
+/// DER tags.
 const UTC_TIME: u8 = 0x17;
 const VERSION: u8 = 0xa0;
 const EXTENSIONS: u8 = 0xa3;
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
 
-/// The id of the extension `subjectAltName`: 2.5.29.17.
+/// The object id of the `subjectAltName` extension: 2.5.29.17.
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 
-/// What a certificate says.
+/// The validity period and hosts of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Certificate {
     not_before: Timestamp,
     not_after: Timestamp,
-    /// Names in small letters, and addresses.
+    /// Lower-case DNS names, and IP addresses.
     hosts: Vec<String>,
 }
 
 impl Certificate {
-    /// Reads one in DER; `None` if it is none.
+    /// Parses a DER certificate. Returns `None` if it is malformed.
     pub(super) fn read(der: &[u8]) -> Option<Self> {
         let (_, whole) = values(der).next()?;
         let (_, signed) = values(whole).next()?;
         let mut fields = values(signed).skip_while(|(tag, _)| *tag == VERSION);
-        // After the serial number, the signature's kind and the issuer.
+        // Skip the serial number, the signature algorithm and the issuer.
         let mut validity = values(fields.nth(3)?.1).map(time);
         let extensions = fields.find(|(tag, _)| *tag == EXTENSIONS);
         let hosts = extensions.and_then(|(_, extensions)| hosts_in(extensions));
@@ -51,10 +51,10 @@ impl Certificate {
         })
     }
 
-    /// Whether it is valid at this time.
+    /// Checks that the certificate is valid at `now`.
     ///
     /// # Errors
-    /// Why not.
+    /// The certificate has expired or is not yet valid.
     pub(super) fn check_time(&self, now: Timestamp) -> Result<(), String> {
         if now > self.not_after {
             return Err(format!("it expired at {}", self.not_after));
@@ -65,19 +65,21 @@ impl Certificate {
         Ok(())
     }
 
-    /// Whether it may take the place of `present` at a node that tells clients to ask for `host`.
-    /// Clients may ask by any name that `present` has, and one that was dropped on purpose is no
-    /// fault. So it is another host's if it drops `host`, or else all of them.
+    /// Checks that this certificate may replace `present` on a node that advertises `host`.
+    ///
+    /// Clients may use any name in `present`, but an operator may remove a name on purpose. So the
+    /// new certificate is treated as another host's only if it drops `host` or, when `present` does
+    /// not cover `host`, if the two share no name.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason why the replacement is rejected.
     pub(super) fn check_replacement(
         &self,
         present: &Certificate,
         host: &str,
         now: Timestamp,
     ) -> Result<(), String> {
-        // Whatever is wrong with the one that is there must not keep tokens from being changed.
+        // An unchanged certificate always passes, so that its faults do not block token rotation.
         if self == present {
             return Ok(());
         }
@@ -94,7 +96,7 @@ impl Certificate {
             present.hosts.join(" or ")
         };
         Err(format!(
-            "it is for [{}] and not for {needed}, as the present one is; if that is meant, restart the node",
+            "it is for [{}] and not for {needed}, which the current certificate covers; if this is intended, restart the node",
             self.hosts.join(", ")
         ))
     }
@@ -106,7 +108,7 @@ impl Certificate {
     }
 }
 
-/// What `subjectAltName` names, if it is among these.
+/// The hosts in the `subjectAltName` extension, if there is one.
 fn hosts_in(extensions: &[u8]) -> Option<Vec<String>> {
     let (_, list) = values(extensions).next()?;
     let is_wanted =
@@ -134,11 +136,11 @@ fn time((tag, text): (u8, &[u8])) -> Option<Timestamp> {
         _ => "",
     };
     let civil = DateTime::strptime("%Y%m%d%H%M%SZ", format!("{century}{text}")).ok()?;
-    // The end of the year 9999, which stands for "never", is later than any timestamp.
+    // The end of the year 9999 means "never expires" and is beyond the range of `Timestamp`.
     Some(Offset::UTC.to_timestamp(civil).unwrap_or(Timestamp::MAX))
 }
 
-/// Tag and content of the values that follow each other in DER, as far as they are whole.
+/// Iterates over the tag and content of consecutive DER values, up to the first incomplete one.
 fn values(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let (&[tag, first], rest) = der.split_first_chunk()?;

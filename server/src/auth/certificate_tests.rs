@@ -1,10 +1,10 @@
-//! What is read of a certificate, and which one may follow which.
+//! Certificate parsing, and the checks before a certificate is replaced.
 
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
 use super::*;
 
-/// One for these hosts, from the start of one year to that of another.
+/// A certificate for these hosts, valid from 1 January of `from` to 31 December of `to`.
 fn issued(hosts: &[&str], (from, to): (i32, i32)) -> Vec<u8> {
     let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
     let mut params = CertificateParams::new(hosts).unwrap();
@@ -23,7 +23,7 @@ fn at(text: &str) -> Timestamp {
 }
 
 #[test]
-fn times_of_both_kinds_names_and_addresses_are_read() {
+fn both_time_formats_names_and_addresses_are_parsed() {
     let expected = Certificate {
         not_before: at("1999-01-01T00:00:00Z"),
         not_after: at("2051-12-31T00:00:00Z"),
@@ -35,7 +35,7 @@ fn times_of_both_kinds_names_and_addresses_are_read() {
 }
 
 #[test]
-fn what_is_cut_short_is_no_certificate() {
+fn a_truncated_certificate_is_rejected() {
     let whole = issued(&["node.example"], (2026, 2027));
     for length in 0..whole.len() {
         assert_eq!(Certificate::read(&whole[..length]), None, "{length}");
@@ -43,7 +43,7 @@ fn what_is_cut_short_is_no_certificate() {
 }
 
 #[test]
-fn one_that_is_not_valid_follows_only_itself() {
+fn a_certificate_outside_its_validity_replaces_only_itself() {
     let follows = |years, now| {
         let present = certificate(&["a"], (2020, 2021));
         certificate(&["a"], years).check_replacement(&present, "a", at(now))
@@ -57,7 +57,7 @@ fn one_that_is_not_valid_follows_only_itself() {
 }
 
 #[test]
-fn one_for_another_host_follows_none() {
+fn a_replacement_for_another_host_is_rejected() {
     let cases: [(&[&str], &[&str], bool); 9] = [
         (&["10.0.0.1", "one.example"], &["10.0.0.1"], true),
         (

@@ -1,7 +1,7 @@
-//! What stands between strangers and the first request: TLS, and the tokens that callers must show.
+//! Access control: the TLS configuration and the token checks.
 //!
-//! Invariant: a door that has tokens or TLS keeps them as long as the node runs. They can be
-//! renewed, and what cannot be used changes nothing.
+//! Invariant: tokens and TLS cannot be turned off while the node runs. They can be reloaded, and a
+//! failed reload changes nothing.
 
 use std::path::PathBuf;
 use std::sync::{PoisonError, RwLock};
@@ -18,18 +18,18 @@ use super::{Caller, Denied, tls};
 use crate::settings::node_config::HttpSection;
 use crate::settings::tokens;
 
-/// Why nobody can be let in as the settings say.
+/// Why the authentication settings cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthError {
     /// Tokens of a role cannot be used.
     #[error("{key}: {source}")]
     Tokens {
-        /// The setting.
+        /// The name of the setting.
         key: &'static str,
-        /// What is wrong.
+        /// The cause.
         source: tokens::Error,
     },
-    /// Nobody could say what its holder may do.
+    /// One token has both roles.
     #[error("http.client_tokens and http.admin_tokens share a token: give each role its own")]
     BothRoles,
     /// The certificate cannot be used.
@@ -37,14 +37,14 @@ pub enum AuthError {
     Tls(#[from] TlsError),
 }
 
-/// How callers come in.
+/// The tokens and the TLS configuration of the client interface.
 #[derive(Default)]
 pub struct Auth {
     token_table: Option<RwLock<TokenTable>>,
     tls: Option<RwLock<ServerTls>>,
 }
 
-/// TLS as it is spoken, and the certificate that it shows.
+/// The TLS acceptor and its certificate.
 struct ServerTls {
     acceptor: TlsAcceptor,
     certificate: Certificate,
@@ -59,10 +59,10 @@ impl ServerTls {
 }
 
 impl Auth {
-    /// Reads the tokens and the certificate that the settings name.
+    /// Loads the tokens and the certificate from the settings.
     ///
     /// # Errors
-    /// A file cannot be read, or what is in it cannot be used.
+    /// A file cannot be read, or its content is invalid.
     pub fn load(section: &HttpSection) -> Result<Self, AuthError> {
         let token_table = read_tokens(section)?;
         Ok(Auth {
@@ -71,12 +71,12 @@ impl Auth {
         })
     }
 
-    /// Reads them again and goes on with what is there now. Connections stay; their next requests
-    /// need a token that is known now. `host` is the one that this node tells clients to ask.
+    /// Reloads the tokens and the certificate. Connections stay open, but their next requests need
+    /// a currently valid token. `host` is the host that this node advertises to clients.
     ///
     /// # Errors
-    /// As [`Self::load`], or the certificate is not valid now, or another host's; nothing has
-    /// changed then.
+    /// As [`Self::load`], or the certificate is not currently valid or belongs to another host.
+    /// Nothing changes on error.
     pub fn reload(&self, section: &HttpSection, host: &str) -> Result<(), AuthError> {
         let (new_access, new_tls) = (read_tokens(section)?, read_tls(section)?);
         if let (Some(tls), Some(new)) = (&self.tls, new_tls) {
@@ -92,8 +92,8 @@ impl Auth {
         Ok(())
     }
 
-    /// What to tell operators where the certificate is not valid now. A node runs with it all the
-    /// same: the cluster may need its vote.
+    /// A warning for operators if the certificate is not currently valid. The node still runs,
+    /// because the cluster may need its vote.
     pub fn certificate_warning(&self) -> Option<String> {
         let tls = self.tls.as_ref()?.read();
         let tls = tls.unwrap_or_else(PoisonError::into_inner);
@@ -104,23 +104,23 @@ impl Auth {
         ))
     }
 
-    /// Whether callers must show a token.
+    /// Whether clients must present a token.
     pub fn needs_tokens(&self) -> bool {
         self.token_table.is_some()
     }
 
-    /// Whether TLS is spoken.
+    /// Whether TLS is enabled.
     pub fn uses_tls(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// TLS for a new connection, where it is spoken.
+    /// The acceptor for a new connection, if TLS is enabled.
     pub(crate) fn tls(&self) -> Option<TlsAcceptor> {
         let tls = self.tls.as_ref()?.read();
         Some(tls.unwrap_or_else(PoisonError::into_inner).acceptor.clone())
     }
 
-    /// Whether the caller may do everything.
+    /// Whether the caller has admin rights. Without tokens, every caller does.
     pub(crate) fn is_admin(&self, caller: &Caller<'_>) -> bool {
         self.token_table.as_ref().is_none_or(|token_table| {
             let token_table = token_table.read().unwrap_or_else(PoisonError::into_inner);
@@ -128,8 +128,8 @@ impl Auth {
         })
     }
 
-    /// Whether a request may be answered. Without tokens whoever reaches this node may ask, but no
-    /// page of another site that a browser on this machine happens to show.
+    /// Authorizes an HTTP request. Without tokens, every request is allowed except cross-origin
+    /// requests from a browser on this machine.
     ///
     /// # Errors
     /// 401 or 403.
@@ -145,7 +145,7 @@ impl Auth {
         self.check_token(needed, caller.token())
     }
 
-    /// The same of a caller who shows this token, whatever protocol it speaks.
+    /// Authorizes a client of any protocol by its token.
     ///
     /// # Errors
     /// 401 or 403.
@@ -161,7 +161,7 @@ impl Auth {
         token_table.check(needed, token)
     }
 
-    /// Whether this is a token that the door knows.
+    /// Whether this token is valid.
     pub(crate) fn knows(&self, token: &[u8]) -> bool {
         self.token_table.as_ref().is_some_and(|token_table| {
             let token_table = token_table.read().unwrap_or_else(PoisonError::into_inner);
@@ -170,9 +170,9 @@ impl Auth {
     }
 }
 
-/// Refuses what a page of another site would change. Browsers say so, and let no page say
-/// otherwise. But they take a page for one of this node whose own name was made to lead here: so a
-/// name that others give out is refused altogether.
+/// Rejects cross-origin writes (CSRF). Browsers mark them with headers that a page cannot forge.
+/// With DNS rebinding, however, a foreign page appears to be same-origin, so every request whose
+/// `Host` is a domain name is rejected too.
 fn refuse_foreign_page(method: &Method, caller: &Caller<'_>) -> Result<(), Denied> {
     let only_reads = matches!(*method, Method::GET | Method::HEAD);
     if !only_reads && is_foreign_page(caller) || caller.host.is_some_and(is_public_name) {
@@ -182,7 +182,8 @@ fn refuse_foreign_page(method: &Method, caller: &Caller<'_>) -> Result<(), Denie
 }
 
 /// Browsers send `Sec-Fetch-Site` only over TLS and to loopback addresses, and `Origin` with every
-/// change. The first holds also behind a gateway that sends a `Host` of its own.
+/// write. `Sec-Fetch-Site` takes precedence, because it also works behind a gateway that rewrites
+/// `Host`.
 fn is_foreign_page(caller: &Caller<'_>) -> bool {
     let is_own = |origin| caller.host.is_some_and(|host| is_origin_of(host, origin));
     match caller.fetch_site {
@@ -215,7 +216,7 @@ fn read_tls(section: &HttpSection) -> Result<Option<ServerTls>, TlsError> {
     let acceptor = tls::acceptor(chain, path, key)?;
     let certificate = certificate.ok_or_else(|| TlsError::Certificate {
         path: path.to_owned(),
-        why: "the time for which it is valid cannot be read".to_owned(),
+        why: "cannot read its validity period".to_owned(),
     })?;
     Ok(Some(ServerTls {
         acceptor,
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn renewed_tokens_take_the_place_of_the_old_ones_unless_they_cannot_be_used() {
+    fn reloaded_tokens_replace_the_old_ones_unless_they_are_invalid() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let write = |text: &str| std::fs::write(file.path(), text).unwrap();
         let settings = section(&format!("client_tokens = \"@{}\"", file.path().display()));
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn without_tokens_a_node_answers_to_no_name_that_others_give_out() {
+    fn without_tokens_a_domain_name_as_host_is_rejected() {
         let auth = Auth::default();
         let accepts_host = |host: &str| {
             let caller = Caller {
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn without_tokens_everybody_may_ask() {
+    fn without_tokens_every_client_is_allowed() {
         assert!(is_allowed(&Auth::default(), "any"));
     }
 }

@@ -1,18 +1,18 @@
-//! The `Host` that a request is sent to, and whether the page that sends it is of the same.
+//! Validates the `Host` header and compares it with `Origin`.
 //!
-//! Invariant: a request that gets any further has one `Host` in the form of RFC 9112, section 3.2;
-//! or none, in HTTP/1.0, as health checkers ask.
+//! Invariant: an accepted request has exactly one `Host`, in the form of RFC 9112, section 3.2.
+//! HTTP/1.0 requests may omit it, as health checkers do.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use hyper::header::HOST;
 use hyper::{HeaderMap, Version};
 
-/// Whether a request says where it is sent to, and says it once. Which name it says does not
-/// matter here: gateways have names of their own for a node.
+/// Checks that a request has exactly one well-formed `Host`. Any name is accepted, because gateways
+/// may use their own names for a node.
 ///
 /// # Errors
-/// What is wrong with the header.
+/// A description of what is wrong with the header.
 pub(crate) fn check(version: Version, headers: &HeaderMap) -> Result<(), &'static str> {
     let mut hosts = headers.get_all(HOST).iter();
     let wrong = match (hosts.next(), hosts.next()) {
@@ -25,7 +25,7 @@ pub(crate) fn check(version: Version, headers: &HeaderMap) -> Result<(), &'stati
     Err(wrong)
 }
 
-/// Whether this is a host as URIs have it (RFC 3986, section 3.2.2), with or without a port.
+/// Whether this is a valid URI host (RFC 3986, section 3.2.2), with an optional port.
 pub(crate) fn is_valid(host: &[u8]) -> bool {
     let (name, port) = split(host);
     let is_name = match name {
@@ -35,7 +35,7 @@ pub(crate) fn is_valid(host: &[u8]) -> bool {
     is_name && port.iter().all(u8::is_ascii_digit)
 }
 
-/// Whether a `Host` is a name within a domain, which whoever owns that may have lead anywhere.
+/// Whether a `Host` is a domain name, which the domain's owner could point at any address.
 pub(super) fn is_public_name(host: &[u8]) -> bool {
     let name = String::from_utf8_lossy(split(host).0).to_ascii_lowercase();
     let name = name.trim_end_matches('.');
@@ -43,8 +43,8 @@ pub(super) fn is_public_name(host: &[u8]) -> bool {
     !is_address && name.contains('.') && !name.ends_with(".localhost")
 }
 
-/// Whether a page of this `Origin` came from this `Host`. Either scheme will do, for a gateway may
-/// speak TLS in front of a node that does not.
+/// Whether `Origin` matches `Host`. Both schemes are accepted, because a gateway may terminate TLS
+/// in front of the node.
 pub(super) fn is_origin_of(host: &[u8], origin: &[u8]) -> bool {
     let schemes: [(&[u8], &[u8]); 2] = [(b"http://", b"80"), (b"https://", b"443")];
     schemes.into_iter().any(|(scheme, usual_port)| {
@@ -58,7 +58,7 @@ pub(super) fn is_origin_of(host: &[u8], origin: &[u8]) -> bool {
     })
 }
 
-/// The name and the port, which is empty where there is none.
+/// Splits a host into name and port. The port is empty if absent.
 fn split(host: &[u8]) -> (&[u8], &[u8]) {
     match host.iter().rposition(|byte| matches!(byte, b':' | b']')) {
         Some(at) if host[at] == b':' => (&host[..at], &host[at + 1..]),
@@ -83,7 +83,7 @@ fn is_plain_name(mut name: &[u8]) -> bool {
     }
 }
 
-/// Some clients leave the zone of a link-local address in.
+/// Accepts a zone id, which some clients keep in link-local addresses.
 fn is_ipv6(address: &[u8]) -> bool {
     let address = String::from_utf8_lossy(address);
     let (address, zone) = address.split_once('%').unwrap_or((&address, ""));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_is_the_host_if_name_and_port_are() {
+    fn an_origin_matches_a_host_with_the_same_name_and_port() {
         for (host, origin, is_same) in [
             ("127.0.0.1:7400", "http://127.0.0.1:7400", true),
             ("[::1]:7400", "http://[::1]:7400", true),

@@ -1,4 +1,4 @@
-//! Who may ask for what.
+//! Authentication, roles and TLS for clients.
 
 mod caller;
 mod certificate;

@@ -7,28 +7,28 @@ use subtle::ConstantTimeEq;
 use super::Denied;
 use crate::settings::tokens::TOKEN_BYTES_MAX;
 
-/// What the holder of a token may do. Whoever may do more may also do less.
+/// The permissions of a token. A higher role includes the lower one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
-    /// Grabs, orders, and everything that only reads.
+    /// Grabs, order operations and all reads.
     Client,
     /// Everything.
     Admin,
 }
 
-/// A token with zeros up to the length of the longest, as words: comparing these
-/// takes a sixteenth of the steps.
+/// A token, zero-padded to the maximum length and stored as 128-bit words. Comparing words takes a
+/// sixteenth as many steps as comparing bytes.
 type Padded = [u128; TOKEN_BYTES_MAX / size_of::<u128>()];
 
-/// The tokens that are known, each with its role.
+/// The valid tokens and their roles.
 #[derive(Default)]
 pub(crate) struct TokenTable(Vec<(Padded, Role)>);
 
 impl TokenTable {
-    /// Lets in whoever shows one of `tokens`, for what `role` may do.
+    /// Grants `role` to each of `tokens`.
     ///
     /// # Errors
-    /// One of them is known already, with another role.
+    /// One of the tokens already has another role.
     pub(crate) fn add(&mut self, role: Role, tokens: &[String]) -> Result<(), RoleConflict> {
         for token in tokens {
             match self.role_of(token.as_bytes()) {
@@ -44,10 +44,10 @@ impl TokenTable {
         Ok(())
     }
 
-    /// Whether a request may be answered whose caller shows this token.
+    /// Checks that the presented token has the needed role.
     ///
     /// # Errors
-    /// 401 where it shows no token that is known, 403 where that is not enough.
+    /// 401 if the token is missing or unknown, 403 if its role is not sufficient.
     pub(crate) fn check(
         &self,
         needed: Option<Role>,
@@ -64,7 +64,7 @@ impl TokenTable {
         }
     }
 
-    /// What the holder of a token may do, if it is known.
+    /// The role of a token, or `None` if it is unknown.
     pub(crate) fn role_of(&self, presented: &[u8]) -> Option<Role> {
         let presented = padded(presented)?;
         let mut known = self.0.iter();
@@ -73,11 +73,12 @@ impl TokenTable {
     }
 }
 
-/// A token is known with another role.
+/// A token already has another role.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct RoleConflict;
 
-/// `None` if it is longer than any token. No two have the same: a header has no zeros.
+/// Pads a token, or returns `None` if it is too long. Padding is unambiguous, because a header
+/// cannot contain zero bytes.
 fn padded(token: &[u8]) -> Option<Padded> {
     let mut bytes = [0; TOKEN_BYTES_MAX];
     bytes.get_mut(..token.len())?.copy_from_slice(token);

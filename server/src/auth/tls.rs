@@ -1,6 +1,6 @@
-//! TLS for clients: the node shows a certificate, callers show a token.
+//! TLS for clients. The node authenticates with a certificate, and clients with a token.
 //!
-//! Invariant: whoever speaks no TLS is answered nothing but that it is spoken here.
+//! Invariant: a client that does not use TLS only gets an error saying that TLS is required.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,18 +14,17 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::server::TlsStream;
 
-/// The first byte of a client that begins TLS: that of a handshake record.
+/// The first byte that a TLS client sends: the type of a handshake record.
 const HANDSHAKE: u8 = 22;
 
-/// Bytes that are read of a request which is refused anyway: closing on them would reset the
-/// connection, and the reset would overtake the answer.
+/// How many bytes of a rejected request are read. Closing with unread bytes would reset the
+/// connection, and the client could lose the response.
 const DISCARD_BYTES: usize = 16 << 10;
 
-/// TLS with a certificate, followed by those between it and the authority, as they were read from
-/// `path`, and its key.
+/// Builds a TLS acceptor from a private key and the certificate chain that was read from `path`.
 ///
 /// # Errors
-/// The key cannot be read, or the two do not go together.
+/// The key cannot be read or does not match the certificate.
 pub(crate) fn acceptor(
     chain: Vec<CertificateDer<'static>>,
     path: &Path,
@@ -45,7 +44,8 @@ pub(crate) fn acceptor(
     Ok(Arc::new(config).into())
 }
 
-/// Begins TLS on a new connection; `None` where the client does not. It is then told `refusal`.
+/// Performs the TLS handshake on a new connection, and returns `None` if it fails. A client that
+/// does not start TLS is sent `refusal`.
 pub(crate) async fn accept(
     acceptor: &TlsAcceptor,
     stream: TcpStream,
@@ -65,7 +65,7 @@ pub(crate) async fn accept(
         .ok()
 }
 
-/// Closes a connection with a last word. Whether the client hears it is its own affair.
+/// Sends `refusal` and closes the connection, ignoring errors.
 async fn refuse(mut stream: TcpStream, refusal: &[u8]) {
     let mut sent = vec![0; DISCARD_BYTES];
     let _ = stream.read(&mut sent).await;

@@ -1,12 +1,12 @@
-//! One connection on the front: grabs come in one after the other, and answers go out in the same
+//! One connection on the fast path. Grabs may be pipelined, and responses are sent in request
 //! order.
 //!
 //! Invariants:
-//! - an answer goes out only after all those before it, and what is no grab begins only when no
-//!   grab waits;
-//! - what a connection holds is bounded: it reads no more while many grabs or answers wait;
-//! - a Redis client may be silent between commands for as long as it likes, as with Redis, but not
-//!   within one, nor before it has shown the token that it needs, nor where it is to read.
+//! - A response is sent only after all earlier ones. A request other than a grab starts only when
+//!   no grab is pending.
+//! - Memory per connection is bounded: reading pauses while too many grabs or responses are queued.
+//! - As with Redis, a Redis client may be idle between commands indefinitely. It times out if it
+//!   stalls within a command, does not authenticate when required, or stops reading replies.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -30,60 +30,60 @@ use crate::api::{Phase, Problem, ServerContext};
 use crate::redis::write_grab_reply;
 use crate::service::GrabPermit;
 
-/// Grabs of one connection that may wait for their answers; more are read when some have theirs.
+/// Maximum number of pending grabs per connection. Reading resumes when some have completed.
 const PENDING_GRABS_MAX: usize = 256;
 
-/// Bytes of answers that may wait for a client who does not read; no more is read until it does.
+/// Maximum size of unsent responses. Beyond it, reading pauses until the client reads them.
 const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// Room for answers that a connection keeps while none waits.
+/// The capacity that an empty write buffer keeps.
 const WRITE_BUFFER_BYTES_KEPT: usize = 8 << 10;
 
-/// How long an HTTP request may stay half sent here. Then hyper's path waits for the rest.
+/// How long an incomplete HTTP request may stay on the fast path. Then hyper takes over.
 const PARTIAL_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// How long after its time an answer may still come. Whoever repeats a grab until then says what is
-/// known of it; if nobody has said anything by this, nobody will.
+/// Extra time after the request timeout for a result to arrive. The code that retries a grab
+/// reports what it knows at the timeout. If no result has arrived after this extra time, none will.
 const RESPONSE_GRACE: Duration = Duration::from_millis(100);
 
-/// How long a client is given to hear the last answer.
+/// How long a closing connection stays open so that the client can read the last response.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is to become of a connection.
+/// What the event loop should do next with a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextAction {
     Wait,
-    /// It stays, and there is more to do for it at once.
+    /// Keep the connection, and process it again immediately.
     Continue,
     Close,
-    /// What comes next is for hyper.
+    /// Hand the connection to hyper, which serves the next request.
     HandOverToHyper,
 }
 
-/// What a connection is at.
+/// The state of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ConnectionState {
-    /// It reads grabs.
+    /// Reading grabs.
     ReadingGrabs,
-    /// What comes next is no grab.
+    /// The next request is not a grab.
     OtherRequest,
-    /// It begins nothing more, and ends when all is answered.
+    /// Starts no new requests, and closes when all responses are sent.
     Closing,
-    /// It has sent its end, and throws away what still comes: closing on bytes that were not read
-    /// would reset the connection, and the reset would overtake the last answer.
+    /// The sending side is shut down, and further input is discarded. Closing with unread bytes
+    /// would reset the connection, and the client could lose the last response.
     Lingering { since: Instant },
-    /// It is closed at once.
+    /// Must be closed immediately.
     Broken,
 }
 
-/// What the socket has to be read.
+/// Whether the socket has data to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReadState {
     Empty,
     Readable,
-    /// Some, and after that the end.
+    /// Data is available, followed by EOF.
     ReadableThenEof,
-    /// The client sends no more.
+    /// The client has closed its sending side.
     Eof,
 }
 
@@ -92,27 +92,27 @@ pub(super) struct Connection<'a> {
     token: Token,
     stream: ClientStream,
     client: ClientInfo,
-    /// Present where Redis's protocol is spoken; otherwise it is HTTP.
+    /// `Some` for a Redis connection, `None` for HTTP.
     redis: Option<RedisState<'a>>,
     state: ConnectionState,
     input: ReadState,
-    /// What was read and is still to be answered.
+    /// Bytes that were read but not yet processed.
     read_buffer: Vec<u8>,
-    /// When the request began that is there in part.
+    /// When the first bytes of the incomplete request arrived.
     partial_since: Option<Instant>,
     pending: VecDeque<PendingGrab<'a>>,
-    /// The number of the first that waits; they are counted from 0.
+    /// The sequence number of the first pending grab, counted from 0.
     first_sequence: u64,
     write_buffer: Vec<u8>,
-    /// How many bytes of the answers the client has taken.
+    /// How many bytes of `write_buffer` have been sent.
     sent: usize,
-    /// Since when it has taken nothing, though something waits for it.
+    /// Since when writes have been blocked because the client is not reading.
     write_blocked_since: Option<Instant>,
-    /// Its thread knows that there is something to do for it.
+    /// Whether the connection is in the event loop's ready list.
     pub(super) is_ready: bool,
 }
 
-/// A grab, from its request to its answer.
+/// A grab whose response has not been encoded yet.
 struct PendingGrab<'a> {
     started_at: Instant,
     format: ReplyFormat,
@@ -124,7 +124,8 @@ enum GrabProgress<'a> {
         _permit: GrabPermit<'a>,
         _in_flight: InFlightRequest,
     },
-    /// What it came to. That the client may not read the answer holds up nobody else.
+    /// The result. The admission permit is released, so a client that does not read blocks no
+    /// others.
     Done(Result<Granted, Problem>),
 }
 
@@ -133,7 +134,7 @@ impl PendingGrab<'_> {
         matches!(self.progress, GrabProgress::Done(_))
     }
 
-    /// It came to this, unless it was over before.
+    /// Stores the result, unless the grab already has one.
     fn complete(&mut self, outcome: Result<Granted, Problem>) {
         if !self.is_done() {
             self.progress = GrabProgress::Done(outcome);
@@ -170,7 +171,7 @@ impl<'a> Connection<'a> {
         &mut self.stream.socket
     }
 
-    /// There is something to read, `is_last` if the client has ended.
+    /// Marks the socket as readable. `is_last` means that the client has closed its sending side.
     pub(super) fn on_readable(&mut self, is_last: bool) {
         self.input = match self.input {
             ReadState::Empty | ReadState::Readable if is_last => ReadState::ReadableThenEof,
@@ -179,9 +180,9 @@ impl<'a> Connection<'a> {
         };
     }
 
-    /// Takes the answer to the grab of this number.
+    /// Stores the result of the grab with this sequence number.
     pub(super) fn on_result(&mut self, sequence: u64, outcome: Result<Granted, Refusal>) {
-        // It may have waited for too long and be gone.
+        // The grab may have timed out and been removed.
         let at = sequence.checked_sub(self.first_sequence);
         let at = at.and_then(|at| usize::try_from(at).ok());
         if let Some(pending) = at.and_then(|at| self.pending.get_mut(at)) {
@@ -189,19 +190,19 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Takes what has come, and adds the grabs in it to the round.
+    /// Reads available input and adds its grabs to `batch`.
     pub(super) fn read_requests(&mut self, batch: &mut ReadBatch<'a>, buffer: &mut [u8]) {
         if matches!(self.state, ConnectionState::Lingering { .. }) {
             self.receive(buffer);
             return;
         }
         let mut read_buffer = std::mem::take(&mut self.read_buffer);
-        // What had to wait for room comes first.
+        // First parse the input that backpressure left in the buffer.
         let mut used = self.parse_grabs(batch, &read_buffer);
         while self.can_read_grabs()
             && let Some(received) = self.receive(buffer)
         {
-            // Mostly whole requests come, which need no copy.
+            // Usually complete requests arrive, and they are parsed without a copy.
             if used == read_buffer.len() {
                 read_buffer.clear();
                 used = self.parse_grabs(batch, received);
@@ -223,13 +224,13 @@ impl<'a> Connection<'a> {
         matches!(self.input, ReadState::Readable | ReadState::ReadableThenEof)
     }
 
-    /// Reads the next bytes, if there are some.
+    /// Reads the next bytes, if any are available.
     fn receive<'b>(&mut self, buffer: &'b mut [u8]) -> Option<&'b [u8]> {
         while self.is_readable() {
             match self.stream.read(buffer) {
                 Ok(0) => self.input = ReadState::Eof,
                 Ok(length) => {
-                    // Where there is room left the socket is empty: what comes later is told.
+                    // A short read means that the socket is empty. Later data triggers a new event.
                     if length < buffer.len()
                         && self.stream.short_read_drains()
                         && self.input == ReadState::Readable
@@ -248,14 +249,14 @@ impl<'a> Connection<'a> {
         None
     }
 
-    /// Whether further grabs are read.
+    /// Whether the connection accepts more grabs.
     fn can_read_grabs(&self) -> bool {
         self.state == ConnectionState::ReadingGrabs
             && self.pending.len() < PENDING_GRABS_MAX
             && self.write_buffer.len() < WRITE_BUFFER_BYTES_MAX
     }
 
-    /// Asks for the grabs that `input` begins with; how many bytes they are.
+    /// Enqueues the grabs at the start of `input`. Returns the number of bytes consumed.
     fn parse_grabs(&mut self, batch: &mut ReadBatch<'a>, input: &[u8]) -> usize {
         let mut used = 0;
         while used < input.len() && self.can_read_grabs() {
@@ -309,8 +310,8 @@ impl<'a> Connection<'a> {
         });
     }
 
-    /// Sends the answers that there are by `now`, as far as the client takes them; what is to
-    /// become of the connection then.
+    /// Sends the completed responses, as far as the socket accepts them, and returns the next
+    /// action.
     pub(super) fn write_responses(
         &mut self,
         now: Instant,
@@ -340,19 +341,19 @@ impl<'a> Connection<'a> {
             }
             ConnectionState::Lingering { .. } if self.is_readable() => NextAction::Continue,
             _ if self.input != ReadState::Eof => NextAction::Wait,
-            // What is to be said to half a request hyper says.
+            // Let hyper respond to the truncated request.
             _ if is_http && !self.read_buffer.is_empty() => NextAction::HandOverToHyper,
             _ => NextAction::Close,
         }
     }
 
-    /// Whether all that was begun is answered, and the client has it.
+    /// Whether all started requests are complete and their responses are sent.
     fn is_idle(&self) -> bool {
         let is_busy = self.redis.as_ref().is_some_and(RedisState::is_busy);
         self.pending.is_empty() && self.write_blocked_since.is_none() && !is_busy
     }
 
-    /// Writes the answers whose turn it is to where they wait for the client.
+    /// Encodes completed responses into the write buffer, in request order.
     fn encode_responses(&mut self, now: Instant, headers: &mut HeaderCache) {
         if self.sent == self.write_buffer.len() {
             self.sent = 0;
@@ -370,7 +371,8 @@ impl<'a> Connection<'a> {
                     write_grab_reply(self.context, &outcome, format, took, &mut self.write_buffer);
                 }
                 ReplyFormat::Http { to_admin } => {
-                    // The client is to go elsewhere before this node hangs up, which hyper does.
+                    // Ask the client to reconnect elsewhere before this node closes the connection.
+                    // hyper does the closing.
                     let is_last = self.pending.is_empty() && self.read_buffer.is_empty();
                     let closes = is_last && self.context.service.draining();
                     if closes {
@@ -391,7 +393,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Carries out the Redis commands whose turn it is, up to the next grab.
+    /// Runs the buffered Redis commands up to the next grab, once no grab is pending.
     fn run_redis_commands(&mut self, inbox: &Arc<Inbox>) {
         let can_run = self.state == ConnectionState::OtherRequest && self.pending.is_empty();
         let Some(redis) = self.redis.as_mut().filter(|_| can_run) else {
@@ -416,7 +418,7 @@ impl<'a> Connection<'a> {
         self.read_buffer.drain(..used);
     }
 
-    /// Sends answers once; whether that may have made room for more.
+    /// Writes to the socket once. Returns whether buffer space may have been freed.
     fn send(&mut self, now: Instant) -> bool {
         let rest = &self.write_buffer[self.sent..];
         let has_some = !rest.is_empty();
@@ -432,7 +434,7 @@ impl<'a> Connection<'a> {
                 self.write_blocked_since.get_or_insert(now);
                 return false;
             }
-            // As with Redis, what was read is carried out though its client is gone.
+            // As in Redis, commands that were already read still run after the client disconnects.
             Err(_) if self.redis.is_some() => {
                 (self.sent, self.write_blocked_since) = (self.write_buffer.len(), None);
                 self.input = ReadState::Eof;
@@ -442,11 +444,10 @@ impl<'a> Connection<'a> {
         has_some
     }
 
-    /// Looks whether something has taken too long, or the node is stopping; whether there is
-    /// something to do then.
+    /// Checks for timeouts and for shutdown. Returns whether the connection now needs processing.
     pub(super) fn check_timeouts(&mut self, now: Instant) -> bool {
         let before = self.state;
-        // Nobody is late with what is not being read.
+        // An incomplete request cannot time out while reading is paused.
         if !self.can_read_grabs() {
             self.partial_since = None;
         }
@@ -501,7 +502,7 @@ impl<'a> Connection<'a> {
         self.state != before || self.pending.front().is_some_and(PendingGrab::is_done)
     }
 
-    /// The connection as it goes on elsewhere.
+    /// Returns the socket and the client state, for the handover to hyper.
     pub(super) fn into_parts(mut self) -> (TcpStream, ClientInfo) {
         self.client.read = self.read_buffer.into();
         (self.stream.socket, self.client)

@@ -1,7 +1,7 @@
-//! A thread of the front: waits for its connections and its inbox, and goes through all that is
-//! ready in one round.
+//! The event loop of a fast-path thread. Each iteration waits for socket events and inbox messages,
+//! then processes all ready connections.
 //!
-//! Invariant: all grabs of a round are asked for before any answer of it goes out.
+//! Invariant: an iteration submits all its grabs before it sends any response.
 
 use std::io::ErrorKind;
 use std::iter::zip;
@@ -24,16 +24,16 @@ use crate::api::connection::client::ClientInfo;
 use crate::http::serve_by_hyper;
 use crate::service::GrabResults;
 
-/// What the inbox shows up as.
+/// The poll token of the inbox.
 pub(super) const INBOX: Token = Token(usize::MAX);
 
-/// Events that are taken at once.
+/// Maximum number of events per poll.
 const EVENTS_MAX: usize = 1024;
 
-/// Bytes that are read at once.
+/// Maximum number of bytes per read.
 const READ_BYTES: usize = 64 << 10;
 
-/// How often connections are looked at for what takes too long.
+/// The interval between timeout checks.
 const TICK: Duration = Duration::from_millis(50);
 
 pub(super) struct EventLoop<'a> {
@@ -41,7 +41,7 @@ pub(super) struct EventLoop<'a> {
     poll: &'a mut Poll,
     inbox: &'a Arc<Inbox>,
     connections: FxHashMap<Token, Connection<'a>>,
-    /// Connections that something is to be done for in this round.
+    /// The connections to process in this iteration.
     ready: Vec<Token>,
     batch: ReadBatch<'a>,
     checked_at: Instant,
@@ -66,7 +66,7 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Serves until the inbox says that it is over; what is under way then is given up.
+    /// Runs until the inbox's stop flag is set. Requests still in flight are abandoned.
     pub(super) fn run(mut self) {
         let mut events = Events::with_capacity(EVENTS_MAX);
         let mut buffer = vec![0; READ_BYTES];
@@ -84,7 +84,7 @@ impl<'a> EventLoop<'a> {
             }
             self.drain_inbox();
             events.iter().for_each(|event| self.on_event(event));
-            // First what has come already: it may be what a connection is about to end for.
+            // Process input before checking timeouts, because the input may prevent a timeout.
             self.serve(&mut buffer);
             if self.checked_at.elapsed() >= TICK {
                 self.check_timeouts();
@@ -139,7 +139,7 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// There is something to do for this connection.
+    /// Adds the connection to the ready list.
     fn on_ready(&mut self, token: Token) {
         let connection = self.connections.get_mut(&token);
         if connection.is_some_and(|connection| !std::mem::replace(&mut connection.is_ready, true)) {
@@ -147,7 +147,7 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Looks at all connections.
+    /// Checks the timeouts of all connections.
     fn check_timeouts(&mut self) {
         self.checked_at = Instant::now();
         for (token, connection) in &mut self.connections {
@@ -158,7 +158,7 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Takes the grabs of all who are ready, then sends what answers there are.
+    /// Reads and submits the grabs of all ready connections, then sends the completed responses.
     fn serve(&mut self, buffer: &mut [u8]) {
         let ready = std::mem::take(&mut self.ready);
         self.batch.started_at = Instant::now();
@@ -192,7 +192,7 @@ impl<'a> EventLoop<'a> {
         let (mut stream, client) = self.connections.remove(&token)?.into_parts();
         self.inbox.connections.fetch_sub(1, Ordering::Relaxed);
         if let Err(error) = self.poll.registry().deregister(&mut stream) {
-            tracing::warn!(%error, "cannot give a connection away; closing it");
+            tracing::warn!(%error, "cannot deregister a connection from the fast path; closing it");
             return None;
         }
         Some((stream, client))

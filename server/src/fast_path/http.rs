@@ -1,6 +1,6 @@
-//! HTTP on the front: `POST /v1/grabs` in its usual form, and its answers.
+//! HTTP on the fast path: `POST /v1/grabs` in its common form.
 //!
-//! Invariant: whoever is served here cannot tell it from hyper's path, but by the time it takes.
+//! Invariant: clients get the same responses as from hyper. Only the latency differs.
 
 use std::time::Duration;
 
@@ -16,15 +16,15 @@ use crate::api::grabs::reply_to_grab;
 use crate::api::request::grab_body::parse_grab;
 use crate::api::{Problem, Route, ServerContext};
 
-/// What the answers of one round say whatever they answer: the time, and who leads.
+/// Header values shared by all responses of one event-loop iteration.
 #[derive(Debug, Default)]
 pub(super) struct HeaderCache {
     /// The value of `Date`.
     date: String,
     second: i64,
-    /// Who leads, where it is another node.
+    /// The leader's address, if another node is the leader.
     leader: Option<HeaderValue>,
-    /// Where a body is written until its length is known.
+    /// Scratch buffer that holds a body until its length is known.
     body: Vec<u8>,
 }
 
@@ -40,9 +40,9 @@ impl HeaderCache {
     }
 }
 
-/// Looks at `input`, which is not empty.
+/// Parses the first request in `input`, which must not be empty.
 pub(super) fn parse(context: &ServerContext, input: &[u8]) -> Parsed {
-    // Whoever is to go elsewhere is told so by hyper's path.
+    // While the node drains, hyper serves the request and tells the client to reconnect elsewhere.
     if context.service.draining() {
         return Parsed::Other;
     }

@@ -1,41 +1,41 @@
-//! A grab's request in its usual form, found in the bytes of a connection.
+//! Parses an HTTP grab request in its common form.
 //!
-//! Invariant: what is taken for a grab here, hyper's path takes for the same. Whatever looks
-//! unusual is left to it.
+//! Invariant: hyper would interpret every request accepted here in the same way. Anything unusual
+//! is left to hyper.
 
 use crate::auth::{Caller, SEC_FETCH_SITE, host};
 
-/// How a single grab begins.
+/// The request line of a single grab.
 const REQUEST_LINE: &[u8] = b"POST /v1/grabs HTTP/1.1\r\n";
 
-/// Headers that a request may have here: more than clients and gateways send.
+/// Maximum number of headers on the fast path. Clients and gateways normally send fewer.
 const HEADERS_MAX: usize = 32;
 
-/// Bytes of a request: more than a grab of 32 items with the longest ids has. What is larger is
-/// read by hyper's path.
+/// Maximum request size on the fast path, enough for 32 items with the longest ids. Larger requests
+/// go to hyper.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
-/// What the bytes of a connection begin with.
+/// What the start of a connection's input contains.
 #[derive(Debug)]
 pub(super) enum HttpParse<'a> {
-    /// A whole grab.
+    /// A complete grab request.
     Grab(GrabRequest<'a>),
-    /// What may become one.
+    /// An incomplete request that may be a grab.
     Incomplete,
-    /// Something else.
+    /// Any other request.
     Other,
 }
 
-/// The request of a grab.
+/// A parsed grab request.
 #[derive(Debug)]
 pub(super) struct GrabRequest<'a> {
     pub(super) caller: Caller<'a>,
     pub(super) body: &'a [u8],
-    /// All its bytes, head and body.
+    /// The total length in bytes, including the headers.
     pub(super) length: usize,
 }
 
-/// Looks at `input`, which is not empty.
+/// Parses the first request in `input`, which must not be empty.
 pub(super) fn parse(input: &[u8]) -> HttpParse<'_> {
     match read(input) {
         Some(HttpParse::Incomplete) if input.len() < REQUEST_BYTES_MAX => HttpParse::Incomplete,
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grab_in_its_usual_form_is_read_here() {
+    fn a_grab_in_the_common_form_is_parsed() {
         let rest = "Content-Length: 2\r\nconnection: Keep-Alive\r\nauthorization: a\r\naccept: */*\r\n\r\n{}POST";
         assert_eq!(parsed(rest), "{}");
         let whole = format!("{HEAD}{rest}");
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_unusual_is_left_to_hyper() {
+    fn unusual_requests_are_left_to_hyper() {
         for rest in [
             "\r\n",
             "content-length: +2\r\n\r\n{}",

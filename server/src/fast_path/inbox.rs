@@ -1,7 +1,6 @@
-//! What other threads have for a thread of the front: new connections, and answers.
+//! The message queue of a fast-path thread, for new connections and results.
 //!
-//! Invariant: whatever is put in is found, and the thread is called once for all that it has not
-//! looked at.
+//! Invariant: no message is missed, and the thread is woken only once for all unread messages.
 
 use std::io;
 use std::sync::Arc;
@@ -16,12 +15,12 @@ use crate::api::connection::client::ClientInfo;
 use crate::redis::Session;
 use crate::service::GrabResults;
 
-/// What is in an inbox.
+/// A message to a fast-path thread.
 pub(super) enum Message {
     Connection(Box<NewConnection>),
-    /// What the grabs of a round came to, and whose each is.
+    /// The recipients and the results of a batch of grabs, in the same order.
     Results(Vec<ReplyTo>, GrabResults),
-    /// A command of this connection can go on.
+    /// This connection's Redis command can continue.
     Woken(Token),
 }
 
@@ -29,15 +28,15 @@ pub(super) enum Message {
 pub(super) struct NewConnection {
     pub(super) stream: ClientStream,
     pub(super) client: ClientInfo,
-    /// Present where Redis's protocol is spoken; otherwise it is HTTP.
+    /// `Some` for a Redis connection, `None` for HTTP.
     pub(super) session: Option<Session>,
 }
 
-/// Whose a grab is.
+/// Where to deliver the result of a grab.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReplyTo {
     pub(super) connection: Token,
-    /// Which of its grabs it is.
+    /// The grab's sequence number on its connection.
     pub(super) sequence: u64,
 }
 
@@ -45,16 +44,17 @@ pub(super) struct Inbox {
     messages: SegQueue<Message>,
     waker: Waker,
     is_notified: AtomicBool,
-    /// Connections that the thread has or is about to have.
+    /// The number of connections assigned to the thread, including those still in the inbox.
     pub(super) connections: AtomicUsize,
-    /// Connections that there have been.
+    /// The number of connection tokens issued so far.
     tokens_issued: AtomicUsize,
-    /// The thread is to end.
+    /// Tells the thread to stop.
     pub(super) is_stopped: AtomicBool,
 }
 
 impl Inbox {
-    /// The inbox of the thread that waits for `registry`, which finds `token` when it is called.
+    /// Creates the inbox of the thread that polls `registry`. Wake-ups appear as events with
+    /// `token`.
     pub(super) fn new(registry: &Registry, token: Token) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Inbox {
             messages: SegQueue::new(),
@@ -66,7 +66,8 @@ impl Inbox {
         }))
     }
 
-    /// The token of a new connection. None is used twice, so that a late answer finds nobody else.
+    /// A token for a new connection. Tokens are never reused, so a late result cannot reach the
+    /// wrong connection.
     pub(super) fn next_token(&self) -> Token {
         Token(self.tokens_issued.fetch_add(1, Ordering::Relaxed))
     }
@@ -81,17 +82,17 @@ impl Inbox {
         Arc::new(ConnectionWaker(self.clone(), connection)).into()
     }
 
-    /// Has the thread look.
+    /// Wakes the thread, unless a wake-up is already pending.
     pub(super) fn notify(&self) {
         if !self.is_notified.swap(true, Ordering::AcqRel)
             && let Err(error) = self.waker.wake()
         {
-            // It looks now and then anyway.
+            // The thread also checks its inbox on every tick.
             tracing::warn!(%error, "cannot wake a thread that serves connections");
         }
     }
 
-    /// Takes all that is there, and what comes meanwhile.
+    /// Removes all messages, including those that arrive during the iteration.
     pub(super) fn drain(&self) -> impl Iterator<Item = Message> {
         self.is_notified.swap(false, Ordering::AcqRel);
         std::iter::from_fn(|| self.messages.pop())

@@ -1,19 +1,19 @@
-//! The front: connections whose grabs are read on plain threads, without a task for each. It speaks
-//! two protocols, HTTP and Redis's, and a grab takes the same path whichever it came by.
+//! The fast path: event-loop threads that read grabs without an async task per connection. It
+//! serves HTTP and the Redis protocol, and both share the same code after parsing.
 //!
-//! All grabs that have come are asked for together, also those of one connection, and answers go
-//! out in their order. What is no grab waits until the grabs before it are answered. Then an HTTP
-//! connection goes on to hyper, with the bytes that were read, and a Redis command is carried out.
-//!
-//! - `thread` goes through what is ready, in rounds.
+//! All grabs that have arrived are submitted as one batch, including pipelined grabs of one
+//! connection. Responses are sent in request order. Any other request waits until the earlier grabs
+//! have completed. Then an HTTP connection is handed to hyper with its unprocessed bytes, while a
+//! Redis command runs here.
+//! - `event_loop` processes the ready connections.
 //! - `connection` is one connection, of either protocol.
-//! - `http` with `http_request`, and `redis`, find grabs in its bytes and write their answers;
-//!   `protocol` is what both tell it.
-//! - `batch` gathers the grabs of all connections and asks for them.
-//! - `inbox` is what other threads have for one of these; `stream` is a socket, with TLS or not.
-//!
-//! Invariant: what a request means, who may ask and what an answer says is not decided here, but by
-//! [`crate::http`] and [`crate::redis`].
+//! - `http` (with `http_request`) and `redis` parse grabs and write responses. `protocol` is their
+//!   common parse result.
+//! - `read_batch` collects the grabs of all connections and submits them.
+//! - `inbox` carries messages from other threads.
+//! - `stream` is a socket, with or without TLS.
+//! Invariant: this module does not define request semantics, authorization or response content.
+//! [`crate::api`] and [`crate::redis`] do.
 
 mod connection;
 mod event_loop;
@@ -42,19 +42,19 @@ use crate::api::ServerContext;
 use crate::api::connection::client::ClientInfo;
 use crate::redis::Accepted;
 
-/// The threads of the front. They end when it is dropped, and what is under way is given up.
+/// The fast-path threads. Dropping this value stops them and abandons requests in flight.
 pub(crate) struct FastPath(Vec<(Arc<Inbox>, Option<JoinHandle<()>>)>);
 
-/// Where new connections are handed to the front.
+/// Hands new connections to the fast path.
 #[derive(Clone)]
 pub(crate) struct FastPathHandle(Arc<[Arc<Inbox>]>);
 
 impl FastPath {
-    /// Starts as many threads as there are workers. What waits on them has its timers in the
-    /// runtime that this is called in.
+    /// Starts one thread per worker. Futures polled on these threads use the timers of the caller's
+    /// runtime.
     ///
     /// # Errors
-    /// The system has no more of what they need.
+    /// The operating system cannot create a thread or a poller.
     pub(crate) fn start(context: &Arc<ServerContext>) -> io::Result<Self> {
         let mut fast_path = FastPath(Vec::new());
         for _ in 0..context.workers.count() {
@@ -78,7 +78,7 @@ impl FastPath {
 }
 
 impl FastPathHandle {
-    /// Serves a new connection that speaks HTTP.
+    /// Serves a new HTTP connection.
     pub(crate) fn serve_http(&self, socket: TcpStream, client: ClientInfo) {
         self.serve(NewConnection {
             stream: ClientStream::new(socket, None),
@@ -87,7 +87,7 @@ impl FastPathHandle {
         });
     }
 
-    /// Serves a new connection that speaks Redis's protocol.
+    /// Serves a new Redis connection.
     pub(crate) fn serve_redis(&self, accepted: Accepted) {
         self.serve(NewConnection {
             stream: ClientStream::new(accepted.socket, accepted.tls),
@@ -96,7 +96,7 @@ impl FastPathHandle {
         });
     }
 
-    /// Gives it to the thread that has the fewest.
+    /// Assigns the connection to the thread with the fewest connections.
     fn serve(&self, new_connection: NewConnection) {
         let open = |inbox: &&Arc<Inbox>| inbox.connections.load(Ordering::Relaxed);
         let inbox = self.0.iter().min_by_key(open);
@@ -106,13 +106,13 @@ impl FastPathHandle {
     }
 }
 
-/// Runs a thread until it is over. A fault costs the connections that it has then and no others.
+/// Runs an event loop until it is stopped. A panic drops only this thread's current connections.
 fn run(context: &Arc<ServerContext>, mut poll: Poll, inbox: &Arc<Inbox>) {
     while !inbox.is_stopped.load(Ordering::Acquire) {
         let serve = || EventLoop::new(context, &mut poll, inbox).run();
         if catch_unwind(AssertUnwindSafe(serve)).is_err() {
             tracing::error!(
-                "a thread that serves connections has lost them by a fault; it goes on"
+                "a fast-path thread panicked; its connections were closed and it continues"
             );
         }
     }

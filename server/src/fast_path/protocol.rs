@@ -1,27 +1,27 @@
-//! What a connection is told of its bytes, whichever protocol they are in.
+//! The parse result that both protocols return to a connection.
 
 use qiang_engine::command::Grab;
 
 use crate::api::Problem;
 use crate::redis;
 
-/// What the bytes of a connection begin with.
+/// What the start of a connection's input contains.
 pub(super) enum Parsed {
-    /// A whole grab.
+    /// A complete grab.
     Grab {
-        /// Its bytes.
+        /// The length of the request in bytes.
         length: usize,
-        /// What it asks for, or why it may not.
+        /// The parsed grab, or the reason why it is rejected.
         grab: Result<Grab, Problem>,
         format: ReplyFormat,
     },
-    /// The beginning of something.
+    /// An incomplete request.
     Incomplete,
-    /// Something else.
+    /// A request that is not a grab.
     Other,
 }
 
-/// How a grab is answered.
+/// The response format of a grab.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ReplyFormat {
     Http { to_admin: bool },

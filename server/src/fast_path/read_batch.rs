@@ -1,7 +1,8 @@
-//! The grabs that a thread has read in one round, of all its connections and both protocols.
+//! The grabs that a thread reads in one event-loop iteration, from all connections and both
+//! protocols.
 //!
-//! Invariant: they reach the actor in the order in which they were read, as one question with one
-//! answer; and none is refused early that came after one which goes there.
+//! Invariant: they reach the sequencer in read order, as one command batch with one callback. A
+//! grab is not refused early if the batch already holds a grab.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,14 +15,14 @@ use crate::api::grabs::admit;
 use crate::api::{Problem, ServerContext};
 use crate::service::GrabPermit;
 
-/// Grabs that are asked for as one. A longer round goes on with a further question, so that the
-/// actor decides the first while the rest is read.
+/// Maximum number of grabs per batch. A full batch is submitted immediately, so its grabs are
+/// decided while the rest are read.
 const GRABS_MAX: usize = 256;
 
 pub(super) struct ReadBatch<'a> {
     context: &'a ServerContext,
     inbox: &'a Arc<Inbox>,
-    /// When it began, which is when its grabs count as having come.
+    /// When the iteration started. This counts as the arrival time of its grabs.
     pub(super) started_at: Instant,
     grabs: Vec<Command>,
     recipients: Vec<ReplyTo>,
@@ -38,10 +39,10 @@ impl<'a> ReadBatch<'a> {
         }
     }
 
-    /// Lets a grab in; its outcome comes to the inbox, for `reply_to`.
+    /// Admits a grab. Its result is later delivered to the inbox, addressed to `reply_to`.
     ///
     /// # Errors
-    /// It is refused at once.
+    /// The grab is refused immediately.
     pub(super) fn add(&mut self, grab: Grab, reply_to: ReplyTo) -> Result<GrabPermit<'a>, Problem> {
         let permit = admit(self.context, 1)?;
         if self.grabs.is_empty()
@@ -57,13 +58,13 @@ impl<'a> ReadBatch<'a> {
         Ok(permit)
     }
 
-    /// Asks for the grabs that were added.
+    /// Submits the added grabs.
     pub(super) fn submit(&mut self) {
         let count = self.grabs.len();
         if count == 0 {
             return;
         }
-        // The next question is likely to be as large.
+        // The next batch is likely to have a similar size.
         let grabs = std::mem::replace(&mut self.grabs, Vec::with_capacity(count));
         let recipients = std::mem::replace(&mut self.recipients, Vec::with_capacity(count));
         let inbox = self.inbox.clone();

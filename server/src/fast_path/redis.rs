@@ -1,8 +1,8 @@
-//! Redis's protocol on the front: grabs are found, and every other command is carried out here, one
-//! at a time.
+//! The Redis protocol on the fast path. Grabs are parsed for batching. All other commands run here,
+//! one at a time.
 //!
-//! Invariant: while a command waits for the cluster it has the session, and nothing after it is
-//! looked at.
+//! Invariant: a command that waits for the cluster owns the session, and no later command is parsed
+//! until it finishes.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
@@ -12,27 +12,27 @@ use super::protocol::{Parsed, ReplyFormat};
 use crate::api::ServerContext;
 use crate::redis::{AfterCommand, Replies, Session, parse_as_grab, read_command, run};
 
-/// A client of Redis's protocol, and the command that is being carried out for it.
+/// The session of a Redis client, and its running command.
 pub(super) struct RedisState<'a> {
-    /// Absent while the command has it.
+    /// `None` while a running command owns the session.
     session: Option<Session>,
     command: Option<Pin<Box<dyn Future<Output = CommandOutput> + 'a>>>,
     opened_at: Instant,
 }
 
-/// What a command gives back.
+/// The output of a finished command.
 type CommandOutput = (Session, Replies, AfterCommand);
 
-/// How far a conversation has come.
+/// The result of one [`RedisState::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RedisStep {
-    /// A command of so many bytes was begun or, without any, has ended.
+    /// A command of this many bytes has started. With 0, the running command has finished.
     Consumed(usize),
-    /// The command waits; its waker is called when it can go on.
+    /// The command is waiting. Its waker is called when it can continue.
     Pending,
-    /// What comes next is a grab, or not there yet.
+    /// The next command is a grab or is incomplete.
     ReadGrabs,
-    /// The last answer was given.
+    /// The last reply was written, and the connection must close.
     Close,
 }
 
@@ -45,18 +45,18 @@ impl<'a> RedisState<'a> {
         }
     }
 
-    /// Since when the client has owed a token, if it does.
+    /// When the connection was opened, if the client still has to authenticate.
     pub(super) fn unauthenticated_since(&self, context: &ServerContext) -> Option<Instant> {
         let session = self.session.as_ref()?;
         session.needs_auth(context).then_some(self.opened_at)
     }
 
-    /// Whether a command was begun and has not ended.
+    /// Whether a command is running.
     pub(super) fn is_busy(&self) -> bool {
         self.command.is_some()
     }
 
-    /// Looks at `input`.
+    /// Parses the first command in `input`.
     pub(super) fn parse(&self, context: &ServerContext, input: &[u8]) -> Parsed {
         let (read, session) = match (read_command(input), &self.session) {
             (Ok(Some(read)), Some(session)) => (read, session),
@@ -73,8 +73,8 @@ impl<'a> RedisState<'a> {
         }
     }
 
-    /// Goes on with the command that was begun, or begins the one that `input` begins with. An
-    /// answer is appended to `out`.
+    /// Polls the running command, or starts the first command in `input`. Any reply is appended to
+    /// `out`.
     pub(super) fn step(
         &mut self,
         context: &'a ServerContext,

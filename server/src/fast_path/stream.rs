@@ -1,6 +1,6 @@
-//! A socket that never waits, with TLS or without.
+//! A non-blocking socket, with or without TLS.
 //!
-//! Invariant: `WouldBlock` comes from the socket alone, so an event follows when it is over.
+//! Invariant: only the socket itself causes `WouldBlock`, so a readiness event always follows.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown;
@@ -10,13 +10,14 @@ use tokio_rustls::rustls::ServerConnection;
 
 pub(super) struct ClientStream {
     pub(super) socket: TcpStream,
-    /// TLS whose handshake is done.
+    /// The TLS session, after its handshake.
     tls: Option<Box<ServerConnection>>,
 }
 
 impl ClientStream {
     pub(super) fn new(socket: std::net::TcpStream, tls: Option<Box<ServerConnection>>) -> Self {
-        // An answer must not wait for the acknowledgement of the one before it.
+        // Disable Nagle's algorithm, so a response does not wait for the previous one to be
+        // acknowledged.
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "cannot set TCP_NODELAY");
         }
@@ -24,12 +25,12 @@ impl ClientStream {
         ClientStream { socket, tls }
     }
 
-    /// Whether a read that leaves room in its buffer has taken all there is.
+    /// Whether a read that does not fill its buffer proves that no more data is available.
     pub(super) fn short_read_drains(&self) -> bool {
         self.tls.is_none()
     }
 
-    /// Reads as a socket does; 0 is the end.
+    /// Reads like a socket. Returns 0 at EOF.
     pub(super) fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else {
             return self.socket.read(buffer);
@@ -37,7 +38,8 @@ impl ClientStream {
         loop {
             match tls.reader().read(buffer) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // Commands say where they end, so nothing is cut short unnoticed.
+                // EOF without `close_notify` is safe: commands are delimited, so truncation is
+                // detected.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
@@ -46,8 +48,9 @@ impl ClientStream {
         }
     }
 
-    /// Sends what it has taken before, then takes some of `bytes`; how many. What it takes may
-    /// wait here for the next call: all is sent when one without bytes has succeeded.
+    /// Flushes buffered TLS data, then writes a prefix of `bytes` and returns its length. Those
+    /// bytes may stay buffered until the next call. Everything has been sent once a call with empty
+    /// `bytes` succeeds.
     pub(super) fn send(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let some = |taken| match taken {
             0 => Err(ErrorKind::WriteZero.into()),
@@ -63,7 +66,7 @@ impl ClientStream {
         }
     }
 
-    /// Says that nothing more is sent. Whether the client hears it is its own affair.
+    /// Shuts down the sending side, ignoring errors.
     pub(super) fn end(&mut self) {
         if let Some(tls) = &mut self.tls {
             tls.send_close_notify();

@@ -1,7 +1,8 @@
-//! Connections: accepted up to a bound, given to the front, served here one request after the other
-//! where that leaves them or TLS is spoken, and closed in order when the node stops.
+//! The HTTP listener. It accepts connections up to the limit and passes plain ones to the fast
+//! path. hyper serves TLS connections and those that the fast path hands back, one request at a
+//! time.
 //!
-//! Invariant: a request whose head was read before the end is answered, unless it takes
+//! Invariant: a request whose headers were read before shutdown gets a response, unless it takes
 //! longer than the drain timeout.
 
 use std::convert::Infallible;
@@ -36,18 +37,18 @@ use crate::api::request::body::{discard, read_body};
 use crate::api::{Phase, Problem, Route, ServerContext, wait_past_phase};
 use crate::auth::{Auth, Caller, host, tls};
 
-/// Bytes of a request's head, and of what is read ahead of a body.
+/// Maximum size of the request headers, and of the read buffer.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// How long a connection without a request yet is given when the node
-/// stops: its first may be under way.
+/// How long a connection that has sent no request stays open at shutdown. Its first request may be
+/// in transit.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(250);
 
-/// Serves HTTP until `shutdown` ends; then finishes what is in flight on all connections, of other
-/// interfaces too, at most for the drain timeout. Connections without TLS are given to `fast_path`.
+/// Serves HTTP until `shutdown` completes. Then waits up to the drain timeout for in-flight
+/// requests of all protocols. Connections without TLS are passed to `fast_path`.
 ///
 /// # Errors
-/// The listener's address is not of this machine alone, and the door asks nobody for a token.
+/// The listener's address is not a loopback address, and no tokens are configured.
 pub(crate) async fn serve(
     listener: TcpListener,
     context: Arc<ServerContext>,
@@ -57,7 +58,7 @@ pub(crate) async fn serve(
 ) -> io::Result<()> {
     check_exposure(&listener, &context.auth)?;
     let scanner = events::run_scanner(context.clone());
-    // On a thread of its own: to look at many promotions takes milliseconds.
+    // The scanner gets its own thread, because scanning many promotions takes milliseconds.
     spawn_blocking(move || Handle::current().block_on(scanner));
     let mut check_idle = interval(context.connections.check_interval());
     check_idle.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -66,7 +67,7 @@ pub(crate) async fn serve(
         tokio::select! {
             (stream, client) = accept(&listener, &context) => {
                 match context.auth.tls() {
-                    // Its worker watches over it from here on.
+                    // The worker owns the connection from here on.
                     Some(tls) => context.workers.spawn(serve_tls(stream, tls, context.clone(), client)),
                     None => fast_path(stream, client),
                 }
@@ -93,10 +94,10 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-/// Whether callers may be served there.
+/// Checks that it is safe to serve on the listener's address.
 ///
 /// # Errors
-/// The address is not of this machine alone, and the door asks nobody for a token.
+/// The address is not a loopback address, and no tokens are configured.
 fn check_exposure(listener: &TcpListener, auth: &Auth) -> io::Result<()> {
     let address = listener.local_addr()?;
     if address.ip().is_loopback() || auth.needs_tokens() {
@@ -118,7 +119,7 @@ async fn serve_tls(
         return;
     };
     let mut tls_stream = None;
-    // Who takes its time to begin TLS has no more of that than for its first request.
+    // The TLS handshake has the same timeout as the first request.
     let handshake = async { tls_stream = tls::accept(&tls, stream, tls_required_response).await };
     client.tracker.drive(handshake).await;
     if let Some(stream) = tls_stream {
@@ -126,7 +127,7 @@ async fn serve_tls(
     }
 }
 
-/// Says in plain HTTP that TLS is spoken here.
+/// A plain HTTP response that says TLS is required.
 fn tls_required_response() -> Vec<u8> {
     let mut body = Vec::new();
     Problem::tls_required().write(&mut body);
@@ -137,7 +138,7 @@ fn tls_required_response() -> Vec<u8> {
     [head.as_bytes(), &body].concat()
 }
 
-/// Serves a connection that asks for what the front does not answer.
+/// Serves a connection whose next request the fast path does not handle.
 pub(crate) fn serve_by_hyper(
     context: &Arc<ServerContext>,
     stream: std::net::TcpStream,
@@ -176,7 +177,7 @@ async fn serve_requests(
                 never = socket.probe(), if may_wait => match never {},
             };
             if context.service.draining() {
-                // The client is to go elsewhere before this node hangs up.
+                // Ask the client to reconnect elsewhere before this node closes the connection.
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);
             }
@@ -189,18 +190,18 @@ async fn serve_requests(
     let connection = http1::Builder::new()
         .header_read_timeout(None)
         .half_close(true)
-        // With answers in parts hyper does not ask for the next one while parts of the last are
-        // left, and may not notice when they are gone.
+        // With vectored writes, hyper does not poll the next request while parts of the previous
+        // response are queued, and may not notice when the queue empties.
         .writev(false)
         .max_buf_size(BUFFER_BYTES)
-        // The buffer's bound alone lets a larger head pass that comes at once.
+        // The buffer limit alone would accept larger headers if they arrive in one read.
         .max_header_size(BUFFER_BYTES)
         .serve_connection(TokioIo::new(socket), respond);
     tokio::pin!(connection);
-    // How a connection ends is the client's affair: what matters of it was answered and counted.
+    // Connection errors are ignored, because each request has already been handled and counted.
     match tracker.drive(socket.drive(connection.as_mut())).await {
         ConnectionEnd::Finished | ConnectionEnd::TimedOut => return drop(permit),
-        // One that has not asked yet may be about to, and would be closed at once.
+        // The first request may be in transit, and a graceful shutdown would close immediately.
         ConnectionEnd::Draining if !has_request.load(Ordering::Relaxed) => {}
         ConnectionEnd::Draining => connection.as_mut().graceful_shutdown(),
     }
@@ -234,7 +235,7 @@ async fn respond(
         .and_then(|()| check_method(route, &head.method, path))
         .and_then(|()| context.authorize(route, &head.method, &caller));
     let body = match admitted {
-        // No read has a body, and whoever may read without a token is a stranger.
+        // GET and HEAD need no body. Some need no token either, so the body is never buffered.
         Ok(()) if matches!(head.method, Method::GET | Method::HEAD) => {
             discard(body);
             Ok(Bytes::new())

@@ -1,17 +1,13 @@
-//! The public interface: HTTP/1.1 in, commands to the [service](crate::service) and back.
+//! The HTTP/1.1 interface. It turns requests into calls of the [service](crate::service).
 //!
-//! `listener` takes a request from its connection to its answer, and `router` calls the route that
-//! it is for. Single grabs take a shorter way, through the front, which asks these same rooms. They
-//! follow in the order in which they use each other:
-//!
-//! - `routes`: one file for each family of routes.
-//! - `access`: who may ask for what.
-//! - `request`: what a request says, read strictly and bounded.
-//! - `connection`: the threads that serve connections, TLS, and who has been silent for too long.
-//! - `reply`: answers, problems, and the shapes of what is shown.
-//!
-//! Invariant: every request is answered with one of the contract's statuses, whatever was sent, and
-//! costs the node no more than its bounds.
+//! Single grabs usually take the fast path instead. Parsing, authorization and response formats are
+//! in [`crate::api`], which both paths use.
+//! - `listener` accepts connections and serves their requests with hyper.
+//! - `router` dispatches a request to its handler.
+//! - `routes` has the handlers, one module per group of routes.
+//! - `socket` buffers writes and detects disconnected clients.
+//! Invariant: whatever a client sends, the response has a documented status, and the request uses
+//! bounded resources.
 
 mod listener;
 mod router;

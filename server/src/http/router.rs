@@ -1,7 +1,7 @@
-//! Who answers a request, and whether anybody does.
+//! Dispatches a request to its handler.
 //!
-//! Invariant: an unknown path is 404 and a known one with another method is 405 with `Allow`,
-//! whatever else is wrong with a request that is HTTP and has its `Host`.
+//! Invariant: for a well-formed HTTP request with a valid `Host`, an unknown path gives 404 and an
+//! unsupported method gives 405 with `Allow`. These take precedence over all other errors.
 
 use hyper::Method;
 
@@ -14,7 +14,7 @@ use crate::api::request::ApiRequest;
 use crate::api::request::route::IMPORT;
 use crate::api::{Problem, Route, ServerContext};
 
-/// Answers a request whose route has its method.
+/// Calls the handler of a request whose method has been checked.
 pub(super) async fn dispatch(
     context: &ServerContext,
     route: Route<'_>,
@@ -73,7 +73,7 @@ pub(super) async fn dispatch(
     }
 }
 
-/// Whether there is such a route, with such a method.
+/// Checks that the route exists and allows the method.
 ///
 /// # Errors
 /// 404 or 405.
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn methods_are_told_apart_from_routes() {
+    fn unknown_routes_give_404_and_unsupported_methods_405() {
         let checked = |method: Method, path: &str| {
             check_method(Route::of(path), &method, path)
                 .map_err(|problem| (problem.status(), problem.code()))

@@ -1,11 +1,11 @@
-//! A connection's stream as hyper sees it. What hyper writes gathers here and leaves when the
-//! connection has been driven, so the answers to requests that came together go in one write.
+//! The stream that hyper reads and writes. Writes are buffered and sent after each poll of the
+//! connection, so the responses to pipelined requests share one write.
 //!
-//! hyper can gather them, too (`pipeline_flush`). But it holds back every answer for as long as
-//! anything follows the request, be it a stray line's end, and however many there are.
+//! hyper's own `pipeline_flush` is not suitable. It delays responses while any input follows the
+//! request, even a stray newline, and it does not limit their number.
 //!
-//! Invariant: when the connection has been polled nothing waits here, unless the stream takes no
-//! more; and never do more than [`WRITE_BUFFER_BYTES_MAX`] wait.
+//! Invariant: after a poll, the buffer is empty unless the stream is blocked. The buffer never
+//! exceeds [`WRITE_BUFFER_BYTES_MAX`].
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
@@ -19,37 +19,37 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::api::connection::idle::OpenConnection;
 
-/// Bytes that wait for the stream at most. More at once goes to it directly.
+/// Maximum size of the write buffer. Larger writes go directly to the stream.
 const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// Room that a connection keeps while nothing waits: enough for a few answers.
+/// The capacity that an empty write buffer keeps, enough for a few responses.
 const WRITE_BUFFER_BYTES_KEPT: usize = 4 << 10;
 
-/// Bytes that are read behind a request that waits, to find the end of what its client sends.
+/// How many bytes are read beyond a waiting request, to detect the client's EOF.
 const READ_AHEAD_BYTES_MAX: usize = 16 << 10;
 
-/// What every answer begins with, whatever it will be.
+/// The bytes that every response starts with.
 const RESPONSE_PREFIX: &[u8] = b"HTTP/1.";
 
-/// A stream, shared by hyper and by whoever drives the connection, in one task.
+/// A stream shared within one task by hyper and the code that polls the connection.
 pub(crate) struct Socket<S>(Mutex<BufferedStream<S>>);
 
 struct BufferedStream<S> {
     stream: S,
-    /// What was read of the stream before, and is still to be read here.
+    /// Bytes already read from the stream, which hyper has not consumed yet.
     read: Bytes,
     tracker: Arc<OpenConnection>,
     write_buffer: Vec<u8>,
-    /// How many of the gathered bytes the stream has taken.
+    /// How many bytes of `write_buffer` have been sent.
     sent: usize,
-    /// hyper holds nothing back of the answers so far.
+    /// Whether hyper has flushed all its responses so far.
     is_flushed: bool,
-    /// How many bytes of the next answer were sent before it was there.
+    /// How many bytes of the next response were sent in advance, as probes.
     prefix_sent: usize,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
-    /// `read` is what was read of the stream before.
+    /// `read` holds bytes that were already read from the stream.
     pub(crate) fn new(stream: S, read: Bytes, tracker: Arc<OpenConnection>) -> Self {
         Socket(Mutex::new(BufferedStream {
             stream,
@@ -62,22 +62,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }))
     }
 
-    /// Drives `connection`, which reads and writes here, until it has ended and all that it wrote
-    /// is sent, or the stream fails.
+    /// Polls `connection`, which uses this socket, until it has finished and all its output is
+    /// sent, or until the stream fails.
     pub(crate) async fn drive(&self, connection: impl Future) {
         let mut connection = pin!(connection);
         let mut has_ended = false;
         poll_fn(|context| {
             has_ended = has_ended || connection.as_mut().poll(context).is_ready();
-            let mut gathering = self.lock();
+            let mut buffered = self.lock();
             let BufferedStream {
                 stream,
                 read,
                 tracker,
                 ..
-            } = &mut *gathering;
+            } = &mut *buffered;
             tracker.check_eof(|| poll_end(stream, read, context).is_ready());
-            match gathering.poll_send(context) {
+            match buffered.poll_send(context) {
                 Poll::Ready(Ok(())) if !has_ended => Poll::Pending,
                 sent => sent.map(drop),
             }
@@ -85,20 +85,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         .await;
     }
 
-    /// For as long as a request waits for its answer: has the connection fail if the client has
-    /// left. The probes are the first bytes of that answer, so one that still reads gets nothing
-    /// else than it would have.
+    /// Makes the connection fail if the client disconnects while a request is waiting. The probes
+    /// are the first bytes of the coming response, so a client that still reads sees no difference.
     pub(crate) async fn probe(&self) -> Infallible {
         let mut probes = self.lock().tracker.probes();
         for _ in RESPONSE_PREFIX {
             probes.next().await;
-            let mut gathering = self.lock();
-            // Otherwise an earlier answer is still being sent, which tells as much.
-            if gathering.is_flushed
-                && let Some(byte) = RESPONSE_PREFIX.get(gathering.prefix_sent)
+            let mut buffered = self.lock();
+            // If an earlier response is still being sent, that response acts as the probe.
+            if buffered.is_flushed
+                && let Some(byte) = RESPONSE_PREFIX.get(buffered.prefix_sent)
             {
-                gathering.write_buffer.push(*byte);
-                gathering.prefix_sent += 1;
+                buffered.write_buffer.push(*byte);
+                buffered.prefix_sent += 1;
             }
         }
         pending().await
@@ -109,8 +108,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 }
 
-/// Ready when the client sends no more. hyper does not look for that while it waits for an answer;
-/// what comes before the end is kept for it in `read`.
+/// Ready at the client's EOF. hyper does not check for EOF while it waits for a response. Bytes
+/// that arrive before the EOF are kept for hyper in `read`.
 fn poll_end(
     stream: &mut (impl AsyncRead + Unpin),
     read: &mut Bytes,
@@ -124,14 +123,14 @@ fn poll_end(
             return Poll::Ready(());
         }
         *read = [read, came.filled()].concat().into();
-        // hyper may have been waiting for just this.
+        // hyper may be waiting for these bytes.
         context.waker().wake_by_ref();
     }
     Poll::Pending
 }
 
 impl<S: AsyncWrite + Unpin> BufferedStream<S> {
-    /// Sends all that waits.
+    /// Sends the whole write buffer.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent < self.write_buffer.len() {
             let waiting = &self.write_buffer[self.sent..];
@@ -154,12 +153,12 @@ impl<S: AsyncRead + Unpin + AsyncWrite> AsyncRead for &Socket<S> {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut gathering = self.lock();
-        if gathering.read.is_empty() {
-            return Pin::new(&mut gathering.stream).poll_read(context, into);
+        let mut buffered = self.lock();
+        if buffered.read.is_empty() {
+            return Pin::new(&mut buffered.stream).poll_read(context, into);
         }
-        let length = gathering.read.len().min(into.remaining());
-        into.put_slice(&gathering.read.split_to(length));
+        let length = buffered.read.len().min(into.remaining());
+        into.put_slice(&buffered.read.split_to(length));
         Poll::Ready(Ok(()))
     }
 }
@@ -170,35 +169,35 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for &Socket<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut gathering = self.lock();
-        gathering.is_flushed = false;
-        if gathering.prefix_sent > 0 {
-            let known = gathering.prefix_sent.min(bytes.len());
-            gathering.prefix_sent -= known;
+        let mut buffered = self.lock();
+        buffered.is_flushed = false;
+        if buffered.prefix_sent > 0 {
+            let known = buffered.prefix_sent.min(bytes.len());
+            buffered.prefix_sent -= known;
             return Poll::Ready(Ok(known));
         }
-        if gathering.write_buffer.len() + bytes.len() > WRITE_BUFFER_BYTES_MAX {
-            ready!(gathering.poll_send(context))?;
+        if buffered.write_buffer.len() + bytes.len() > WRITE_BUFFER_BYTES_MAX {
+            ready!(buffered.poll_send(context))?;
             if bytes.len() > WRITE_BUFFER_BYTES_MAX {
-                let taken = ready!(Pin::new(&mut gathering.stream).poll_write(context, bytes));
-                gathering.tracker.on_bytes_written();
+                let taken = ready!(Pin::new(&mut buffered.stream).poll_write(context, bytes));
+                buffered.tracker.on_bytes_written();
                 return Poll::Ready(taken);
             }
         }
-        gathering.write_buffer.extend_from_slice(bytes);
+        buffered.write_buffer.extend_from_slice(bytes);
         Poll::Ready(Ok(bytes.len()))
     }
 
-    /// Sends nothing: whoever drives the connection sends what waits.
+    /// Sends nothing. [`Socket::drive`] sends the buffer after each poll.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.lock().is_flushed = true;
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut gathering = self.lock();
-        ready!(gathering.poll_send(context))?;
-        Pin::new(&mut gathering.stream).poll_shutdown(context)
+        let mut buffered = self.lock();
+        ready!(buffered.poll_send(context))?;
+        Pin::new(&mut buffered.stream).poll_shutdown(context)
     }
 }
 
@@ -219,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_written_leaves_while_the_connection_waits_for_something_else() {
+    async fn buffered_bytes_are_sent_while_the_connection_is_pending() {
         let (near, mut far) = duplex(1 << 10);
         let socket = socket(near);
         let connection = socket.drive(async {
@@ -237,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_is_sent_before_a_connection_has_ended() {
+    async fn all_bytes_are_sent_before_the_connection_ends() {
         let (near, mut far) = duplex(100);
         let socket = socket(near);
         let sent = vec![7; 3 * WRITE_BUFFER_BYTES_MAX];
@@ -249,7 +248,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_that_nobody_reads_have_a_bound() {
+    async fn unread_responses_are_bounded() {
         let (near, _far) = duplex(100);
         let socket = socket(near);
         let taken = AtomicUsize::new(0);

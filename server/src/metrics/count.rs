@@ -1,4 +1,4 @@
-//! A counter that many threads add to without meeting.
+//! A counter that many threads can increment without contention.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 
 use crate::striped::Striped;
 
-/// A number that only grows. Clones share it.
+/// A monotonic counter. Clones share the same value.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Count(Arc<Striped<AtomicU64>>);
 
 impl Count {
-    /// One more.
+    /// Increments the counter.
     pub(super) fn add_one(&self) {
         self.0.local().fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many there are.
+    /// The current total.
     pub(super) fn get(&self) -> u64 {
         let parts = self.0.parts();
         parts.map(|part| part.load(Ordering::Relaxed)).sum()
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_many_threads_add_is_seen_whole() {
+    fn increments_from_all_threads_are_counted() {
         let count = Count::default();
         std::thread::scope(|scope| {
             for _ in 0..3 * count.0.parts().count() {

@@ -1,14 +1,14 @@
-//! A family of metrics whose labels are few and known to the program: the way to one of them is a
-//! look at a short list, without a lock and without a hash.
+//! A metric family with a small, fixed set of labels. A lookup scans a short list, without locking
+//! or hashing.
 //!
-//! Invariant: a metric stays in its place, so what is counted is never lost or counted elsewhere.
+//! Invariant: a metric never moves to another slot, so no count is lost or misattributed.
 
 use std::hash::Hash;
 use std::sync::OnceLock;
 
 use prometheus_client::metrics::family::Family;
 
-/// Metrics that the list has room for; further ones are found by the family's own, slower way.
+/// Capacity of the list. Further metrics use the family's own, slower lookup.
 const LISTED_MAX: usize = 48;
 
 /// Metrics of type `M` by labels `L`.
@@ -27,12 +27,12 @@ impl<L: Clone + Hash + Eq, M: Default> Default for Labelled<L, M> {
 }
 
 impl<L: Clone + Hash + Eq, M: Clone + Default> Labelled<L, M> {
-    /// The family, to be registered.
+    /// The underlying family, for registration.
     pub(super) fn family(&self) -> Family<L, M> {
         self.family.clone()
     }
 
-    /// Does something to the metric of these labels.
+    /// Calls `act` with the metric that has these labels.
     pub(super) fn with(&self, labels: &L, act: impl FnOnce(&M)) {
         let metric = || self.family.get_or_create_owned(labels);
         for slot in &self.listed {
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_that_meet_at_a_new_label_count_on_one_metric() {
+    fn threads_racing_on_a_new_label_share_one_metric() {
         let known = Labelled::<Labels, Counter>::default();
         std::thread::scope(|scope| {
             for _ in 0..4 {

@@ -1,8 +1,7 @@
-//! What Prometheus scrapes: counts of requests and grabs, and the node's own
-//! numbers at the moment of the scrape.
+//! Prometheus metrics: request and grab counters, and node metrics read at scrape time.
 //!
-//! Invariant: every name begins with `qiang_`, and no label takes a value that a caller chooses,
-//! but for the ids of the fifty busiest promotions.
+//! Invariant: every name starts with `qiang_`. No label value is chosen by a client, except the ids
+//! of the fifty busiest promotions.
 
 mod count;
 mod labelled;
@@ -35,7 +34,7 @@ const DURATION_BOUNDS_US: [u64; 16] = [
     1_000_000, 2_500_000, 5_000_000,
 ];
 
-/// The counters of the public interface and the way to read all others.
+/// The metrics registry, and the counters of the client interface.
 pub(crate) struct Metrics {
     registry: Registry,
     requests: Labelled<RequestLabels, Count>,
@@ -62,8 +61,8 @@ struct ResultLabel {
 }
 
 impl Metrics {
-    /// The metrics of a node's public interface; `connections` has one
-    /// permit for each further connection.
+    /// Creates and registers all metrics. `connections` has one permit for each connection that may
+    /// still be opened.
     pub(crate) fn new(
         service: Service,
         timeline: &'static Timeline,
@@ -75,7 +74,7 @@ impl Metrics {
         let durations = Labelled::<RouteLabel, Durations>::default();
         let grabs = Labelled::<ResultLabel, Count>::default();
         let refused_connections = Counter::default();
-        // Shown from the start: a rate over them has a beginning, and no first burst is missed.
+        // Export these from the start, so that `rate()` does not miss the first burst.
         for result in [
             "granted",
             "sold_out",
@@ -87,22 +86,22 @@ impl Metrics {
         }
         registry.register(
             "requests",
-            "Requests answered, by route, status and code",
+            "Requests completed, by route, status and code",
             requests.family(),
         );
         registry.register(
             "request_duration_seconds",
-            "Time from a request's head to its answer, by route",
+            "Latency from receiving the request headers to the response, by route",
             durations.family(),
         );
         registry.register(
             "grabs",
-            "Grabs answered, by result; each grab of a batch counts",
+            "Grabs completed, by result; each grab of a batch counts",
             grabs.family(),
         );
         registry.register(
             "connections_refused",
-            "Connections closed because of their bound",
+            "Connections closed because the connection limit was reached",
             refused_connections.clone(),
         );
         registry.register(
@@ -127,7 +126,7 @@ impl Metrics {
         }
     }
 
-    /// A request was answered.
+    /// Records a completed request.
     pub(crate) fn on_request(
         &self,
         route: &'static str,
@@ -145,25 +144,25 @@ impl Metrics {
             .with(&RouteLabel { route }, |durations| durations.observe(took));
     }
 
-    /// A grab was answered, alone or in a batch.
+    /// Counts a completed grab, single or from a batch.
     pub(crate) fn on_grab(&self, result: &'static str) {
         self.grabs.with(&ResultLabel { result }, Count::add_one);
     }
 
-    /// A connection was closed because there were too many.
+    /// Counts a connection that was closed because of the connection limit.
     pub(crate) fn on_connection_refused(&self) {
         self.refused_connections.inc();
     }
 
-    /// The page as `OpenMetrics` text.
+    /// Renders all metrics in the `OpenMetrics` text format.
     pub(crate) fn render(&self) -> String {
         let mut page = String::new();
-        encode(&mut page, &self.registry).expect("a text takes every line");
+        encode(&mut page, &self.registry).expect("writing to a string cannot fail");
         page
     }
 }
 
-/// A distribution of durations; observing is two additions, without a lock.
+/// A histogram of durations. An observation is two atomic additions, without a lock.
 #[derive(Debug, Clone, Default)]
 struct Durations(Arc<Striped<Buckets>>);
 
@@ -205,7 +204,7 @@ impl EncodeMetric for Durations {
     }
 }
 
-/// Writes a distribution whose bounds and sum are in parts of `per_unit` of the metric's unit.
+/// Encodes a histogram. The bounds and the sum are divided by `per_unit` to get the metric's unit.
 fn encode_histogram(
     mut encoder: MetricEncoder<'_>,
     bounds: &[u64],
@@ -231,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_fall_into_cumulated_buckets() {
+    fn durations_fall_into_cumulative_buckets() {
         let mut registry = Registry::with_prefix("qiang");
         let durations = Durations::default();
         registry.register("took_seconds", "How long", durations.clone());

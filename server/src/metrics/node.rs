@@ -1,6 +1,6 @@
-//! The node's own numbers, read from its service at the moment of each scrape.
+//! Node metrics, read from the service at each scrape.
 //!
-//! Invariant: a scrape costs the shards nothing: it reads what they have published.
+//! Invariant: a scrape adds no work for the shards. It reads only values that they have published.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use super::encode_histogram;
 use crate::service::{AdmissionControl, Service};
 use crate::timeline::Timeline;
 
-/// Reads the node's own numbers at each scrape.
+/// Collects the node metrics at each scrape.
 pub(super) struct NodeCollector {
     pub(super) service: Service,
     pub(super) timeline: &'static Timeline,
     pub(super) admission: AdmissionControl,
-    /// One permit for each further connection.
+    /// One permit for each connection that may still be opened.
     pub(super) connections: Arc<Semaphore>,
-    /// Connections at a time, at most.
+    /// The connection limit.
     pub(super) connections_max: usize,
 }
 
@@ -54,42 +54,47 @@ impl NodeCollector {
                 .connections
                 .available_permits()
                 .min(self.connections_max);
-        gauge(encoder, "connections", "Connections open now", open as u64)?;
+        gauge(
+            encoder,
+            "connections",
+            "Open client connections",
+            open as u64,
+        )?;
         gauge(
             encoder,
             "grabs_in_flight",
-            "Grabs let in and not yet answered",
+            "Grabs admitted and not yet completed",
             self.admission.in_flight(),
         )?;
         let bound = config.document.effective_grab_concurrency();
         gauge(
             encoder,
             "grab_concurrency",
-            "Grabs let in at a time, as in force now",
+            "Current limit of grabs in flight (admission control)",
             bound,
         )?;
         gauge(
             encoder,
             "degraded",
-            "1 while the configuration says degraded",
+            "1 while degraded mode (load shedding) is on",
             config.document.degraded.into(),
         )?;
         gauge(
             encoder,
             "config_version",
-            "Version of the configuration in force",
+            "Version of the current cluster configuration",
             config.version,
         )?;
         gauge(
             encoder,
             "second_life",
-            "1 where the cluster was recovered on both sides, which sell the same units",
+            "1 on split brain: both data centres were recovered separately and sell the same units",
             self.service.node().split_brain().is_some().into(),
         )?;
         gauge(
             encoder,
             "draining",
-            "1 while the node is about to stop",
+            "1 during graceful shutdown",
             self.service.draining().into(),
         )
     }
@@ -99,17 +104,17 @@ impl NodeCollector {
         let gauges: [(&str, &str, Read); 10] = [
             (
                 "shard_is_leader",
-                "1 where this node leads the shard",
+                "1 if this node leads the shard",
                 |node, group| (group.leader == Some(node)).into(),
             ),
             (
                 "shard_has_quorum",
-                "1 where the shard's quorum is reached",
+                "1 if the shard has a quorum",
                 |_, group| group.has_quorum.into(),
             ),
             (
                 "shard_deciding",
-                "1 where this node decides for the shard",
+                "1 if this node leads the shard and accepts writes",
                 |_, group| group.deciding.into(),
             ),
             ("shard_term", "Raft term", |_, group| group.term),
@@ -130,7 +135,7 @@ impl NodeCollector {
             ),
             (
                 "shard_queue_depth",
-                "Commands that wait in the mailbox",
+                "Commands queued in the mailbox",
                 |_, group| group.mailbox_depth as u64,
             ),
             (
@@ -156,7 +161,7 @@ impl NodeCollector {
         gauge(
             encoder,
             "storage_faulted",
-            "1 when the store takes no more writes",
+            "1 if a storage fault has stopped all writes",
             status.fault.is_some().into(),
         )
     }
@@ -196,13 +201,13 @@ impl NodeCollector {
         gauge(
             encoder,
             "filter_keys",
-            "Order ids, pins and addresses in the filters of early refusals",
+            "Order ids, pins and addresses in the Bloom filters used for early refusals",
             node.filter_keys(),
         )
     }
 
     fn encode_clocks(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "How far a node's clock is ahead of the time that this node decides by";
+        let help = "How far a node's clock is ahead of the time that this node uses for decisions";
         let name = "clock_offset_seconds";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (node, ms) in self.service.node().clock_offsets_ms() {
@@ -218,7 +223,7 @@ impl NodeCollector {
             gauge(
                 encoder,
                 "storage_free_bytes",
-                "Room on the disk of the data directory",
+                "Free space on the disk of the data directory",
                 free,
             )?;
         }
@@ -237,13 +242,13 @@ impl NodeCollector {
         counter(
             encoder,
             "storage_bytes",
-            "Bytes of those entries",
+            "Bytes of log entries made durable",
             stats.bytes,
         )?;
         let histograms = [
             (
                 "storage_sync_duration_seconds",
-                "Time of one batch's write and sync",
+                "Time to write and sync one batch",
                 &stats.sync_latency_us,
                 1e6,
             ),

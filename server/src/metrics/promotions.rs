@@ -1,6 +1,6 @@
-//! The numbers of the busiest promotions.
+//! Metrics of the busiest promotions.
 //!
-//! Invariant: a page has those of fifty at most, however many there are.
+//! Invariant: a scrape includes at most fifty promotions, however many exist.
 
 use std::fmt;
 
@@ -18,13 +18,13 @@ type ReadCounter = fn(&Counters) -> u64;
 const UNITS: [(&str, &str, MetricType, ReadCounter); 5] = [
     (
         "promotion_remaining",
-        "Units still to be grabbed",
+        "Units still available",
         MetricType::Gauge,
         |units| units.remaining,
     ),
     (
         "promotion_held",
-        "Units that wait for payment",
+        "Units reserved and not yet paid",
         MetricType::Gauge,
         |units| units.held,
     ),
@@ -36,13 +36,13 @@ const UNITS: [(&str, &str, MetricType, ReadCounter); 5] = [
     ),
     (
         "promotion_granted",
-        "Units ever granted",
+        "Total units granted (reserved)",
         MetricType::Counter,
         |units| units.granted,
     ),
     (
         "promotion_returned",
-        "Units ever given back",
+        "Total units returned (released)",
         MetricType::Counter,
         |units| units.returned,
     ),

@@ -1,7 +1,6 @@
-//! Every command there is, and who answers it.
+//! The command table and the dispatcher.
 //!
-//! Invariant: a command is either a grab, which the front asks for together with those around it,
-//! or it is answered here.
+//! Invariant: the fast path submits grabs in batches. Every other command is executed here.
 
 use super::grabs::{self, ParsedGrab};
 use super::reply::Replies;
@@ -10,7 +9,7 @@ use super::session::{self, Session};
 use super::{counters, orders};
 use crate::api::ServerContext;
 
-/// A command, by its name.
+/// The supported commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CommandName {
     Grab,
@@ -35,14 +34,14 @@ enum CommandName {
     Config,
 }
 
-/// What `COMMAND` tells of one.
+/// A command's entry in the reply to `COMMAND`.
 struct CommandInfo {
     name: CommandName,
     arg: &'static str,
-    /// Words with the name itself; negative where there may be more.
+    /// The number of arguments, including the name. A negative value is a minimum.
     arity: i8,
     flag: &'static str,
-    /// Where its key stands, if it has one.
+    /// The position of the key argument, or 0 if there is none.
     key: i8,
 }
 
@@ -62,7 +61,7 @@ const fn known(
     }
 }
 
-/// All of them, the most frequent first.
+/// All commands, the most frequent first.
 static ALL: [CommandInfo; 20] = [
     known(CommandName::EvalSha, "evalsha", -3, "write", 0),
     known(CommandName::Grab, "grab", -7, "write", 0),
@@ -86,14 +85,14 @@ static ALL: [CommandInfo; 20] = [
     known(CommandName::Config, "config", -2, "fast", 0),
 ];
 
-/// Whether the connection goes on.
+/// Whether the connection stays open after a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AfterCommand {
     Continue,
     Close,
 }
 
-/// The grab that a command is, if it is one.
+/// Parses a command as a grab. Returns `None` for any other command.
 pub(crate) fn parse_as_grab(
     args: &[&[u8]],
     session: &Session,
@@ -107,7 +106,7 @@ pub(crate) fn parse_as_grab(
     is_call.then(|| grabs::call(args, session, context))
 }
 
-/// The published script that a command calls, if it does.
+/// The published script that a command calls, if any.
 fn script_of(name: CommandName, args: &[&[u8]]) -> Option<Script> {
     match name {
         CommandName::EvalSha => Script::of_sha(args[1]),
@@ -116,7 +115,7 @@ fn script_of(name: CommandName, args: &[&[u8]]) -> Option<Script> {
     }
 }
 
-/// Answers a command that has words and is no [grab](parse_as_grab).
+/// Executes a non-empty command that is not a [grab](parse_as_grab).
 pub(crate) async fn run(
     args: &[&[u8]],
     session: &mut Session,
@@ -129,7 +128,7 @@ pub(crate) async fn run(
         return AfterCommand::Continue;
     };
     match known.name {
-        CommandName::Grab => unreachable!("the front asks for grabs"),
+        CommandName::Grab => unreachable!("the fast path submits grabs"),
         CommandName::EvalSha | CommandName::Eval
             if script_of(known.name, args) == Some(Script::Rollback) =>
         {
@@ -184,18 +183,18 @@ fn find(arg: &[u8]) -> Option<&'static CommandInfo> {
     ALL.iter().find(is)
 }
 
-/// Says what is wrong with a command that is not carried out.
+/// Writes the error for an unknown command or a wrong number of arguments.
 fn refuse(arg: &[u8], replies: &mut Replies) {
     let detail = if let Some(known) = find(arg) {
         format!("wrong number of arguments for '{}' command", known.arg)
     } else {
         let arg = String::from_utf8_lossy(&arg[..arg.len().min(SHOWN_BYTES_MAX)]);
-        format!("unknown command '{arg}': this is qiang, and COMMAND LIST tells what it takes")
+        format!("unknown command '{arg}': this is qiang; COMMAND LIST shows the supported commands")
     };
     replies.error("ERR", &detail);
 }
 
-/// Bytes of an unknown command that its client is told.
+/// How many bytes of an unknown command's name are quoted in the error.
 const SHOWN_BYTES_MAX: usize = 128;
 
 /// `COMMAND [COUNT|LIST|INFO [name …]|DOCS [name …]]`
@@ -213,7 +212,7 @@ fn command_reply(args: &[&[u8]], replies: &mut Replies) {
             }
         }
         Some(b"DOCS") => replies.map(0),
-        Some(_) => replies.error("ERR", "COMMAND has COUNT, LIST, INFO and DOCS"),
+        Some(_) => replies.error("ERR", "COMMAND supports only COUNT, LIST, INFO and DOCS"),
     }
 }
 

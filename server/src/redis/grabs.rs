@@ -1,7 +1,7 @@
-//! Grabs, by `GRAB` and by the published script: what they mean, and how they are answered. The
-//! front asks for them.
+//! Parses grabs sent with `GRAB` or the published script, and writes their replies. The fast path
+//! submits them.
 //!
-//! Invariant: a grab means what it means over HTTP, and is counted once by its outcome.
+//! Invariant: a grab has the same meaning as over HTTP, and is counted once, by outcome.
 
 use std::time::Duration;
 
@@ -16,16 +16,16 @@ use crate::api::reply::order_view::granted_body;
 use crate::api::request::grab_body::{GrabFields, parse_grab_fields};
 use crate::api::{Problem, Route, ServerContext};
 
-/// How a grab is answered.
+/// The reply format of a grab.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum GrabReplyFormat {
-    /// With what HTTP answers.
+    /// The same JSON as over HTTP.
     Json,
-    /// With the script's number.
+    /// The script's numeric result code.
     Number { as_text: bool },
 }
 
-/// What a grab asks for, or why it may not, and how it is answered.
+/// The parsed grab or the reason why it is rejected, and the reply format.
 pub(crate) type ParsedGrab = (Result<Grab, Problem>, GrabReplyFormat);
 
 /// `GRAB order pin ip channel promotion quantity [promotion quantity …]`
@@ -49,7 +49,7 @@ pub(super) fn grab(args: &[&[u8]], session: &Session, context: &ServerContext) -
     (read(), GrabReplyFormat::Json)
 }
 
-/// A call of the published script.
+/// Parses a call of the published script.
 pub(super) fn call(args: &[&[u8]], session: &Session, context: &ServerContext) -> ParsedGrab {
     let admitted = session.check(context, Route::Grabs, &Method::POST);
     let grab = admitted.and_then(|()| script::parse_grab(args));
@@ -57,7 +57,7 @@ pub(super) fn call(args: &[&[u8]], session: &Session, context: &ServerContext) -
     (grab, GrabReplyFormat::Number { as_text })
 }
 
-/// Appends the answer to a grab, and counts it.
+/// Appends the reply to a grab and counts it in the metrics.
 pub(crate) fn write_grab_reply(
     context: &ServerContext,
     outcome: &Result<Granted, Problem>,

@@ -1,5 +1,5 @@
-//! Connections of Redis clients, taken as those of HTTP are: under the same bound, with the same
-//! certificate, and for the same front.
+//! Accepts Redis connections. They share the connection limit, the certificate and the fast path
+//! with HTTP.
 
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use crate::api::connection::client::ClientInfo;
 use crate::api::{Phase, ServerContext, wait_past_phase};
 use crate::auth::tls;
 
-/// What a client is told that speaks no TLS where it is spoken.
+/// The reply to a client that connects to a TLS port without TLS.
 const TLS_REQUIRED: &[u8] =
-    b"-ERR TLS is spoken on this port: connect with it, as by rediss://\r\n";
+    b"-ERR this port requires TLS: connect with TLS, for example with rediss://\r\n";
 
 /// A connection that has sent no command yet.
 pub(crate) struct Accepted {
     pub(crate) socket: TcpStream,
-    /// Its TLS, whose handshake is done.
+    /// The TLS session, after its handshake.
     pub(crate) tls: Option<Box<ServerConnection>>,
     pub(crate) client: ClientInfo,
     pub(crate) session: Session,
 }
 
-/// Takes connections until the node stops, and gives them to `fast_path`.
+/// Accepts connections and passes them to `fast_path`, until the node stops.
 pub(crate) async fn serve(
     listener: TcpListener,
     context: Arc<ServerContext>,
@@ -59,7 +59,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Begins TLS; `None` where the client does not.
+/// Performs the TLS handshake. Returns `None` if it fails.
 async fn secure(accepted: Accepted, tls: TlsAcceptor) -> Option<Accepted> {
     let stream = bind_to_thread(accepted.socket)?;
     let secured = tls::accept(&tls, stream, || TLS_REQUIRED.to_vec()).await?;

@@ -1,17 +1,15 @@
-//! Redis's protocol, for shops whose programs speak it: grabs, orders and counters, and the
-//! published script.
+//! The Redis protocol, for applications that already use a Redis client: grabs, orders, counters
+//! and the published script.
 //!
-//! `listener` takes connections and gives them to the front, which reads their bytes and calls the
-//! files below. They follow in the order in which they use each other:
-//!
-//! - `commands`: every command there is, and who answers it.
-//! - `grabs`, `script`, `orders`, `counters`: what concerns a sale. They ask what HTTP's routes
-//!   ask.
-//! - `session`: what clients ask before they work.
-//! - `reply`, `parser`: bytes out and in.
-//!
-//! Invariant: nothing passes here that HTTP refuses. Tokens, roles, bounds and what a grab means
-//! are HTTP's own.
+//! `listener` accepts connections and passes them to the fast path, which reads from them and calls
+//! these modules. Each module uses only those listed after it:
+//! - `commands`: the command table and the dispatcher.
+//! - `grabs`, `script`, `orders`, `counters`: the sales commands. They call the same service
+//!   methods as the HTTP routes.
+//! - `session`: connection setup commands, such as `AUTH` and `HELLO`.
+//! - `reply`, `parser`: encoding and decoding.
+//! Invariant: whatever HTTP rejects is rejected here too. Both protocols share tokens, roles,
+//! limits and grab semantics.
 
 mod commands;
 mod counters;

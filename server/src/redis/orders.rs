@@ -1,5 +1,5 @@
-//! Orders by their id: reading, confirming and cancelling them. The answer is the order, as HTTP
-//! shows it.
+//! Commands that read, confirm or cancel an order. The reply is the order, in the same JSON as over
+//! HTTP.
 
 use std::time::Instant;
 
@@ -65,7 +65,7 @@ pub(super) async fn cancel(
     reply_with_order(route, order, session, context, replies).await;
 }
 
-/// Answers with an order, if the caller may ask for it.
+/// Checks authorization, runs the operation and replies with the order.
 async fn reply_with_order(
     (route, method): (Route<'_>, Method),
     order: impl Future<Output = Result<Order, Problem>>,
@@ -115,7 +115,7 @@ fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
         }
         _ => {
             let what = format!(
-                "after order and reason come REFUND, if it was paid, and OF with 1 to {ITEMS_MAX} promotions"
+                "after the order and the reason, expected REFUND (for a paid order) or OF with 1 to {ITEMS_MAX} promotions, or both"
             );
             return Err(Problem::invalid("", &what));
         }
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancel_says_why_and_what_else_it_means() {
+    fn a_cancel_takes_a_reason_and_options() {
         let cancel = cancelled("GRAB.CANCEL o-1 stock").unwrap();
         assert_eq!((cancel.reason, cancel.refund), (ReturnReason::Stock, false));
         let cancel = cancelled("GRAB.CANCEL o-1 user refund of A OF").unwrap();

@@ -1,63 +1,64 @@
-//! Commands as they come in: words in RESP's arrays of bulk strings, which are the same in RESP2
-//! and RESP3, or in a plain line.
+//! Parses commands: RESP arrays of bulk strings (the same in RESP2 and RESP3), or inline commands.
 //!
-//! It is pure: the same bytes are always the same command, however they arrive.
+//! The parser is stateless, so the result does not depend on how the input was fragmented.
 //!
-//! Invariant: no command is longer than [`COMMAND_BYTES_MAX`], whatever lengths it announces, and
-//! nobody waits for more of one that is.
+//! Invariant: a command longer than [`COMMAND_BYTES_MAX`] is rejected without waiting for the rest
+//! of it, whatever lengths it declares.
 
 use memchr::memchr;
 use smallvec::SmallVec;
 
-/// Most bytes of one command. The largest that makes sense, a grab of 32 items with the longest
-/// ids, has 10 KB, and the published script a few.
+/// Maximum size of a command. The largest useful one, a grab of 32 items with the longest ids, has
+/// 10 KB. The published script has a few KB.
 const COMMAND_BYTES_MAX: usize = 64 << 10;
 
-/// Most words of one command: a grab of 32 items has 69.
+/// Maximum number of arguments. A grab of 32 items has 69.
 const ARGS_MAX: usize = 1024;
 
-/// Digits of a length at most; those that have more are too long in any case.
+/// Maximum number of digits in a length. A longer number would exceed the limits anyway.
 const DIGITS_MAX: usize = 10;
 
-/// The words of a command; most grabs by the script have twelve.
+/// The arguments of a command, including its name. Most script grabs have twelve.
 pub(crate) type Args<'a> = SmallVec<[&'a [u8]; 16]>;
 
-/// Why a client's bytes are no command. What follows them cannot be understood either.
+/// A protocol error. The input that follows it cannot be parsed either.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("Protocol error: a command may have {COMMAND_BYTES_MAX} bytes")]
+    #[error("Protocol error: a command may have at most {COMMAND_BYTES_MAX} bytes")]
     TooLong,
-    #[error("Protocol error: invalid multibulk length: a command may have {ARGS_MAX} words")]
+    #[error(
+        "Protocol error: invalid multibulk length: a command may have at most {ARGS_MAX} arguments"
+    )]
     ArgCount,
     #[error("Protocol error: invalid bulk length")]
     Length,
-    #[error("Protocol error: expected '$' before each word of a command")]
+    #[error("Protocol error: expected '$' before each argument")]
     ExpectedBulk,
-    #[error("Protocol error: a word is not followed by a line's end")]
+    #[error("Protocol error: an argument is not followed by CRLF")]
     MissingTerminator,
     #[error("Protocol error: unbalanced quotes in request")]
     Quotes,
-    #[error("Protocol error: this is HTTP, and Redis's protocol is spoken on this port")]
+    #[error("Protocol error: this is HTTP, but this port serves the Redis protocol")]
     Http,
-    #[error("Protocol error: this is TLS, and none is spoken on this port")]
+    #[error("Protocol error: this is TLS, but this port does not use TLS")]
     Tls,
 }
 
-/// The first byte of a client that begins TLS: that of a handshake record. Whoever has a browser
-/// send one may choose some of what follows, line ends and commands among it.
+/// The first byte that a TLS client sends: the type of a handshake record. It is rejected because a
+/// web page can make a browser send a handshake that contains newlines and commands.
 const HANDSHAKE: u8 = 22;
 
-/// A whole command, and how many bytes it has. One without words means nothing and gets no answer.
+/// A complete command and its length in bytes. An empty command is ignored and gets no reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ParsedCommand<'a> {
     pub(crate) args: Args<'a>,
     pub(crate) bytes: usize,
 }
 
-/// Reads the command that `input` begins with; `None` while it is not whole.
+/// Parses the first command in `input`. Returns `None` if it is incomplete.
 ///
 /// # Errors
-/// There is none, and the connection is to be closed.
+/// The input is invalid, and the connection must be closed.
 pub(crate) fn read_command(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
     let read = match input.first() {
         None => return Ok(None),
@@ -103,7 +104,7 @@ fn read_array(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
     Ok(Some(ParsedCommand { args, bytes: at }))
 }
 
-/// The number in the line from `at` on, and where the next line begins.
+/// Parses the length that starts at `at`. Returns it with the offset of the next line.
 fn length_at(input: &[u8], at: usize, wrong: Error) -> Result<Option<(usize, usize)>, Error> {
     let mut length = 0;
     for (digits, byte) in input[at..].iter().enumerate() {
@@ -125,7 +126,7 @@ fn length_at(input: &[u8], at: usize, wrong: Error) -> Result<Option<(usize, usi
     Ok(None)
 }
 
-/// Reads words that somebody typed, between blanks or within quotation marks.
+/// Parses an inline command. Arguments are separated by whitespace and may be quoted.
 fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
     let Some(end) = memchr(b'\n', input) else {
         return Ok(None);
@@ -160,8 +161,8 @@ fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
     Ok(Some(ParsedCommand { args, bytes }))
 }
 
-/// Whether it is the first line of an HTTP request, or one of its headers. A page in a browser on
-/// this machine can send those to any port, with commands in the body that must not be carried out.
+/// Whether the line is an HTTP request line or header. A page in a browser on this machine can send
+/// HTTP to any port, with commands in the body that must not be executed.
 fn is_http(args: &[&[u8]]) -> bool {
     let is_version = |arg: &&[u8]| arg.starts_with(b"HTTP/");
     args.first().is_some_and(|first| first.contains(&b':'))

@@ -1,4 +1,4 @@
-//! Commands as clients send them, whole and in pieces, and what is none.
+//! Parsing of complete commands, fragmented commands and invalid input.
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -22,13 +22,13 @@ fn array(args: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-fn a_word_may_hold_any_bytes() {
+fn an_argument_may_contain_any_bytes() {
     let args = vec![b"ECHO".to_vec(), b"a\r\n$1\r\n\0\xff".to_vec(), Vec::new()];
     assert_eq!(args_of(&array(&args)), args);
 }
 
 #[test]
-fn a_typed_line_is_a_command_too() {
+fn inline_commands_are_parsed() {
     assert_eq!(args_of(b"PING\r\n"), [b"PING"]);
     assert_eq!(
         args_of(b"  ECHO  'a b' \"\"\n"),
@@ -43,7 +43,7 @@ fn a_typed_line_is_a_command_too() {
 }
 
 #[test]
-fn a_length_that_cannot_be_ends_it_before_more_is_awaited() {
+fn an_invalid_length_fails_without_waiting_for_more_input() {
     let half_a_gigabyte = b"*2\r\n$4\r\nECHO\r\n$536870912\r\n";
     for (wrong, input) in [
         (Error::TooLong, &half_a_gigabyte[..]),
@@ -64,7 +64,7 @@ fn a_length_that_cannot_be_ends_it_before_more_is_awaited() {
 }
 
 #[test]
-fn what_a_browser_sends_is_no_command() {
+fn http_and_tls_input_is_rejected() {
     for line in [
         "POST / HTTP/1.1\r\n",
         "GET /v1/promotions HTTP/1.1\r\n",
@@ -76,7 +76,7 @@ fn what_a_browser_sends_is_no_command() {
     assert_eq!(read_command(b"\x16\x03\x01\r\nPING\r\n"), Err(Error::Tls));
 }
 
-/// Any bytes, with many that mean something.
+/// Random bytes, biased towards those that have a meaning in the protocol.
 fn any_bytes(random: &mut SmallRng) -> Vec<u8> {
     let length = random.random_range(0..40);
     let byte = |_| match random.random_range(0..3) {
@@ -87,7 +87,7 @@ fn any_bytes(random: &mut SmallRng) -> Vec<u8> {
 }
 
 #[test]
-fn a_command_is_the_same_wherever_it_is_cut() {
+fn fragmentation_does_not_change_a_command() {
     for seed in 0..300 {
         let mut random = SmallRng::seed_from_u64(seed);
         let args: Vec<_> = (0..random.random_range(1..20))
@@ -99,7 +99,7 @@ fn a_command_is_the_same_wherever_it_is_cut() {
             assert_eq!(read_command(&input[..cut]), Ok(None), "seed {seed}, {cut}");
         }
         assert_eq!(args_of(&input), args, "seed {seed}");
-        // Whatever follows is left for later.
+        // Trailing bytes are not consumed.
         input.extend(any_bytes(&mut random));
         let read = read_command(&input).unwrap().expect("a whole command");
         assert_eq!(read.bytes, whole, "seed {seed}");
@@ -107,7 +107,7 @@ fn a_command_is_the_same_wherever_it_is_cut() {
 }
 
 #[test]
-fn bytes_of_any_kind_are_a_command_that_lies_within_them_or_an_error() {
+fn arbitrary_bytes_give_an_in_bounds_command_or_an_error() {
     for seed in 0..50_000 {
         let mut random = SmallRng::seed_from_u64(seed);
         let mut input = array(&[any_bytes(&mut random), any_bytes(&mut random)]);
@@ -119,7 +119,8 @@ fn bytes_of_any_kind_are_a_command_that_lies_within_them_or_an_error() {
                 _ => input.splice(at..at, any_bytes(&mut random)).for_each(drop),
             }
         }
-        // However much of it has come: what was wrong stays wrong, and what was whole stays whole.
+        // More input never changes a result: an error stays the same error, and a complete command
+        // stays the same command.
         let mut before = Ok(None);
         for cut in 0..=input.len() {
             let read = read_command(&input[..cut]);

@@ -1,21 +1,21 @@
-//! Answers as they go out, in RESP2 or RESP3, whichever the client asked for.
+//! Encodes replies in RESP2 or RESP3, as the client has chosen.
 //!
-//! Invariant: what was announced follows: a map of so many members has them, and no text within a
-//! line ends it.
+//! Invariant: framing is always valid. A map has as many entries as it declares, and a single-line
+//! reply contains no line break.
 
 use crate::api::Problem;
 
-/// Which version of the protocol answers are in.
+/// The protocol version of replies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Protocol {
-    /// What every client speaks.
+    /// Supported by every client.
     #[default]
     Resp2,
-    /// With types for maps and for nothing.
+    /// Adds types for maps and null.
     Resp3,
 }
 
-/// The answers that wait to be written, one after the other.
+/// A buffer of encoded replies.
 #[derive(Debug)]
 pub(crate) struct Replies {
     pub(crate) bytes: Vec<u8>,
@@ -28,7 +28,7 @@ impl Replies {
         Replies { bytes, protocol }
     }
 
-    /// Has `write` append to `out` what is the same in both versions.
+    /// Lets `write` append to `out`. Only for replies that are the same in both protocol versions.
     pub(crate) fn append(out: &mut Vec<u8>, write: impl FnOnce(&mut Replies)) {
         let mut replies = Replies {
             bytes: std::mem::take(out),
@@ -38,7 +38,7 @@ impl Replies {
         *out = replies.bytes;
     }
 
-    /// A word that says how it went.
+    /// Writes a simple string.
     pub(super) fn simple(&mut self, arg: &str) {
         self.line(b'+', arg.as_bytes());
     }
@@ -47,7 +47,7 @@ impl Replies {
         self.simple("OK");
     }
 
-    /// A refusal; the first word is for programs.
+    /// Writes an error. Its first word is the machine-readable code.
     pub(crate) fn error(&mut self, code: &str, detail: &str) {
         self.bytes.push(b'-');
         let code = code.bytes().map(|byte| byte.to_ascii_uppercase());
@@ -58,25 +58,21 @@ impl Replies {
         self.bytes.extend_from_slice(b"\r\n");
     }
 
-    /// What HTTP would have answered with its own status.
+    /// Writes an API problem as a Redis error.
     pub(super) fn problem(&mut self, problem: &Problem) {
         match problem.code() {
             "unauthorised" => {
-                self.error(
-                    "NOAUTH",
-                    "a token that this node knows is needed: AUTH TOKEN",
-                );
+                self.error("NOAUTH", "a valid token is required: send AUTH TOKEN");
             }
             "forbidden" => self.error("NOPERM", problem.detail()),
-            // What HTTP advises is a member of a body, or of a query.
+            // The HTTP details of these two codes mention a body field or a query parameter, so
+            // they are reworded.
             code @ "order_confirmed" => {
-                self.error(
-                    code,
-                    "this order was paid: it is given back only with REFUND",
-                );
+                self.error(code, "this order is paid: to cancel it, add REFUND");
             }
             code @ "ambiguous_order" => {
-                let detail = "there are different orders of this id: name a promotion of the one meant after it";
+                let detail =
+                    "several orders have this id: add one of the order's promotion ids after it";
                 self.error(code, detail);
             }
             code => self.error(code, problem.detail()),
@@ -87,14 +83,14 @@ impl Replies {
         self.line(b':', itoa::Buffer::new().format(number).as_bytes());
     }
 
-    /// A text of any bytes.
+    /// Writes a binary-safe bulk string.
     pub(super) fn bulk(&mut self, text: &[u8]) {
         self.head(b'$', text.len());
         self.bytes.extend_from_slice(text);
         self.bytes.extend_from_slice(b"\r\n");
     }
 
-    /// Nothing, where a text could be.
+    /// Writes null.
     pub(super) fn null(&mut self) {
         self.bytes.extend_from_slice(match self.protocol {
             Protocol::Resp2 => b"$-1\r\n",
@@ -102,12 +98,12 @@ impl Replies {
         });
     }
 
-    /// A list; its elements follow.
+    /// Writes an array header. The elements must follow.
     pub(super) fn array(&mut self, elements: usize) {
         self.head(b'*', elements);
     }
 
-    /// A map; its members follow, each a name and a value.
+    /// Writes a map header. The names and values must follow.
     pub(super) fn map(&mut self, fields: usize) {
         match self.protocol {
             Protocol::Resp2 => self.array(2 * fields),
@@ -137,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn maps_and_nothing_have_types_of_their_own_in_resp3() {
+    fn maps_and_null_have_their_own_types_in_resp3() {
         let write = |replies: &mut Replies| {
             replies.map(1);
             replies.bulk(b"b");

@@ -1,23 +1,23 @@
-//! What a connection remembers of its client, and what clients ask before they work.
+//! Per-connection state, and the commands that clients send during connection setup.
 
 use hyper::Method;
 
 use super::reply::{Protocol, Replies};
 use crate::api::{Problem, Route, ServerContext};
 
-/// The version of Redis whose clients find here what they ask for: from it on they introduce
-/// themselves with `CLIENT SETINFO`.
+/// The Redis version reported to clients. It is the first version with `CLIENT SETINFO`, which
+/// clients use to identify themselves.
 const REDIS_VERSION: &str = "7.2.0";
 
-/// The one user there is, for clients that name one.
+/// The only user name, for clients that send one.
 const USER: &[u8] = b"default";
 
-/// A client, as far as it has told of itself.
+/// The state of one client connection.
 #[derive(Debug, Default)]
 pub(crate) struct Session {
-    /// Counts the connections of this process.
+    /// The connection's number within this process.
     pub(super) id: i64,
-    /// The version that it has asked for.
+    /// The protocol version chosen with `HELLO`.
     pub(crate) protocol: Protocol,
     name: Vec<u8>,
     token: Option<Vec<u8>>,
@@ -31,8 +31,8 @@ impl Session {
         }
     }
 
-    /// Whether it may ask for what this route of HTTP does. The token is looked up each time: it
-    /// may have been withdrawn.
+    /// Checks that the client may use the equivalent HTTP route. The token is checked every time,
+    /// because it may have been revoked.
     ///
     /// # Errors
     /// 401 or 403.
@@ -45,7 +45,7 @@ impl Session {
         context.authorize_token(route, method, self.token.as_deref())
     }
 
-    /// Whether it is still to show a token.
+    /// Whether the client still has to authenticate.
     pub(crate) fn needs_auth(&self, context: &ServerContext) -> bool {
         context.auth.needs_tokens() && self.token.is_none()
     }
@@ -55,14 +55,14 @@ impl Session {
         let (user, token) = match args {
             [_, token] => (USER, *token),
             [_, user, token] => (*user, *token),
-            _ => return replies.error("ERR", "AUTH takes a token, and before it at most a user"),
+            _ => return replies.error("ERR", "AUTH takes an optional user and a token"),
         };
         if self.log_in(user, token, context, replies) {
             replies.ok();
         }
     }
 
-    /// Takes a token that is known; another is answered with an error.
+    /// Stores a valid token, or writes an error. Returns whether the token was valid.
     fn log_in(
         &mut self,
         user: &[u8],
@@ -83,7 +83,7 @@ impl Session {
         } else {
             replies.error(
                 "WRONGPASS",
-                "the password must be a token that this node knows, and the user, if one is named, `default`",
+                "the password must be a valid token, and the user, if given, must be `default`",
             );
         }
         is_known
@@ -95,7 +95,9 @@ impl Session {
             None => self.protocol,
             Some(b"2") => Protocol::Resp2,
             Some(b"3") => Protocol::Resp3,
-            Some(_) => return replies.error("NOPROTO", "this node speaks the versions 2 and 3"),
+            Some(_) => {
+                return replies.error("NOPROTO", "this node supports protocol versions 2 and 3");
+            }
         };
         let mut rest = args.get(2..).unwrap_or_default();
         while !rest.is_empty() {
@@ -150,7 +152,7 @@ impl Session {
             (b"ID", []) => replies.number(self.id),
             _ => replies.error(
                 "ERR",
-                "CLIENT has SETINFO name value, SETNAME name, GETNAME and ID",
+                "CLIENT supports only SETINFO name value, SETNAME name, GETNAME and ID",
             ),
         }
     }
@@ -172,14 +174,14 @@ pub(super) fn select(args: &[&[u8]], replies: &mut Replies) {
     }
 }
 
-/// `CONFIG GET name`: what a Redis has as settings there is none of here.
+/// `CONFIG GET name`: always empty, because qiang has none of Redis's settings.
 pub(super) fn config(args: &[&[u8]], replies: &mut Replies) {
     if args[1].eq_ignore_ascii_case(b"GET") {
         replies.map(0);
     } else {
         replies.error(
             "ERR",
-            "CONFIG has GET alone: `qiang config` changes settings",
+            "CONFIG supports only GET: use `qiang config` to change settings",
         );
     }
 }

@@ -1,27 +1,26 @@
-//! The bound on grabs in flight on this node: past it a grab is refused at
-//! once, before anything is done.
+//! Admission control: limits the grabs in flight on this node. Beyond the limit, a grab is refused
+//! immediately and has no effect.
 //!
-//! Invariant: the grabs let in never exceed the bound, except for one batch larger than
-//! it when nothing else is in flight; what was let in leaves when its permit is
-//! dropped, however the request ends.
+//! Invariant: admitted grabs never exceed the limit, except that an oversized batch is admitted
+//! when nothing else is in flight. Dropping a permit releases its grabs, however the request ends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Most grabs in one batch (the public contract).
+/// Maximum number of grabs per batch, part of the public API.
 pub(crate) const BATCH_GRABS_MAX: usize = 8192;
 
-/// What a grab that came alone counts beside one of a batch.
+/// Added for a single grab, so that it is also counted in the upper 32 bits.
 const SINGLE_GRAB_WEIGHT: u64 = 1 << 32;
 
-/// Counts the grabs in flight on this node: all in the lower half, and in the upper half those that
-/// came alone.
+/// Counts the grabs in flight on this node. The lower 32 bits count all grabs, and the upper 32
+/// bits count single grabs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AdmissionControl {
     in_flight: Arc<AtomicU64>,
 }
 
-/// The right to have so many grabs in flight, until it is dropped.
+/// Holds admitted grabs in flight until it is dropped.
 #[derive(Debug)]
 #[must_use]
 pub(crate) struct GrabPermit<'a> {
@@ -30,8 +29,8 @@ pub(crate) struct GrabPermit<'a> {
 }
 
 impl AdmissionControl {
-    /// Lets `grabs` in under a bound of `limit`; `None` when they would pass it. Those that come
-    /// alone leave room for a batch, which would never find any beside them.
+    /// Admits `grabs` grabs, or returns `None` if that would exceed `limit`. Part of the limit is
+    /// reserved for batches, which single grabs would otherwise starve.
     pub(crate) fn try_acquire(&self, grabs: u64, limit: u64) -> Option<GrabPermit<'_>> {
         let batch_reserve = BATCH_GRABS_MAX as u64;
         let (counted, singles_limit) = match grabs {
@@ -44,7 +43,8 @@ impl AdmissionControl {
         let mut now = self.in_flight.load(Ordering::Relaxed);
         loop {
             let (singles, all) = (now / SINGLE_GRAB_WEIGHT, now % SINGLE_GRAB_WEIGHT);
-            // A batch larger than the bound could otherwise never be served.
+            // With nothing in flight, any batch is admitted. Otherwise an oversized batch could
+            // never run.
             if all > 0 && all + grabs > limit || singles >= singles_limit {
                 return None;
             }
@@ -64,7 +64,7 @@ impl AdmissionControl {
         })
     }
 
-    /// Grabs in flight just now.
+    /// The number of grabs in flight.
     pub(crate) fn in_flight(&self) -> u64 {
         self.in_flight.load(Ordering::Relaxed) % SINGLE_GRAB_WEIGHT
     }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bound_holds_until_a_permit_is_dropped() {
+    fn the_limit_holds_until_a_permit_is_dropped() {
         let admission = AdmissionControl::default();
         let first = admission.try_acquire(1, 2).unwrap();
         let second = admission.try_acquire(1, 2).unwrap();
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_larger_than_the_bound_goes_alone() {
+    fn an_oversized_batch_is_admitted_only_when_idle() {
         let admission = AdmissionControl::default();
         let single = admission.try_acquire(1, 10).unwrap();
         assert!(admission.try_acquire(100, 10).is_none());
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_come_alone_and_batches_keep_each_other_some_room() {
+    fn single_grabs_and_batches_do_not_starve_each_other() {
         let admission = AdmissionControl::default();
         let batch_reserve = BATCH_GRABS_MAX as u64;
         let limit = 2 * batch_reserve + 1;
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_together_keep_the_bound() {
+    fn the_limit_holds_across_threads() {
         let admission = AdmissionControl::default();
         std::thread::scope(|scope| {
             for _ in 0..4 {

@@ -1,4 +1,4 @@
-//! Grabs on their way to the leader, alone and in batches.
+//! Sends grabs to the leader, singly or in batches.
 
 use std::time::Instant;
 
@@ -9,8 +9,8 @@ use qiang_raft::{CommandResult, PerCommand, shard_of_grab};
 use super::Service;
 use super::refusal_counter::RefusalCounter;
 
-/// What grabs that were asked for together came to, in their order. A refusal is counted when it is
-/// taken.
+/// The results of a batch of grabs, in request order. Each refusal is counted when the iterator
+/// yields it.
 pub(crate) struct GrabResults(
     <PerCommand<CommandResult> as IntoIterator>::IntoIter,
     RefusalCounter,
@@ -25,24 +25,25 @@ impl Iterator for GrabResults {
 }
 
 impl Service {
-    /// Grabs: all items or none.
+    /// Executes a grab atomically: all items or none.
     pub async fn grab(&self, grab: Grab) -> Result<Granted, Refusal> {
         let answer = self.execute(shard_of_grab(&grab), Command::Grab(grab), self.deadline());
         grab_result(answer.await, self.refusal_counter())
     }
 
-    /// Refuses a grab at once, if that is certain. It is not for one that came after grabs which
-    /// are still to be [begun](Self::submit_grabs).
+    /// Refuses a grab immediately if its refusal is certain. Do not call this for a grab that
+    /// follows others which are not yet [submitted](Self::submit_grabs).
     pub(crate) fn refuse_early(&self, grab: &Grab) -> Option<Refusal> {
         let refusal = Refusal::Rejected(self.node.refuse_early(grab)?);
         self.refusal_counter().count(&refusal, 1);
         Some(refusal)
     }
 
-    /// Asks for independent grabs in their order, for a thread that waits for many answers at once:
-    /// `on_complete` is given their outcomes on whatever thread has the last. The first of them `started_at`
-    /// when it was read; if nobody answers in time, nor does this, so that whoever asks keeps the
-    /// time, too.
+    /// Submits independent grabs in order, without blocking. `on_complete` gets their results, on
+    /// the thread that completes the last grab.
+    ///
+    /// `started_at` is when the first grab was read, and determines the deadline. `on_complete` may
+    /// not be called in time, so the caller needs its own timeout.
     pub(crate) fn submit_grabs(
         &self,
         grabs: Vec<Command>,
@@ -57,7 +58,7 @@ impl Service {
         self.node.submit(grabs, deadline, on_complete);
     }
 
-    /// Independent grabs, decided and answered in their order.
+    /// Executes independent grabs. They are decided, and their results returned, in order.
     pub async fn grab_batch(
         &self,
         grabs: Vec<Grab>,
@@ -68,7 +69,8 @@ impl Service {
     }
 }
 
-/// What a grab came to. Every one that was asked for passes here once, where refusals are counted.
+/// Converts a command result. Every submitted grab passes through here once, so refusals are
+/// counted here.
 fn grab_result(outcome: CommandResult, refusals: RefusalCounter) -> Result<Granted, Refusal> {
     match outcome {
         Ok(Answer::Granted(granted)) => Ok(granted),

@@ -1,5 +1,5 @@
-//! What callers can ask of qiang, without HTTP: commands find their shard, and every call ends
-//! within its deadline.
+//! The operations of a node, independent of any protocol. Commands are routed to their shard, and
+//! every call ends by its deadline.
 
 mod admission;
 mod call_off;
@@ -30,17 +30,17 @@ pub use orders::CancelOrder;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
 pub(crate) use refusal_counter::RefusalObserver;
 
-/// Promotions that a shard is asked for at a time: as large as they can be, so many fit a message
-/// between nodes.
+/// Maximum number of promotions requested from a shard at a time. This many fit in one peer message
+/// even at their maximum size.
 const LIST_CHUNK_MAX: usize = 128;
 
-/// How long a node may take to hear of a version of the configuration that its caller knows.
+/// How long a node waits to learn of a configuration version that its client already knows.
 const CONFIG_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Promotions that a shard is asked for however few are wanted.
+/// Extra promotions requested from each shard, to allow for an uneven distribution.
 const LIST_CHUNK_MIN: usize = 8;
 
-/// Everything a node does for its callers. Clones share it.
+/// The operations that a node offers to clients. Clones share the same state.
 #[derive(Clone)]
 pub struct Service {
     pub(crate) node: Node,
@@ -50,7 +50,7 @@ pub struct Service {
 
 struct Shared {
     config: RwLock<Arc<ConfigVersion>>,
-    /// Grabs let in at a time, as the configuration has it: what every grab asks for.
+    /// The configured limit of grabs in flight, cached because every grab reads it.
     grabs_max: AtomicU64,
     request_timeout: Duration,
 }
@@ -63,13 +63,14 @@ impl Shared {
             .clone()
     }
 
-    /// Puts the newest configuration this node knows in force.
+    /// Applies the newest configuration that this node knows.
     fn apply_latest_config(&self, node: &Node) -> Arc<ConfigVersion> {
-        // Looked up under the lock, so that of two at once the later
-        // never puts an older one in force.
+        // Read under the lock, so that concurrent calls cannot replace a newer version with an
+        // older one.
         let mut config = self.config.write().unwrap_or_else(PoisonError::into_inner);
         let newest = Arc::new(newest_config(node));
-        // Before that what is in force is not known, and may be to keep everything for longer.
+        // At revision 0 the real configuration is still unknown, and it may have longer retention
+        // times.
         if node.meta_state().borrow().cluster.revision > 0 {
             node.set_policy(policy_of(&newest.document));
         }
@@ -78,7 +79,7 @@ impl Shared {
             tracing::warn!(
                 version,
                 ?later,
-                "a later version of qiang has put a configuration of which this is not in force here"
+                "the cluster configuration has fields from a newer qiang version; this node ignores them until it is upgraded"
             );
         }
         let grabs_max = newest.document.effective_grab_concurrency();
@@ -91,19 +92,19 @@ impl Shared {
 /// One version of the cluster's configuration.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConfigVersion {
-    /// Grows by one with every change; 0 is the default, before the first.
+    /// Increases by one with every change. Version 0 is the built-in default.
     pub version: u64,
-    /// When it was put.
+    /// When this version was stored.
     pub at: UnixMs,
-    /// The document.
+    /// The configuration.
     pub document: ClusterConfig,
-    /// What else it has, for later versions of qiang.
+    /// Fields stored by a newer qiang version.
     pub later: UnknownFields,
 }
 
 impl Service {
-    /// The service of a running node. A call that has not ended after `request_timeout` is answered
-    /// with what is then known.
+    /// Creates the service of a running node. A call that is not complete after `request_timeout`
+    /// returns what is known at that time.
     pub fn new(node: Node, request_timeout: Duration) -> Self {
         let config = newest_config(&node);
         let shared = Shared {
@@ -120,8 +121,8 @@ impl Service {
         service
     }
 
-    /// Creates, changes, stops, resumes, deletes or reads a promotion;
-    /// whether it was created by this.
+    /// Creates, changes, stops, resumes, deletes or reads a promotion. Also returns whether this
+    /// call created it.
     pub async fn promotion(
         &self,
         promotion_id: &PromotionId,
@@ -156,7 +157,7 @@ impl Service {
         Ok(views)
     }
 
-    /// The next promotions after `after`, about as many as `wanted`, and whether they are the last.
+    /// Returns about `wanted` promotions after `after`, and whether they are the last ones.
     async fn list_chunk(
         &self,
         state: Option<PromotionState>,
@@ -164,7 +165,7 @@ impl Service {
         wanted: usize,
         deadline: Instant,
     ) -> Result<(Vec<PromotionView>, bool), Refusal> {
-        // Twice what each has to give if they are spread evenly; if they are not, it takes longer.
+        // Request twice each shard's share of an even distribution. An uneven one needs more calls.
         let each = wanted.min(2 * wanted / usize::from(SHARDS) + LIST_CHUNK_MIN);
         let execute = |shard| {
             let command = Command::ListPromotions {
@@ -175,7 +176,8 @@ impl Service {
             self.execute(shard, command, deadline)
         };
         let mut views: Vec<PromotionView> = Vec::new();
-        // A shard that gave as many as it was asked for may have more behind its last.
+        // A shard that returned a full page may have more, so the result is complete only up to its
+        // last id.
         let mut known_to: Option<PromotionId> = None;
         for answer in join_all(shards().map(execute)).await {
             let Answer::Promotions(found) = answer.map_err(as_read)? else {
@@ -194,8 +196,8 @@ impl Service {
         Ok((views, known_to.is_none()))
     }
 
-    /// Flows in commit order, and the history that their cursors belong to. Refused where the
-    /// caller knows another one.
+    /// Returns flows in commit order, with the history id of their cursors. Fails if
+    /// `known_history` is a different id.
     pub async fn flows(
         &self,
         known_history: Option<&str>,
@@ -205,7 +207,7 @@ impl Service {
         self.node.flows_of_history(known_history, query, stop).await
     }
 
-    /// The configuration in force.
+    /// The current configuration.
     pub fn config(&self) -> Arc<ConfigVersion> {
         let known = self.shared.config();
         if self.node.config_version() == known.version {
@@ -214,13 +216,13 @@ impl Service {
         self.shared.apply_latest_config(&self.node)
     }
 
-    /// How many grabs the configuration in force lets in at a time.
+    /// The current limit of grabs in flight.
     pub fn grabs_max(&self) -> u64 {
         self.shared.grabs_max.load(Ordering::Relaxed)
     }
 
-    /// Puts a configuration in the place of version `expected_version`. What that has for later
-    /// versions of qiang stays.
+    /// Replaces the configuration if its version is `expected_version`. Fields stored by a newer
+    /// qiang version are preserved.
     pub async fn put_config(
         &self,
         expected_version: u64,
@@ -240,7 +242,7 @@ impl Service {
             .await
     }
 
-    /// The same, with what it is to have for later versions of qiang.
+    /// Like [`Self::put_config`], but stores `later` as the fields of newer qiang versions.
     pub async fn put_config_with_unknown_fields(
         &self,
         expected_version: u64,
@@ -263,7 +265,7 @@ impl Service {
         let put = timeout(self.shared.request_timeout, put)
             .await
             .map_err(|_| ConfigRefusal::OutcomeUnknown)??;
-        // In force here before anybody is told that it is.
+        // Apply the new version on this node before acknowledging it.
         self.config();
         Ok(ConfigVersion {
             version: put.version,
@@ -273,7 +275,7 @@ impl Service {
         })
     }
 
-    /// The versions of the configuration that are kept, newest first.
+    /// The retained configuration versions, newest first.
     pub fn config_history(&self) -> Vec<ConfigVersion> {
         let versions = self.node.meta_state().borrow().versions.clone();
         let lengths = (1..=versions.len()).rev();
@@ -282,22 +284,22 @@ impl Service {
             .collect()
     }
 
-    /// The clock that states are shown by.
+    /// The time used to compute promotion states.
     pub fn now(&self) -> UnixMs {
         self.node.now()
     }
 
-    /// The node and its groups.
+    /// The status of the node and its groups.
     pub fn status(&self) -> NodeReport {
         self.node.report()
     }
 
-    /// The node behind this service, for what operators ask of the cluster.
+    /// The underlying node, for cluster administration.
     pub fn node(&self) -> &Node {
         &self.node
     }
 
-    /// What the store has done since it was opened.
+    /// The storage statistics since the store was opened.
     pub fn storage_stats(&self) -> qiang_storage::Stats {
         self.node.store().stats()
     }
@@ -321,7 +323,7 @@ impl Service {
         Instant::now() + self.shared.request_timeout
     }
 
-    /// Asks one shard, wherever it is led; past the deadline the outcome is unknown.
+    /// Executes a command on a shard's leader. After the deadline, the outcome is unknown.
     pub(crate) async fn execute(
         &self,
         shard: ShardId,
@@ -331,7 +333,7 @@ impl Service {
         self.node.execute(shard, command, deadline).await
     }
 
-    /// Puts every new configuration in force as soon as this node learns of it.
+    /// Spawns a task that applies each new configuration as soon as this node learns of it.
     fn follow_config(&self) {
         let mut state = self.node.meta_state();
         let (node, shared) = (self.node.clone(), self.shared.clone());
@@ -351,7 +353,7 @@ pub(crate) fn shards() -> impl Iterator<Item = ShardId> {
     (0..SHARDS).map(ShardId)
 }
 
-/// A read whose answer did not come in time did nothing.
+/// Maps `OutcomeUnknown` to `Unavailable`, because a timed-out read has no effect.
 pub(crate) fn as_read(refusal: Refusal) -> Refusal {
     if refusal == Refusal::OutcomeUnknown {
         Refusal::Unavailable
@@ -360,7 +362,7 @@ pub(crate) fn as_read(refusal: Refusal) -> Refusal {
     }
 }
 
-/// What a configuration asks of shards.
+/// The shard policy that follows from a configuration.
 pub fn policy_of(config: &ClusterConfig) -> Policy {
     Policy {
         default_rate: config.rate,
@@ -374,8 +376,8 @@ pub fn policy_of(config: &ClusterConfig) -> Policy {
     }
 }
 
-/// What shards go by until a node knows the configuration: they forget nothing that any could have
-/// them keep.
+/// The policy that shards use until the node knows the configuration. It has the maximum retention,
+/// so nothing is purged too early.
 pub fn initial_policy() -> Policy {
     policy_of(&ClusterConfig {
         order_retention_ms: RETENTION_MS_MAX,
@@ -389,7 +391,7 @@ fn newest_config(node: &Node) -> ConfigVersion {
     decode_latest(&versions)
 }
 
-/// The last of these versions, oldest first, as they are stored.
+/// Decodes the last of the stored `versions`, which are ordered oldest first.
 fn decode_latest(versions: &[qiang_raft::ConfigVersion]) -> ConfigVersion {
     let Some((last, before)) = versions.split_last() else {
         return ConfigVersion {
@@ -399,7 +401,7 @@ fn decode_latest(versions: &[qiang_raft::ConfigVersion]) -> ConfigVersion {
             later: UnknownFields::new(),
         };
     };
-    // The default document was put by nobody, and has no text.
+    // The built-in default is stored as an empty string.
     let text = Some(last.document.as_str()).filter(|text| !text.is_empty());
     let before = || decode_latest(before);
     let (document, later) = match serde_json::from_str(text.unwrap_or("{}")) {

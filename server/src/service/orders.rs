@@ -1,4 +1,4 @@
-//! Orders by their id: reading and changing them, confirming that they were paid, giving them back.
+//! Operations on one order: read, change, confirm and cancel.
 
 use qiang_engine::command::OrderChange;
 use qiang_engine::order::{Order, ReturnReason};
@@ -6,26 +6,27 @@ use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, ShardId};
 
 use super::{Service, as_read};
 
-/// The shard that is asked about orders: all shards decide about them together.
+/// The shard that order commands are addressed to. Any shard would do, because all shards decide
+/// them together.
 const ORDER_SHARD: ShardId = ShardId(0);
 
 /// A cancellation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CancelOrder {
-    /// The order.
+    /// The order to cancel.
     pub order_id: OrderId,
-    /// Why.
+    /// The reason for the cancellation.
     pub reason: ReturnReason,
-    /// Also when it was paid.
+    /// Whether to cancel the order even if it is paid.
     pub refund: bool,
-    /// The promotions the order names: with them an order not yet seen is cancelled in advance.
+    /// The order's promotions. They allow cancelling an order whose grab has not arrived yet.
     pub promotion_ids: Vec<PromotionId>,
-    /// A promotion of the order, where others may have the same id.
+    /// One of the order's promotions, to select among old orders with the same id.
     pub promotion_id: Option<PromotionId>,
 }
 
 impl Service {
-    /// Reads an order. A promotion of it tells it from others that may have the same id.
+    /// Reads an order. `promotion_id` selects among old orders with the same id.
     pub async fn get_order(
         &self,
         order_id: &OrderId,
@@ -47,7 +48,7 @@ impl Service {
             .await
     }
 
-    /// Gives an order back.
+    /// Cancels an order.
     pub async fn cancel_order(&self, cancel: CancelOrder) -> Result<Order, Refusal> {
         let command = Command::Cancel {
             order_id: cancel.order_id,

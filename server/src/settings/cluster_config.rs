@@ -1,8 +1,9 @@
-//! The cluster-wide configuration: one replicated document, in force on every node within a second.
+//! The cluster-wide configuration: one replicated document that takes effect on every node within a
+//! second.
 //!
-//! Invariant: a document that is put has passed [`ClusterConfig::validate`]; unknown members
-//! are errors, and a member left out has its default. One that is stored may be of a later version
-//! of qiang: what is known of it is in force, and the rest is kept as it is.
+//! Invariant: a new configuration has passed [`ClusterConfig::validate`]. Unknown fields are
+//! errors, and omitted fields get their defaults. A stored configuration may come from a newer
+//! qiang version: its known fields apply, and the others are preserved.
 
 use std::fmt;
 
@@ -13,8 +14,8 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
 
-/// Shortest retention, one minute in milliseconds: shorter would forget orders while whoever
-/// grabbed, paid or cancelled them still repeats that.
+/// Minimum retention: one minute, in milliseconds. With less, an order could be purged while a
+/// client is still retrying its grab, confirmation or cancellation.
 pub const RETENTION_MS_MIN: u64 = 60_000;
 
 /// Longest retention, ten years of 365 days in milliseconds.
@@ -23,7 +24,8 @@ pub const RETENTION_MS_MAX: u64 = 10 * 365 * DAY_MS;
 /// Most grabs in flight that can be configured; each holds a few kilobytes.
 pub const GRAB_CONCURRENCY_MAX: u32 = 1_000_000;
 
-/// Most attempts in a window: what every JSON reader holds exactly, 2⁵³ − 1.
+/// Maximum number of attempts per window: 2⁵³ − 1, the largest integer that every JSON parser
+/// represents exactly.
 pub const ATTEMPTS_MAX: u64 = (1 << 53) - 1;
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -32,31 +34,33 @@ const DAY_MS: u64 = 24 * 3_600_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
-    /// Grabs that one node lets in at a time; further ones are refused with `overloaded`.
+    /// Maximum number of grabs in flight per node. Further grabs are refused with `overloaded`.
     pub grab_concurrency: u32,
-    /// Attempts window of promotions that have none of their own; absent:
-    /// attempts are counted, not limited.
+    /// The rate limit of promotions that have none of their own. If absent, attempts are counted
+    /// but not limited.
     #[serde(deserialize_with = "strict_rate")]
     pub rate: Option<Rate>,
-    /// Whether `grab_concurrency` and every attempts window are lowered to `degraded_percent`.
+    /// Load shedding: whether `grab_concurrency` and all rate limits are lowered to
+    /// `degraded_percent`.
     pub degraded: bool,
-    /// What they are lowered to while degraded, in percent, 1 to 100.
+    /// The percentage of the limits that applies while degraded, from 1 to 100.
     pub degraded_percent: u32,
-    /// How long a closed order is remembered, in milliseconds: one that was paid from when its
-    /// promotions have ended, and one that was given back at least for a day while one still sells.
+    /// How long a closed order is retained, in milliseconds. For a paid order, the time starts when
+    /// its promotions have ended. A returned order is retained for at least a day while one of its
+    /// promotions is still on sale.
     pub order_retention_ms: u64,
     /// How long flows are kept, in milliseconds.
     pub flow_retention_ms: u64,
 }
 
-/// Members of a stored document that a later version of qiang has put and this one does not know.
+/// Fields that a newer qiang version has stored and this version does not know.
 pub type UnknownFields = Map<String, Value>;
 
-/// Why a document cannot be put in force.
+/// Why a configuration is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {detail}")]
 pub struct InvalidConfig {
-    /// The member that is wrong, by its path.
+    /// The path of the invalid field.
     pub field: &'static str,
     /// What is wrong with it.
     pub detail: String,
@@ -76,8 +80,8 @@ impl Default for ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// A document as it was stored. A value that cannot be read leaves its member as it was
-    /// `before`: by a default of another length what is still needed would be deleted.
+    /// Decodes a stored configuration. An unreadable field keeps its value from `before`, because
+    /// falling back to a shorter default retention could delete data that is still needed.
     pub fn stored(
         mut fields: Map<String, Value>,
         before: impl Fn() -> Self,
@@ -103,10 +107,10 @@ impl ClusterConfig {
         (read(Value::Object(fields)).unwrap_or_else(before), later)
     }
 
-    /// Checks what the types cannot say.
+    /// Checks the range of each value.
     ///
     /// # Errors
-    /// The first member that is out of its bounds.
+    /// The first field that is out of range.
     pub fn validate(&self) -> Result<(), InvalidConfig> {
         let within = |field, value: u64, least: u64, most: u64| {
             if (least..=most).contains(&value) {
@@ -128,7 +132,7 @@ impl ClusterConfig {
         within("flow_retention_ms", self.flow_retention_ms, least, most)
     }
 
-    /// Grabs that one node lets in at a time, lowered while degraded, at least 1.
+    /// The limit of grabs in flight per node. It is lowered while degraded, and is at least 1.
     pub fn effective_grab_concurrency(&self) -> u64 {
         let usual = u64::from(self.grab_concurrency);
         if !self.degraded {
@@ -139,8 +143,8 @@ impl ClusterConfig {
     }
 }
 
-/// The engine's `Rate` is a stored format: it takes unknown members, and an array of the members'
-/// values. A document may have neither.
+/// Deserializes a rate strictly. The engine's `Rate` is a storage format that also accepts unknown
+/// fields and the array form, and a configuration must allow neither.
 fn strict_rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Rate>, D::Error> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -201,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_members_are_errors_inside_the_rate_too() {
+    fn unknown_fields_are_errors_inside_the_rate_too() {
         for wrong in [
             r#"{"colour":1}"#,
             r#"{"rate":{"window_ms":1,"attempts":1,"colour":1}}"#,
@@ -218,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_version_has_stored_is_in_force_as_far_as_it_is_known() {
+    fn known_fields_stored_by_a_newer_version_take_effect() {
         let before = || ClusterConfig {
             order_retention_ms: RETENTION_MS_MAX,
             ..ClusterConfig::default()
@@ -244,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_member_out_of_bounds_is_named() {
+    fn the_out_of_range_field_is_named() {
         let good = ClusterConfig::default();
         let rate = |window_ms, attempts| {
             Some(Rate {
@@ -316,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn degraded_lowers_the_concurrency_and_never_to_none() {
+    fn degraded_lowers_the_concurrency_but_never_to_zero() {
         let mut config = ClusterConfig {
             grab_concurrency: 3,
             ..ClusterConfig::default()

@@ -1,5 +1,4 @@
-//! What operators set: one node's settings, the configuration of the whole cluster, and tokens as
-//! people give them.
+//! Operator settings: node settings, the cluster configuration and tokens.
 
 pub mod cluster_config;
 pub mod node_config;

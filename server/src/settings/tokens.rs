@@ -1,24 +1,23 @@
-//! Tokens as people give them: written out, or `@` and the file that they are in, one a line.
+//! Tokens in settings: given literally, or as `@` and the path of a file with one token per line.
 //!
-//! Invariant: a token that was given is never shown again, neither where
-//! settings are printed nor in an error.
+//! Invariant: a token never appears in printed settings or in an error message.
 
 use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-/// Fewest characters of a token: 128 bits in hexadecimal, which nobody guesses.
+/// Minimum token length: 128 bits in hexadecimal, too many to guess.
 const TOKEN_BYTES_MIN: usize = 32;
 
-/// Most characters of a token: twice of what any generator needs, and little to compare.
+/// Maximum token length: twice what any generator needs, and still cheap to compare.
 pub(crate) const TOKEN_BYTES_MAX: usize = 128;
 
-/// What is shown in the place of a token. It has characters that no token
-/// has, so it is never taken for one.
+/// The placeholder printed instead of a token. It contains characters that tokens cannot, so it is
+/// never accepted as one.
 const REDACTED: &str = "<hidden>";
 
-/// What a file begins with, where a token could stand.
+/// The prefix that marks a file path instead of a token.
 const FILE: char = '@';
 
 /// Why tokens cannot be used.
@@ -29,19 +28,19 @@ pub enum Error {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// There is none in the file.
-    #[error("{} holds no token: write one a line", path.display())]
+    /// The file contains no token.
+    #[error("{} holds no token: write one per line", path.display())]
     Empty {
         /// The file.
         path: PathBuf,
     },
-    /// One of them is none.
+    /// A token is invalid.
     #[error("{given}: {why}")]
     Token {
-        /// Where it stands, without it.
+        /// The token's source, without the token itself.
         given: String,
         /// What is wrong with it.
         why: String,
@@ -53,12 +52,12 @@ pub enum Error {
 pub(crate) enum TokenSource {
     /// The token itself.
     Text(String),
-    /// A file: a token a line; empty lines and those that begin with `#` do not count.
+    /// A file with one token per line. Empty lines and lines starting with `#` are ignored.
     File(PathBuf),
 }
 
 impl TokenSource {
-    /// The tokens, whatever they look like; of a file at least one.
+    /// Reads the tokens without validating them. A file must contain at least one.
     pub(crate) fn read(&self) -> Result<Vec<String>, Error> {
         let path = match self {
             TokenSource::Text(text) => return Ok(vec![text.clone()]),
@@ -79,7 +78,7 @@ impl TokenSource {
         Ok(tokens)
     }
 
-    /// The tokens, if all of them are good ones.
+    /// Reads and validates the tokens.
     fn load(&self) -> Result<Vec<String>, Error> {
         let tokens = self.read()?;
         for token in &tokens {
@@ -116,21 +115,21 @@ impl fmt::Debug for TokenSource {
     }
 }
 
-/// The tokens of one role, as a node's settings give them.
+/// The configured tokens of one role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "StringOrList")]
 pub struct TokenList(Vec<TokenSource>);
 
 impl TokenList {
-    /// Whether none is given.
+    /// Whether no token is configured.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Checks those that are written out; files are not looked at.
+    /// Validates the literal tokens, without reading files.
     ///
     /// # Errors
-    /// One of them is no token.
+    /// A token is invalid.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let mut written = self
             .0
@@ -139,20 +138,20 @@ impl TokenList {
         written.try_for_each(|given| given.load().map(drop))
     }
 
-    /// All tokens, also those in files.
+    /// Loads all tokens, including those in files.
     ///
     /// # Errors
-    /// A file cannot be read, or one of them is no token.
+    /// A file cannot be read, or a token is invalid.
     pub(crate) fn load(&self) -> Result<Vec<String>, Error> {
         let loaded: Result<Vec<_>, _> = self.0.iter().map(TokenSource::load).collect();
         Ok(loaded?.concat())
     }
 }
 
-/// What is wrong with a token, without telling it.
+/// Validates a token. The error does not include the token.
 fn check_token(token: &str) -> Result<(), String> {
     if token == REDACTED {
-        let why = "this stands for a token that was not shown: write the token, or @ and the file that it is in";
+        let why = "this is the placeholder for a hidden token: write the token, or @ and the path of a token file";
         return Err(why.to_owned());
     }
     // The characters that RFC 6750 allows.
@@ -170,7 +169,7 @@ fn check_token(token: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// One text with commas, as a variable has it, or a list of texts.
+/// A comma-separated string, as in an environment variable, or a list of strings.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "expected a token or a list of tokens")]
 enum StringOrList {
@@ -194,7 +193,7 @@ impl From<StringOrList> for TokenList {
     }
 }
 
-/// One text that shows files, and of tokens only how many there are.
+/// Serializes to one string that shows file paths, and a placeholder for each literal token.
 impl Serialize for TokenList {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let shown: Vec<String> = self.0.iter().map(ToString::to_string).collect();
@@ -220,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_one_text_or_a_list_and_may_be_in_a_file() {
+    fn tokens_are_a_string_or_a_list_and_may_be_in_a_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().display();
         std::fs::write(
@@ -240,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_token_is_said_without_it() {
+    fn token_errors_do_not_reveal_the_token() {
         assert!(refused(&list("\"secret\"")).contains("of 6 characters"));
         let long = "secret".repeat(30);
         assert!(
@@ -259,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_never_shown_and_what_is_shown_is_no_token() {
+    fn tokens_are_redacted_and_the_placeholder_is_rejected() {
         let given = list(&format!("[\"{TOKEN}\", \"@/run/tokens\"]"));
         let shown = toml::Value::try_from(&given).unwrap();
         assert_eq!(shown.as_str(), Some("<hidden>,@/run/tokens"));

@@ -1,8 +1,9 @@
-//! The file `timeline` in the data directory: a whole book, then the refusals since, as they came.
-//! Flows since are read from the log again. Each block has its length and its CRC-32C in front,
-//! little-endian, and is a value of [`codec`].
+//! The file `timeline` in the data directory: a snapshot of the store, followed by later refusals
+//! in arrival order. Later flows are re-read from the log. Each block is a [`codec`] value,
+//! preceded by its length and its CRC-32C in little-endian.
 //!
-//! Invariant: blocks are only appended behind whole ones, so a crash costs the last at most.
+//! Invariant: blocks are appended only after complete blocks, so a crash loses at most the last
+//! one.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -18,12 +19,12 @@ use super::store::TimelineStore;
 
 const NAME: &str = "timeline";
 
-/// Bytes that are synced at once: few enough that no sync of the log waits long behind them.
+/// Bytes per sync, small enough not to delay the syncs of the Raft log for long.
 const SYNC_BYTES: usize = 1 << 20;
 
 pub(super) struct StoreFile {
     pub(super) path: PathBuf,
-    /// Absent until this process has written the book, and after a write that failed.
+    /// `None` until this process has saved the store, and after a failed write.
     open: Option<File>,
 }
 
@@ -33,7 +34,7 @@ impl StoreFile {
         StoreFile { path, open: None }
     }
 
-    /// The book that the file has; an empty one where there is no file.
+    /// Loads the store. A missing file gives an empty store.
     pub(super) fn load(&self) -> io::Result<TimelineStore> {
         let bytes = match fs::read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -42,7 +43,8 @@ impl StoreFile {
             read => read?,
         };
         let mut rest = bytes.as_slice();
-        let unreadable = || io::Error::other("it is damaged, or of a later version of qiang");
+        let unreadable =
+            || io::Error::other("it is damaged, or was written by a newer qiang version");
         let mut store: TimelineStore = take_block(&mut rest).ok_or_else(unreadable)?;
         while let Some(tally) = take_block(&mut rest) {
             store.add_refusals(&tally);
@@ -50,7 +52,7 @@ impl StoreFile {
         Ok(store)
     }
 
-    /// Puts a book, as [`block`] has encoded it, in the place of all that the file has.
+    /// Atomically replaces the file with a store encoded by [`block`].
     pub(super) fn replace(&mut self, store: &[u8]) -> io::Result<()> {
         let next = self.path.with_extension("next");
         let write = || {
@@ -71,7 +73,7 @@ impl StoreFile {
         Ok(())
     }
 
-    /// Adds refusals, without a sync. If that fails, they are in the next book that is written.
+    /// Appends refusals without a sync. If this fails, the next save includes them.
     pub(super) fn append(&mut self, tally: &RefusalCounts) {
         self.open
             .take_if(|file| file.write_all(&block(tally)).is_err());

@@ -1,26 +1,26 @@
-//! What a timeline counts.
+//! The kinds of counts in a timeline.
 //!
-//! Invariant: the order of the variants is the stored format and that between nodes: append, never
-//! reorder.
+//! Invariant: the order of the variants is part of the file format and the peer protocol. Append
+//! new variants, and never reorder them.
 
 use qiang_engine::Refusal;
 use qiang_engine::command::Code;
 use serde::{Deserialize, Serialize};
 
-/// What a count is of.
+/// The kind of a count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum CountKind {
     /// Grabs that were granted.
     Orders,
-    /// Their units.
+    /// Units that were granted.
     Granted,
     /// Units that were paid.
     Confirmed,
     /// Units that were not paid in time.
     Expired,
-    /// Units given back before they were paid.
+    /// Units returned before payment.
     Cancelled,
-    /// Units given back after they were paid.
+    /// Units returned after payment.
     Refunded,
     /// Units put on sale, at the creation or later.
     Offered,
@@ -31,7 +31,7 @@ pub(crate) enum CountKind {
 }
 
 impl CountKind {
-    /// What one of them does to the units that remain.
+    /// The effect of one count on the remaining stock.
     pub(super) fn sign(self) -> i64 {
         match self {
             CountKind::Offered
@@ -43,7 +43,7 @@ impl CountKind {
         }
     }
 
-    /// Whether it comes from buyers, and not from the shop.
+    /// Whether buyers cause this kind, rather than the shop.
     pub(super) fn is_buyer_activity(self) -> bool {
         !matches!(self, CountKind::Offered | CountKind::Withdrawn)
     }
@@ -72,7 +72,8 @@ pub(crate) enum RefusalReason {
 }
 
 impl RefusalReason {
-    /// That of a refusal. A grab whose outcome is unknown has none: it may have been granted.
+    /// The reason for a refusal. An unknown outcome has none, because the grab may have been
+    /// granted.
     pub(super) fn of(refusal: &Refusal) -> Option<Self> {
         match refusal {
             Refusal::Rejected(rejection) => Some(Self::of_code(rejection.code)),
@@ -103,7 +104,7 @@ impl RefusalReason {
         }
     }
 
-    /// The code that the caller was told.
+    /// The error code that the client received.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             RefusalReason::SoldOut => "sold_out",

@@ -1,8 +1,8 @@
-//! From what nodes have counted to one picture: each tells its part in steps of its own choice, and
-//! the parts are put together in the longest of these.
+//! Merges the counts of all nodes into one timeline. Each node chooses its own step length, and the
+//! result uses at least the longest one.
 //!
-//! Invariant: the picture follows from the parts alone, whichever node puts them together. Flows
-//! are taken from the node that has read most, refusals from all.
+//! Invariant: the result depends only on the nodes' responses, not on which node merges them. Flows
+//! come from the node that has read the most, and refusals from all nodes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,7 +16,7 @@ use super::sale::Sale;
 use super::series::{Bucket, DAY, HOUR, LAST_SECOND, MINUTE, Second, floor, second_of};
 use super::store::TimelineStore;
 
-/// Lengths of steps below a day. Each divides the next, so that short steps add up to long ones.
+/// Step lengths below a day. Each divides the next, so short steps add up to long ones.
 const STEPS: [Second; 10] = [
     1,
     5,
@@ -30,16 +30,16 @@ const STEPS: [Second; 10] = [
     6 * HOUR,
 ];
 
-/// What a picture is to show.
+/// The parameters of a timeline query.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TimelineQuery {
-    /// Absent for all together.
+    /// `None` means all promotions together.
     pub(crate) promotion_id: Option<PromotionId>,
-    /// Absent for the first second in which buyers did anything.
+    /// `None` means the first second with buyer activity.
     pub(crate) from: Option<UnixMs>,
-    /// Absent for the end of the last such second.
+    /// `None` means the end of the last second with buyer activity.
     pub(crate) to: Option<UnixMs>,
-    /// At least 2.
+    /// The maximum number of steps, at least 2.
     pub(crate) steps_max: u32,
 }
 
@@ -49,7 +49,7 @@ impl TimelineQuery {
         self.from.map_or(0, second_of)..to.unwrap_or(LAST_SECOND + 1)
     }
 
-    /// The time to be shown, where things happened during `active`.
+    /// The time range to show. `active` supplies the bounds that the query omits.
     fn span(&self, active: Option<&Range<Second>>) -> Option<Range<Second>> {
         let requested = self.seconds();
         let start = if self.from.is_some() {
@@ -65,7 +65,7 @@ impl TimelineQuery {
         (start < end).then_some(start..end)
     }
 
-    /// The shortest step from `least` on of which few enough cover `span`.
+    /// The shortest step of at least `least` that covers `span` within `steps_max` steps.
     fn step(&self, span: &Range<Second>, least: Second) -> Second {
         let days = (1..=LAST_SECOND / DAY).map(|days| days * DAY);
         let mut steps = STEPS.into_iter().chain(days);
@@ -82,18 +82,19 @@ fn cover(ranges: impl Iterator<Item = Range<Second>>) -> Option<Range<Second>> {
     ranges.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end))
 }
 
-/// One node's answer to a question.
+/// One node's response to a timeline query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct NodeTimeline {
-    /// Whether the node has a promotion that is asked about.
+    /// Whether the node knows any of the requested promotions.
     pub(super) is_known: bool,
-    /// How much it has read: the sum of all that flows have counted, and the last entry.
+    /// The node's progress: the sum of all flow counts, and the index of the last entry read.
     read: (u64, u64),
-    /// From the first to the last thing that buyers did in the time asked for.
+    /// The range from the first to the last buyer activity within the requested time.
     active: Option<Range<Second>>,
     step: Second,
     counts: BTreeMap<(Second, CountKind), u64>,
-    /// What remained when the time asked for began, and how each step changed that.
+    /// The remaining stock at the start of the requested time. `changes` has its change in each
+    /// step.
     remaining: i64,
     changes: BTreeMap<Second, i64>,
     first_granted_at: Option<UnixMs>,
@@ -101,7 +102,8 @@ pub(super) struct NodeTimeline {
 }
 
 impl NodeTimeline {
-    /// What `store` says. `shown` are the promotions in question, each with what remains of it now.
+    /// Runs a query on `store`. `shown` lists the requested promotions with their current remaining
+    /// stock.
     pub(super) fn of(
         store: &TimelineStore,
         timeline_query: &TimelineQuery,
@@ -155,19 +157,19 @@ impl NodeTimeline {
     }
 }
 
-/// A sale over time. All rows have a number for each step.
+/// The merged timeline. Every row has one value per step.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct MergedTimeline {
-    /// When the first step begins, if there is one.
+    /// The start of the first step, if there is one.
     pub(crate) from: Option<UnixMs>,
     pub(crate) step_ms: u64,
-    /// The kinds of which there was anything.
+    /// One row for each kind that occurred.
     pub(crate) counts: BTreeMap<CountKind, Vec<u64>>,
-    /// Units at the end of each step.
+    /// The remaining stock at the end of each step.
     pub(crate) remaining: Vec<u64>,
     pub(crate) first_granted_at: Option<UnixMs>,
     pub(crate) sold_out_at: Option<UnixMs>,
-    /// Numbers of the nodes that told no part.
+    /// The numbers of the nodes that did not respond.
     pub(crate) missing_nodes: Vec<u64>,
 }
 

@@ -1,10 +1,10 @@
-//! Sales over time: grants, payments, returns and refusals, for each promotion and for all.
+//! Sales over time: grants, payments, returns and refusals, per promotion and in total.
 //!
-//! Every node keeps a `store`. Its `recorder` fills it, beside the path of a grab, from the log and
-//! from the `refusals` that the node gives, and keeps it in a `file`. Whoever is asked for a
-//! `merged` puts the books of all nodes together.
+//! Every node has a `store`. The `recorder` fills it in the background from the log and from the
+//! node's own `refusals`, and saves it to a `file`. The node that receives a query combines the
+//! data of all nodes (`merged`).
 //!
-//! Invariant: nothing is decided by what is counted here.
+//! Invariant: no decision depends on these counts.
 
 mod file;
 mod kind;
@@ -32,10 +32,10 @@ use self::refusals::Refusals;
 use self::store::{BusyPromotion, TimelineStore};
 use crate::service::{RefusalObserver, Service, as_read};
 
-/// Pictures that a node works on at a time: whoever watches must not take the cores from the sale.
+/// Maximum number of concurrent queries per node, so that dashboards cannot take CPU from the sale.
 const QUERIES_MAX: usize = 1;
 
-/// What a node has counted.
+/// A node's timeline data.
 pub(crate) struct Timeline {
     refusals: Refusals,
     store: RwLock<TimelineStore>,
@@ -52,7 +52,7 @@ impl RefusalObserver for Timeline {
 }
 
 impl Timeline {
-    /// Begins to keep a timeline. Once in a process: it is never freed.
+    /// Starts recording. Call this once per process, because the timeline is never freed.
     pub(crate) fn start(service: &mut Service) -> io::Result<(&'static Self, RecorderHandle)> {
         let timeline: &Timeline = Box::leak(Box::new(Timeline {
             refusals: Refusals::default(),
@@ -71,13 +71,13 @@ impl Timeline {
         Ok((timeline, recording))
     }
 
-    /// The promotions with the most grabs of late.
+    /// The promotions with the most recent grabs.
     pub(crate) fn busiest(&self) -> Vec<BusyPromotion> {
         let busiest = self.busiest.lock();
         busiest.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// A sale over time, as all nodes that answer have counted it. It needs no quorum.
+    /// Queries all reachable nodes and merges their counts. This needs no quorum.
     pub(crate) async fn query(
         &'static self,
         service: &Service,
@@ -96,7 +96,7 @@ impl Timeline {
             }
         }
         missing_nodes.sort_unstable();
-        // Replicas may be behind: only the leader can say that there is no such promotion.
+        // Replicas may lag, so only the leader can confirm that the promotion does not exist.
         if let Some(id) = &timeline_query.promotion_id
             && !parts.iter().any(|part| part.is_known)
         {

@@ -1,7 +1,7 @@
-//! The thread that keeps a node's book: twice a second it takes the refusals and reads on in the
-//! log; now and then it writes the book down.
+//! The thread that maintains a node's timeline store. Twice a second it collects the refusals and
+//! reads new log entries. It saves the store periodically.
 //!
-//! Invariant: it alone changes the book, and nothing that goes wrong here stops a sale.
+//! Invariant: only this thread modifies the store, and a failure here never stops sales.
 
 use std::io;
 use std::sync::PoisonError;
@@ -18,35 +18,35 @@ use super::Timeline;
 use super::file::{StoreFile, block};
 use super::series::second_of;
 
-/// The pause between two rounds, and how long one reads at most: whoever is far behind in the log
-/// takes half of a core.
+/// The pause between iterations, and the maximum reading time of one. A recorder that is far behind
+/// the log therefore uses half a core.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Cells of 16 bytes that the book may weigh: 64 MiB.
+/// The store's size limit, in 16-byte buckets: 64 MiB.
 const WEIGHT_MAX: usize = 1 << 22;
 
-/// How often a book that changes is written, at most.
+/// The minimum interval between saves.
 const SAVE_EVERY: Duration = Duration::from_mins(1);
 
-/// A large book is written less often, so that it takes no more of the disk than this.
+/// A large store is saved less often, to stay within this average disk bandwidth.
 const SAVE_BYTES_PER_SECOND: u64 = 128 << 10;
 
-/// How long entries are waited for that other nodes may still bring.
+/// How long to wait for missing entries that other nodes may still supply.
 const GAP_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The busiest promotions are looked for again after so many times the time that it took, but
-/// within this.
+/// The pause between rankings of the busiest promotions, as a multiple of a ranking's duration, and
+/// the maximum pause.
 const RANK_PAUSE_FACTOR: u32 = 200;
 const RANK_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// A recorder that runs.
+/// A handle to the running recorder.
 pub(crate) struct RecorderHandle {
     stop: Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl RecorderHandle {
-    /// Has the recorder write down what it has, and end.
+    /// Stops the recorder after a final save.
     pub(crate) async fn end(self) {
         drop(self.stop);
         let _ = tokio::task::spawn_blocking(|| self.thread.join()).await;
@@ -61,7 +61,7 @@ pub(super) struct Recorder {
     save_at: Instant,
     is_ranked: bool,
     rank_at: Instant,
-    /// Since when the next entry could not be had.
+    /// Since when the next entry has been unavailable.
     stuck_since: Option<Instant>,
 }
 
@@ -72,7 +72,7 @@ impl Recorder {
             Ok(store) => *timeline.store_mut() = store,
             Err(error) => tracing::warn!(
                 file = %file.path.display(), %error,
-                "the timeline cannot be read: it is made anew from the flows, without this node's earlier refusals"
+                "cannot read the timeline file; rebuilding it from the flows, without this node's earlier refusals"
             ),
         }
         let recorder = Recorder {
@@ -115,7 +115,7 @@ impl Recorder {
         }
     }
 
-    /// Reads some entries; whether there may be more.
+    /// Reads a chunk of log entries. Returns whether there may be more.
     fn read_log(&mut self) -> bool {
         let history = self.node.history();
         if self.timeline.store().history != history {
@@ -129,7 +129,7 @@ impl Recorder {
             return false;
         }
         let skip_to = |error: &dyn std::error::Error, next| {
-            tracing::warn!(index, %error, "the timeline passes over flows that cannot be read");
+            tracing::warn!(index, %error, "cannot read some flows; the timeline skips them");
             self.timeline.store_mut().skip_to(next);
         };
         match chunk {
@@ -170,7 +170,7 @@ impl Recorder {
         if self.is_ranked || started_at < self.rank_at {
             return;
         }
-        // Those that a rehearsal has deleted must not crowd out the sale that follows it.
+        // Promotions deleted after a rehearsal must not displace those of the real sale.
         let is_there = |id: &PromotionId| {
             let promotion = self.timeline.read_view.get(id);
             promotion.is_some_and(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))))
@@ -197,14 +197,16 @@ impl Recorder {
         self.save_at = Instant::now() + pause;
         let saved = self.node.store().disk_free_bytes().and_then(|free| {
             if free < bytes + LOG_RESERVE_BYTES {
-                return Err(io::Error::other("the log needs what is left of the disk"));
+                return Err(io::Error::other(
+                    "the remaining disk space is reserved for the log",
+                ));
             }
             self.file.replace(&store)
         });
         self.is_saved = saved.is_ok();
         if let Err(error) = saved {
             let file = self.file.path.display();
-            tracing::warn!(%file, %error, "the timeline was not written down; it is tried again");
+            tracing::warn!(%file, %error, "cannot save the timeline; will retry");
         }
     }
 }

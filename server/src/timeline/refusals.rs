@@ -1,7 +1,7 @@
-//! Refusals as they happen, until the recorder takes them. Each thread counts in a tally of its
-//! own, whose lock only the recorder asks for beside it.
+//! Buffers refusal counts until the recorder collects them. Each thread has its own buffer, and
+//! only the recorder competes for its lock.
 //!
-//! Invariant: only promotions that exist are named in a tally, whatever ids callers send.
+//! Invariant: a buffer contains only ids of existing promotions, whatever ids clients send.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -13,15 +13,15 @@ use super::kind::{CountKind, RefusalReason};
 use super::series::{Series, second_of};
 use crate::striped::Striped;
 
-/// Cells in one tally from which on refusals count only for all promotions together. It takes a
-/// recorder that hangs on the disk to come so far.
+/// Once a buffer has this many buckets, refusals count only towards the overall total. This happens
+/// only if the recorder is stuck on the disk.
 const CELLS_MAX: usize = 1 << 18;
 
-/// What one thread has counted since the recorder last came.
+/// One thread's counts since the recorder last collected them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct RefusalCounts {
     pub(super) named: FxHashMap<PromotionId, Series>,
-    /// Refusals that are no promotion's.
+    /// Refusals not attributed to a promotion.
     pub(super) unnamed: Series,
     #[serde(skip)]
     cells: usize,
@@ -31,7 +31,7 @@ pub(super) struct RefusalCounts {
 pub(super) struct Refusals(Striped<Mutex<RefusalCounts>>);
 
 impl Refusals {
-    /// So many grabs were refused.
+    /// Counts `grabs` refused grabs.
     pub(super) fn count(&self, refusal: &Refusal, grabs: u64, at: UnixMs) {
         let Some(reason) = RefusalReason::of(refusal) else {
             return;
@@ -54,7 +54,7 @@ impl Refusals {
         };
     }
 
-    /// Takes all that was counted.
+    /// Takes the counts of all threads.
     pub(super) fn take(&self) -> Vec<RefusalCounts> {
         let tallies = self.0.parts().map(|part| std::mem::take(&mut *lock(part)));
         tallies.filter(|tally| tally.cells > 0).collect()

@@ -1,7 +1,7 @@
-//! What one node knows of the sale of one promotion, or of all together.
+//! One node's counts for one promotion, or for all promotions together.
 //!
-//! Invariant: `flows` is the same on every node that has read the same log; `refusals` are those
-//! that this node gave.
+//! Invariant: `flows` is the same on all nodes that have read the same log. `refusals` covers only
+//! this node's refusals.
 
 use qiang_engine::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::kind::CountKind;
 use super::series::{Bucket, BucketWidth, MINUTE, Second, Series, floor, second_of};
 
-/// How long before and after its first grant a sale stays in seconds when it grows old: that is
-/// what people look at next morning.
+/// The time before and after the first grant that keeps one-second resolution as a sale ages. This
+/// is the period that people review afterwards.
 const PEAK_WINDOW: (Second, Second) = (MINUTE, 10 * MINUTE);
 
-/// What a sale takes beside its cells, as a number of cells.
+/// The fixed memory overhead of a sale, in buckets.
 const OWN_WEIGHT: usize = 24;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,23 +22,23 @@ pub(super) struct Sale {
     pub(super) refusals: Series,
 }
 
-/// What the flows say.
+/// The totals derived from flows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FlowTotals {
     pub(super) series: Series,
-    /// Whether all of them were read, from the creation on. After a restore they are not.
+    /// Whether all flows since the promotion's creation were read. False after a restore.
     pub(super) is_whole: bool,
     pub(super) first_granted_at: Option<UnixMs>,
-    /// What those that were read did to the units that remain.
+    /// The net effect on the remaining stock of the flows that were read.
     net: i64,
-    /// The lowest `net` that a grant has left, and when it first did.
+    /// The lowest `net` after a grant, and when it was first reached.
     lowest: Option<(i64, UnixMs)>,
-    /// When it sold out, if that was before flows were passed over.
+    /// The sell-out time, if it was before a gap in the flows.
     sold_out_earlier: Option<UnixMs>,
 }
 
 impl FlowTotals {
-    /// Counts; returns how many cells there are more for it.
+    /// Adds to a count. Returns the number of buckets created.
     pub(super) fn add(&mut self, kind: CountKind, count: u64, at: UnixMs) -> usize {
         self.net += kind.sign() * count.cast_signed();
         if kind == CountKind::Granted {
@@ -50,7 +50,7 @@ impl FlowTotals {
         self.series.add(second_of(at), kind, count)
     }
 
-    /// Some flows will never be read.
+    /// Records that some flows were skipped.
     pub(super) fn on_gap(&mut self) {
         if self.is_whole {
             self.sold_out_earlier = self.sold_out_at(self.net);
@@ -58,8 +58,8 @@ impl FlowTotals {
         (self.is_whole, self.lowest) = (false, None);
     }
 
-    /// What remains after the last flow that was read. Where some are lacking it is what the
-    /// promotion shows, which is a moment ahead while it sells.
+    /// The remaining stock after the last flow read. If flows are missing, this is the promotion's
+    /// published value, which is slightly ahead during a sale.
     pub(super) fn remaining(&self, published: i64) -> i64 {
         if self.is_whole { self.net } else { published }
     }
@@ -73,7 +73,7 @@ impl FlowTotals {
 }
 
 impl Sale {
-    /// The room that it takes, as a number of cells.
+    /// The memory use, in buckets.
     pub(super) fn weight(&self) -> usize {
         OWN_WEIGHT + self.flows.series.cells().len() + self.refusals.cells().len()
     }
@@ -83,7 +83,7 @@ impl Sale {
         flows.chain(self.refusals.since(second))
     }
 
-    /// Grabs since then, granted or refused.
+    /// The number of grabs since `second`, granted or refused.
     pub(super) fn grabs_since(&self, second: Second) -> u64 {
         let cells = self.since(second);
         let grabs =
@@ -91,7 +91,7 @@ impl Sale {
         grabs.map(|cell| cell.count).sum()
     }
 
-    /// When anything last happened.
+    /// The time of the last activity.
     pub(super) fn last_second(&self) -> Second {
         let last = |series: &Series| series.cells().last().map_or(0, |cell| cell.second);
         last(&self.flows.series).max(last(&self.refusals))

@@ -1,7 +1,8 @@
-//! Counts over time. Only what has happened takes room, and what is old takes less: its seconds
-//! are put together to minutes, hours or days.
+//! A sparse time series of counts. Old buckets are downsampled from seconds to minutes, hours or
+//! days.
 //!
-//! Invariant: cells are sorted, each second and kind once; making them coarser keeps every sum.
+//! Invariant: buckets are sorted, and unique by start time and kind. Downsampling preserves all
+//! sums.
 
 use std::ops::Range;
 
@@ -17,25 +18,26 @@ pub(super) const MINUTE: Second = 60;
 pub(super) const HOUR: Second = 60 * MINUTE;
 pub(super) const DAY: Second = 24 * HOUR;
 
-/// The last second that is counted in, in the year 2100. What is later counts as then.
+/// The latest supported second, in the year 2100. Later times are clamped to it.
 pub(super) const LAST_SECOND: Second = 47_500 * DAY;
 
-/// Minutes in which anything happened that are kept as minutes: a month at least.
+/// How many active minutes are kept at minute resolution: at least a month.
 const MINUTES_KEPT: usize = 31 * 24 * 60;
 
-/// Cells at the end that are looked at before all are searched: about those of the present second.
+/// How many of the newest buckets are checked before a binary search. This roughly covers the
+/// current second.
 const NEWEST: usize = 6;
 
 pub(super) fn second_of(at: UnixMs) -> Second {
     (at.0 / 1000).min(LAST_SECOND.into()) as Second
 }
 
-/// The beginning of the step of this length that `second` lies in.
+/// Rounds `second` down to a multiple of `step`.
 pub(super) fn floor(second: Second, step: Second) -> Second {
     second - second % step
 }
 
-/// How long a time a cell counts.
+/// The time span of a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum BucketWidth {
     Second,
@@ -55,7 +57,7 @@ impl BucketWidth {
     }
 }
 
-/// How much there was of one kind in the time that begins at `second`.
+/// The count of one kind in the time span that starts at `second`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Bucket {
     pub(super) second: Second,
@@ -69,7 +71,7 @@ impl Bucket {
         self.second + self.width.seconds()
     }
 
-    /// What it did to the units that remain.
+    /// The bucket's effect on the remaining stock.
     pub(super) fn change(&self) -> i64 {
         self.kind.sign() * self.count.cast_signed()
     }
@@ -83,7 +85,7 @@ impl Bucket {
 pub(super) struct Series(Vec<Bucket>);
 
 impl Series {
-    /// Counts; returns how many cells there are more for it.
+    /// Adds to a count. Returns the number of buckets created.
     pub(super) fn add(&mut self, second: Second, kind: CountKind, count: u64) -> usize {
         let key = (second, kind);
         let mut newest = self.0.iter_mut().rev().take(NEWEST);
@@ -113,7 +115,7 @@ impl Series {
         &self.0
     }
 
-    /// The cells that end after `second` has begun.
+    /// The buckets that end after the start of `second`.
     pub(super) fn since(&self, second: Second) -> impl Iterator<Item = &Bucket> + Clone {
         let day = floor(second, DAY);
         let later = &self.0[self.0.partition_point(|cell| cell.second < day)..];
@@ -124,9 +126,9 @@ impl Series {
         self.0.retain(|cell| cell.end() > second);
     }
 
-    /// Keeps as seconds the newest `seconds_kept` in which anything happened, and those in
-    /// `spared`; as minutes [`MINUTES_KEPT`]; the rest as days. It asks no clock, which may be
-    /// wrong.
+    /// Downsamples old data. The newest `seconds_kept` active seconds, and those in `spared`, keep
+    /// their resolution. The newest [`MINUTES_KEPT`] active minutes are kept as minutes, and the
+    /// rest as days. This does not use the clock, which may be wrong.
     pub(super) fn age(&mut self, seconds_kept: usize, spared: &Range<Second>) {
         if self.0.len() <= seconds_kept {
             return;
@@ -140,7 +142,7 @@ impl Series {
         });
     }
 
-    /// Makes each cell at least as wide as `width_at` says for its time.
+    /// Widens each bucket to at least the width that `width_at` returns for its time.
     pub(super) fn coarsen(&mut self, width_at: impl Fn(Second) -> BucketWidth) {
         for cell in &mut self.0 {
             cell.width = cell.width.max(width_at(cell.second));
@@ -158,7 +160,7 @@ impl Series {
         self.0.shrink_to_fit();
     }
 
-    /// Where the newest `steps` begin in which anything happened; 0 if there are fewer.
+    /// The start of the newest `steps` active steps, or 0 if there are fewer.
     fn start_of_newest(&self, steps: usize, step: Second) -> Second {
         let mut all = self.0.chunk_by(|a, b| a.second / step == b.second / step);
         all.nth_back(steps - 1).map_or(0, |cells| cells[0].second)

@@ -1,7 +1,7 @@
-//! All that one node has counted: flows and refusals go in, and room is made for them.
+//! One node's counts of flows and refusals, kept within a memory limit.
 //!
-//! Invariant: what is counted for a promotion is counted for all together, too, and stays there
-//! when the promotion has to make room.
+//! Invariant: every count of a promotion is also added to the overall total, and stays there when
+//! the promotion is evicted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,29 +18,29 @@ use super::refusals::RefusalCounts;
 use super::sale::{FlowTotals, Sale};
 use super::series::{BucketWidth, DAY, HOUR, MINUTE, Second, second_of};
 
-/// Seconds in which anything happened that are kept as seconds: of a promotion, and of all
-/// together, for which it is a night.
+/// How many active seconds keep one-second resolution: an hour per promotion, and twelve hours for
+/// the total.
 const SECONDS_KEPT: usize = HOUR as usize;
 const SECONDS_KEPT_OF_ALL: usize = 12 * SECONDS_KEPT;
 
-/// Promotions that have metrics of their own, and are the last to make room.
+/// How many promotions have their own metrics. They are also evicted last.
 const BUSIEST: usize = 50;
 
-/// How far back grabs make a promotion busy for the metrics.
+/// The time window of grabs that ranks promotions for the metrics.
 const BUSY_WITHIN: Second = 5 * MINUTE;
 
-/// One of the busiest promotions, with all refusals that this node gave for it.
+/// One of the busiest promotions, with this node's refusal counts for it.
 pub(crate) type BusyPromotion = (PromotionId, BTreeMap<RefusalReason, u64>);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct TimelineStore {
-    /// The history that the flows belong to.
+    /// The id of the change feed that the flows belong to.
     pub(super) history: String,
-    /// The last entry of the log that was read or passed over.
+    /// The index of the last log entry that was read or skipped.
     pub(super) read_index: u64,
     pub(super) all: Sale,
     pub(super) promotions: FxHashMap<PromotionId, Sale>,
-    /// The room that all this takes, as a number of cells; exact after [`TimelineStore::compact`].
+    /// The memory use, in buckets. It is exact after [`TimelineStore::compact`].
     pub(super) weight: usize,
 }
 
@@ -108,7 +108,7 @@ impl TimelineStore {
         }
     }
 
-    /// A promotion begins. One that was forgotten may have had its id.
+    /// Starts the timeline of a new promotion. Its id may have belonged to a purged promotion.
     pub(super) fn create(&mut self, id: &PromotionId, units: u64, at: UnixMs) {
         self.change(id, |sale| {
             if std::mem::take(&mut sale.flows) != FlowTotals::default() {
@@ -146,7 +146,7 @@ impl TimelineStore {
         }
     }
 
-    /// Changes a promotion's sale; `change` returns how many cells it has added.
+    /// Updates a promotion's counts. `change` returns the number of buckets that it added.
     fn change(&mut self, id: &PromotionId, change: impl FnOnce(&mut Sale) -> usize) {
         self.weight += if let Some(sale) = self.promotions.get_mut(id) {
             change(sale)
@@ -169,7 +169,7 @@ impl TimelineStore {
         }
     }
 
-    /// Goes on at entry `next`, without the flows before it.
+    /// Continues at entry `next`, skipping the flows before it.
     pub(super) fn skip_to(&mut self, next: u64) {
         self.read_index = next - 1;
         for sale in self.promotions.values_mut() {
@@ -177,7 +177,7 @@ impl TimelineStore {
         }
     }
 
-    /// Forgets all flows, so that those of another history are read from their beginning.
+    /// Discards all flow counts, so that a new history is read from its start.
     pub(super) fn begin_history(&mut self, history: String) {
         (self.history, self.read_index) = (history, 0);
         for sale in self.promotions.values_mut().chain([&mut self.all]) {
@@ -185,7 +185,7 @@ impl TimelineStore {
         }
     }
 
-    /// Makes what is old coarser, and more than that if it still weighs nearly `weight_max`.
+    /// Downsamples old data, and shrinks further if the store is still close to `weight_max`.
     pub(super) fn compact(&mut self, weight_max: usize, now: Second) {
         self.all.age(SECONDS_KEPT_OF_ALL);
         self.weight = self.all.weight();
@@ -198,11 +198,11 @@ impl TimelineStore {
         }
     }
 
-    /// Takes from the promotions first what is missed least.
+    /// Downsamples or evicts promotions, the least useful first, until the store fits `weight`.
     fn shrink_to(&mut self, weight: usize, now: Second) {
         let ranked: Vec<_> = self.ranked(now.saturating_sub(DAY)).cloned().collect();
-        // How many of the busiest are spared; for how long the others must have been quiet; and
-        // what is left of them.
+        // Each step: how many of the busiest promotions are exempt, how long the others must have
+        // been idle, and their new resolution (`None` evicts them).
         let measures = [
             (0, 31 * DAY, None),
             (0, DAY, Some(BucketWidth::Minute)),
@@ -233,7 +233,7 @@ impl TimelineStore {
         }
     }
 
-    /// The busiest of those that are `wanted`.
+    /// The busiest promotions for which `wanted` is true.
     pub(super) fn busiest(
         &self,
         now: Second,
@@ -253,7 +253,8 @@ impl TimelineStore {
         first.map(with_refusals).collect()
     }
 
-    /// Promotions by their grabs since then, most first; then those first that were last active.
+    /// Promotions ordered by their grabs since `since`, most first. Ties go to the most recently
+    /// active.
     fn ranked(&self, since: Second) -> impl Iterator<Item = &PromotionId> {
         let rank = |sale: &Sale| Reverse((sale.grabs_since(since), sale.last_second()));
         let sales = self.promotions.iter();

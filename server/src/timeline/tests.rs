@@ -1,4 +1,5 @@
-//! What takes too long to be seen from outside: days that pass, a book that is full, damage.
+//! Cases that are too slow for black-box tests: ageing over days, a full store, and file
+//! corruption.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +17,7 @@ use super::*;
 
 const TOO_LATE: CountKind = CountKind::Refused(RefusalReason::SoldOut);
 
-/// So many seconds after some midnight.
+/// The time `second` seconds after a fixed midnight.
 fn at(second: Second) -> UnixMs {
     UnixMs(u64::from(21_000 * DAY + second) * 1000)
 }
@@ -62,7 +63,7 @@ fn timeline_query(range: Option<(Second, Second)>) -> TimelineQuery {
     }
 }
 
-/// The picture of `A`, of which nothing remains.
+/// The merged timeline of `A`, which has no stock left.
 fn merged(stores: &[&TimelineStore], range: Option<(Second, Second)>) -> MergedTimeline {
     let part =
         |store: &&TimelineStore| NodeTimeline::of(store, &timeline_query(range), &[(id("A"), 0)]);
@@ -96,7 +97,7 @@ fn minutes_stay_for_a_month_and_sums_for_ever() {
 }
 
 #[test]
-fn a_full_book_keeps_its_bound_the_busiest_sale_and_the_sum_of_all() {
+fn a_full_store_keeps_its_limit_the_busiest_sale_and_the_total() {
     const WEIGHT_MAX: usize = 4000;
     let mut store = sold_out();
     store.add_refusals(&too_late([2; 100]));
@@ -114,7 +115,7 @@ fn a_full_book_keeps_its_bound_the_busiest_sale_and_the_sum_of_all() {
 }
 
 #[test]
-fn ids_that_callers_make_up_take_no_room() {
+fn unknown_promotion_ids_use_no_memory() {
     let refusals = Refusals::default();
     for number in 0..1000 {
         let rejection = Rejection::new(Code::PromotionNotFound, Some(id(&number.to_string())));
@@ -126,7 +127,7 @@ fn ids_that_callers_make_up_take_no_room() {
 }
 
 #[test]
-fn flows_are_those_of_who_has_read_most_and_refusals_those_of_all() {
+fn flows_come_from_the_most_advanced_node_and_refusals_from_all() {
     let (mut ahead, mut behind) = (sold_out(), TimelineStore::default());
     behind.create(&id("A"), 10, at(0));
     grant(&mut behind, "A", 6, 1);
@@ -141,7 +142,7 @@ fn flows_are_those_of_who_has_read_most_and_refusals_those_of_all() {
 }
 
 #[test]
-fn behind_lost_flows_what_remained_is_counted_back_from_now() {
+fn after_a_gap_past_stock_is_derived_from_current_stock() {
     let mut store = TimelineStore::default();
     store.create(&id("A"), 100, at(0));
     store.skip_to(50);
@@ -154,7 +155,7 @@ fn behind_lost_flows_what_remained_is_counted_back_from_now() {
 }
 
 #[test]
-fn an_id_that_is_used_again_begins_anew() {
+fn a_reused_id_starts_a_new_timeline() {
     let mut store = sold_out();
     store.add_refusals(&too_late([3]));
     store.create(&id("A"), 5, at(DAY));
@@ -170,7 +171,7 @@ fn golden(name: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn what_nodes_tell_each_other_keeps_its_bytes() {
+fn the_peer_message_format_is_stable() {
     let mut store = sold_out();
     store.add_refusals(&too_late([2]));
     let timeline_query = timeline_query(Some((0, 4)));
@@ -179,7 +180,7 @@ fn what_nodes_tell_each_other_keeps_its_bytes() {
 }
 
 #[test]
-fn the_file_keeps_its_bytes_and_damage_is_never_taken_for_counts() {
+fn the_file_format_is_stable_and_corruption_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut file, mut store) = (StoreFile::in_dir(dir.path()), sold_out());
     let first = block(&store);

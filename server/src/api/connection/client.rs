@@ -1,4 +1,4 @@
-//! A client's connection as it goes from whoever accepts it to whoever serves it.
+//! The state that is handed over with a connection, from the listener to the thread that serves it.
 
 use std::sync::Arc;
 
@@ -7,19 +7,19 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::idle::OpenConnection;
 
-/// What goes with a connection's stream.
+/// The state that accompanies a connection's stream.
 pub(crate) struct ClientInfo {
     pub(crate) tracker: Arc<OpenConnection>,
-    /// Its place among all connections.
+    /// Counts the connection against the connection limit.
     pub(crate) permit: OwnedSemaphorePermit,
-    /// Whether it has sent a request.
+    /// Whether the client has sent a request.
     pub(crate) has_sent_request: bool,
-    /// What was read of the stream and is still to be answered.
+    /// Bytes already read from the stream but not yet processed.
     pub(crate) read: Bytes,
 }
 
 impl ClientInfo {
-    /// One that has sent nothing yet.
+    /// The state of a new connection.
     pub(crate) fn new(tracker: Arc<OpenConnection>, permit: OwnedSemaphorePermit) -> Self {
         ClientInfo {
             tracker,

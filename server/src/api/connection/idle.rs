@@ -1,11 +1,11 @@
-//! The open connections: who takes too long to send a request's head is closed, and all
-//! are called when the node stops.
+//! Tracks open connections. Closes those that take too long to send request headers, and wakes all
+//! of them at shutdown.
 //!
-//! A timer for every head would be set and taken back with every request. Here a request only marks
-//! its connection, and all are looked at now and then.
+//! A timer per request would have to be set and cancelled every time. Instead, a request only marks
+//! its connection, and a periodic check scans all connections.
 //!
-//! Invariant: a connection is closed for want of a request only if none was under way on it for the
-//! whole header timeout; and a call is heard, whenever it comes.
+//! Invariant: a connection is closed as idle only if it had no request in flight for the whole
+//! header timeout. A wake-up is never lost.
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -18,11 +18,11 @@ use tokio::sync::oneshot;
 
 use super::probes::Probes;
 
-/// How often connections are looked at, at least and at most, whatever the header timeout is.
+/// Bounds of the interval between idle checks, whatever the header timeout is.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// No time that a look is made at.
+/// Sentinel for `idle_since_ms`: no check has found the connection idle.
 const NOT_SEEN: u64 = u64::MAX;
 
 /// All open connections.
@@ -32,36 +32,36 @@ pub(crate) struct Connections {
     tracked: Mutex<Vec<Weak<OpenConnection>>>,
 }
 
-/// One open connection, as seen from outside.
+/// The tracked state of one open connection.
 #[derive(Debug)]
 pub(crate) struct OpenConnection {
-    /// Requests whose head was read and whose answer is not written yet.
+    /// Requests whose headers were read and whose response is not yet written.
     in_flight: AtomicU32,
-    /// The first look that found none, in milliseconds since the
-    /// beginning; [`NOT_SEEN`] if none has yet.
+    /// When the periodic idle check first found no request in flight on this connection, in
+    /// milliseconds since connection tracking started. [`NOT_SEEN`] until then.
     idle_since_ms: AtomicU64,
-    /// It is to be closed at once.
+    /// The idle timeout has expired, so the connection must close.
     is_timed_out: AtomicBool,
     /// The node is stopping.
     is_draining: AtomicBool,
     waker: Mutex<Option<Waker>>,
-    /// Who is to hear that the client sends no more.
+    /// Notified when the client closes its sending side (EOF).
     end: Mutex<Option<oneshot::Sender<()>>>,
 }
 
-/// How waiting for a connection ended.
+/// Why [`OpenConnection::drive`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConnectionEnd {
-    /// It ended by itself.
+    /// The connection finished normally.
     Finished,
-    /// No request came in time.
+    /// No request arrived within the header timeout.
     TimedOut,
     /// The node is stopping.
     Draining,
 }
 
 impl Connections {
-    /// None yet; each is given `header_timeout` for a request's head.
+    /// Creates an empty tracker. Each connection gets `header_timeout` to send request headers.
     pub(crate) fn new(header_timeout: Duration) -> Self {
         Connections {
             header_timeout,
@@ -70,12 +70,12 @@ impl Connections {
         }
     }
 
-    /// How long it should be from one look to the next.
+    /// The interval between idle checks.
     pub(crate) fn check_interval(&self) -> Duration {
         (self.header_timeout / 8).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)
     }
 
-    /// A new connection.
+    /// Starts tracking a new connection.
     pub(crate) fn open(&self) -> Arc<OpenConnection> {
         let connection = Arc::new(OpenConnection {
             idle_since_ms: AtomicU64::new(NOT_SEEN),
@@ -89,7 +89,7 @@ impl Connections {
         connection
     }
 
-    /// Looks at all: those that are late are called.
+    /// Checks all connections and wakes those that have timed out.
     pub(crate) fn check_idle(&self) {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (now, timeout) = (ms(self.started_at.elapsed()), ms(self.header_timeout));
@@ -109,7 +109,7 @@ impl Connections {
         });
     }
 
-    /// Calls all: the node is stopping.
+    /// Wakes all connections for shutdown.
     pub(crate) fn drain(&self) {
         for connection in self.lock().iter().filter_map(Weak::upgrade) {
             connection.wake(&connection.is_draining);
@@ -122,44 +122,44 @@ impl Connections {
 }
 
 impl OpenConnection {
-    /// A request's head was read; it is under way until what is returned is dropped.
+    /// Marks a request as in flight until the returned guard is dropped.
     pub(crate) fn begin(self: &Arc<Self>) -> InFlightRequest {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
         InFlightRequest(self.clone())
     }
 
-    /// The client has taken a part of an answer: it is not idle.
+    /// Resets the idle time, because the client has accepted part of a response.
     pub(crate) fn on_bytes_written(&self) {
         self.idle_since_ms.store(NOT_SEEN, Ordering::Relaxed);
     }
 
-    /// For the request under way, which may wait for long: when to try whether its client is still
-    /// there. To be called in the connection's task.
+    /// Returns the schedule for probing whether the client of a long-running request is still
+    /// connected. Must be called in the connection's task.
     pub(crate) fn probes(&self) -> Probes {
         let (sender, end) = oneshot::channel();
         *self.end.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
         Probes::after(end)
     }
 
-    /// If a request waits to hear that its client sends no more, tells it when `has_ended` says so.
+    /// If a request is waiting for the client's EOF, notifies it when `has_ended` returns true.
     pub(crate) fn check_eof(&self, has_ended: impl FnOnce() -> bool) {
         let mut end = self.end.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(sender) = end.take_if(|sender| sender.is_closed() || has_ended()) {
-            // The request may be over.
+            // The request may have finished already.
             let _ = sender.send(());
         }
     }
 
-    /// Drives `connection`, always in the same task, until it ends or is called.
+    /// Polls `connection`, always in the same task, until it finishes, times out or must drain.
     pub(crate) async fn drive(&self, connection: impl Future) -> ConnectionEnd {
         let mut connection = pin!(connection);
         let mut is_known = false;
         std::future::poll_fn(|context| {
-            // A call after this wakes the task, and one before is seen below.
+            // A later wake-up uses this waker. An earlier one is detected below.
             if !std::mem::replace(&mut is_known, true) {
                 *self.lock() = Some(context.waker().clone());
             }
-            // First what has come already: a request among it is to be answered.
+            // Poll the connection first, so that a request that has already arrived is served.
             if connection.as_mut().poll(context).is_ready() {
                 return Poll::Ready(ConnectionEnd::Finished);
             }
@@ -168,8 +168,8 @@ impl OpenConnection {
         .await
     }
 
-    /// What it was called for, if it was and that still holds: for who looks by himself now and
-    /// then, and is not to be woken.
+    /// Why the connection was woken, if that reason still applies. Event loops that have no waker
+    /// poll this method.
     pub(crate) fn wake_reason(&self) -> Option<ConnectionEnd> {
         if self.is_draining.load(Ordering::Acquire) {
             return Some(ConnectionEnd::Draining);
@@ -194,7 +194,7 @@ impl OpenConnection {
     }
 }
 
-/// A request that is under way.
+/// A guard that counts a request as in flight.
 pub(crate) struct InFlightRequest(Arc<OpenConnection>);
 
 impl Drop for InFlightRequest {
@@ -204,7 +204,7 @@ impl Drop for InFlightRequest {
     }
 }
 
-/// The body of an answer, which is under way until all of it is written.
+/// A response body that keeps its request in flight until the body is fully written.
 pub(crate) struct TrackedBody<B> {
     pub(crate) body: B,
     pub(crate) _in_flight: InFlightRequest,
@@ -239,7 +239,7 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_millis(40);
 
-    /// Looks until `connection` was called, or for three times as long as it may take.
+    /// Runs idle checks until `connection` times out, or for at most six times the timeout.
     fn check_idle_after(connections: &Connections, connection: &OpenConnection) -> Duration {
         let started_at = Instant::now();
         while !connection.is_timed_out.load(Ordering::Relaxed) && started_at.elapsed() < 6 * TIMEOUT
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_without_a_request_is_late_after_the_timeout_and_not_before() {
+    fn an_idle_connection_times_out_after_the_timeout_and_not_before() {
         let connections = Connections::new(TIMEOUT);
         let connection = connections.open();
         assert!(check_idle_after(&connections, &connection) >= TIMEOUT);
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_not_late_while_a_request_is_under_way_and_has_all_the_time_after_it() {
+    fn the_idle_timeout_starts_when_the_last_request_ends() {
         let connections = Connections::new(TIMEOUT);
         let connection = connections.open();
         let (first, second) = (connection.begin(), connection.begin());
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_is_gone_is_forgotten() {
+    fn a_closed_connection_is_no_longer_tracked() {
         let connections = Connections::new(TIMEOUT);
         let kept = connections.open();
         drop(connections.open());
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_is_heard_whether_it_comes_before_the_waiting_or_in_it() {
+    async fn a_wake_up_before_or_during_the_wait_is_not_lost() {
         let connections = Connections::new(TIMEOUT);
         let connection = connections.open();
         assert_eq!(connection.drive(async {}).await, ConnectionEnd::Finished);

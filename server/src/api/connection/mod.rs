@@ -1,5 +1,4 @@
-//! Connections: the threads that serve them, TLS, what is read and written, and how long they may
-//! be silent.
+//! Connection handling: worker threads, idle timeouts and disconnect probes.
 
 pub(crate) mod client;
 pub(crate) mod idle;

@@ -1,29 +1,28 @@
-//! When to try whether a client is still there that waits for long: for flows, or for events.
+//! Schedules probes that detect whether a client waiting for flows or events has disconnected.
 //!
-//! One that has left looks like one that has only said that it sends no more, and still reads. They
-//! differ when something is sent: the machine of one that has left resets the connection, and the
-//! next write fails. So from the end of its sending on a client gets something harmless now and
-//! then.
+//! A disconnected client looks the same as one that has half-closed its connection and still reads.
+//! Only a write shows the difference: the host of a disconnected client resets the connection, and
+//! the next write fails. So after EOF, the server periodically sends the client harmless bytes.
 
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-/// The pause before the first probe, within which most answers that need not wait are there.
+/// The pause before the first probe. Most responses that need no waiting are ready by then.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 
-/// How many times as long each further pause is: a reset takes as long as the client is far.
+/// The factor by which each pause grows. A reset from a distant client takes longer to arrive.
 const PAUSE_GROWTH: u32 = 4;
 
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 
-/// The times at which something is to be sent to one client.
+/// The probe schedule of one client.
 pub(crate) struct Probes {
-    /// Word that the client sends no more.
+    /// Completes when the client closes its sending side (EOF).
     end: oneshot::Receiver<()>,
-    /// The last pause; none before that word.
+    /// The previous pause, or `None` before EOF.
     pause: Option<Duration>,
 }
 
@@ -32,12 +31,12 @@ impl Probes {
         Probes { end, pause: None }
     }
 
-    /// Ends when the next probe is due.
+    /// Waits until the next probe is due.
     pub(crate) async fn next(&mut self) {
         let pause = if let Some(last) = self.pause {
             PAUSE_MAX.min(PAUSE_GROWTH * last)
         } else {
-            // An error says that the connection is gone, which a probe then finds, too.
+            // An error means that the connection is gone. The probe will detect that too.
             let _ = (&mut self.end).await;
             PAUSE_FIRST
         };

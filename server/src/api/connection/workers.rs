@@ -1,8 +1,7 @@
-//! The threads that connections live on. A connection stays where it was begun, so what it works
-//! with stays in the memory that is near one core, and nobody takes its requests over to another.
+//! The worker threads that serve connections. A connection stays on one thread, without work
+//! stealing, so its data stays in one core's cache.
 //!
-//! Invariant: every worker has a thread of its own, so that one that is held up
-//! holds up its own connections alone.
+//! Invariant: every worker has its own thread, so a stalled worker delays only its own connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,9 +10,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-/// How often a worker looks at its clock, whatever waits. Timers that are set for later, as
-/// those of requests are, then find that it looks in time; with none before theirs each would
-/// interrupt its wait for sockets.
+/// The period of a timer that always runs on each worker. Request timers expire later than the next
+/// tick, so setting one does not interrupt the worker's wait for socket events.
 const TICK: Duration = Duration::from_millis(50);
 
 /// The workers of a node.
@@ -24,14 +22,13 @@ struct Worker {
     connections: Arc<AtomicUsize>,
 }
 
-/// A connection's place on a worker, until it is dropped.
+/// Counts a connection against its worker until dropped.
 struct WorkerSlot(Arc<AtomicUsize>);
 
 impl Workers {
-    /// One worker for each of these runtimes, of which each should have one thread.
-    ///
+    /// Creates one worker per runtime. Each runtime should have one thread.
     /// # Panics
-    /// There is none.
+    /// If `runtimes` is empty.
     pub fn new(runtimes: impl IntoIterator<Item = Handle>) -> Self {
         let worker = |runtime: Handle| {
             runtime.spawn(tick());
@@ -45,12 +42,12 @@ impl Workers {
         Workers(workers)
     }
 
-    /// How many there are.
+    /// The number of workers.
     pub(crate) fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// Drives `connection` on the worker that has the fewest.
+    /// Runs `connection` on the worker with the fewest connections.
     pub(crate) fn spawn(&self, connection: impl Future<Output = ()> + Send + 'static) {
         let open = |worker: &&Worker| worker.connections.load(Ordering::Relaxed);
         let worker = self.0.iter().min_by_key(open);
@@ -114,7 +111,7 @@ mod tests {
                     seen.send(name).expect("the test listens");
                 };
                 report_thread(&seen);
-                // A sender that is gone ends the connection, too.
+                // A dropped sender also ends the connection.
                 let _ = ended.await;
                 report_thread(&seen);
             });
@@ -124,7 +121,7 @@ mod tests {
         assert_eq!(begin(&workers), "first");
         assert_eq!(begin(&workers), "second");
         assert_eq!(begin(&workers), "first");
-        // The second worker's connection ends there, and the next takes its place.
+        // The second worker's connection ends, so that worker gets the next one.
         ends.remove(1).send(()).expect("it waits");
         assert_eq!(names.recv().expect("it ended"), "second");
         while workers.0[1].connections.load(Ordering::Relaxed) != 0 {

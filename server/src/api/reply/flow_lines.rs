@@ -1,8 +1,8 @@
-//! Flows on their way out: one line of JSON each.
+//! Serializes flows (change events), one JSON line each.
 //!
-//! Invariant: every line carries its cursor, shard, index, time and type; the cursor's
-//! digits are as many on every line, so that cursors grow as texts too. Numbers that JSON
-//! readers would round are texts.
+//! Invariant: every line has a cursor, shard, index, time and type. Cursors have a fixed width, so
+//! they also sort correctly as strings. Numbers that JSON parsers would round are written as
+//! strings.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -17,10 +17,10 @@ use serde::{Serialize, Serializer};
 use super::promotion_view::TermsJson;
 use super::time::Time;
 
-/// Digits of a cursor: as many as 2⁶⁴ has.
+/// Width of a cursor: the number of digits in 2⁶⁴.
 const CURSOR_DIGITS: usize = 20;
 
-/// A cursor as text.
+/// A cursor, formatted as a zero-padded string.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FlowCursor(pub(crate) u64);
 
@@ -36,7 +36,7 @@ impl Serialize for FlowCursor {
     }
 }
 
-/// 64 bits that are no quantity, in hexadecimal.
+/// A 64-bit id or digest, formatted in hexadecimal.
 #[derive(Debug, Clone, Copy)]
 struct Hex(u64);
 
@@ -97,13 +97,13 @@ enum FlowBody<'a> {
 #[derive(Debug, Serialize)]
 struct OrderChangedJson<'a> {
     order_id: &'a OrderId,
-    /// Whether it is held or confirmed.
+    /// The order's state: held or confirmed.
     from: &'static str,
-    /// Units given back.
+    /// The units returned to stock.
     items: &'a [Item],
     #[serde(skip_serializing_if = "Option::is_none")]
     pay_by: Option<Time>,
-    /// Who has it from now on.
+    /// The new buyer account.
     #[serde(skip_serializing_if = "Option::is_none")]
     pin: Option<&'a Pin>,
 }
@@ -121,7 +121,7 @@ struct ChangedJson<'a> {
     promotion_id: &'a PromotionId,
     add_quantity: i64,
     stopped: bool,
-    /// The terms from now on; absent when they did not change.
+    /// The new terms. Absent if they did not change.
     #[serde(flatten)]
     terms: Option<TermsJson<'a>>,
 }
@@ -138,16 +138,18 @@ struct GrantedJson<'a> {
     cart: Option<CartJson<'a>>,
 }
 
-/// A part of an order over several shards. In old logs it was set aside until home sealed it.
+/// One shard's part of a multi-shard order. In old logs, the part was tentative until the primary
+/// (`home`) shard sealed it.
 #[derive(Debug, Serialize)]
 struct CartJson<'a> {
     try_id: Hex,
     tentative_until: Time,
     role: &'static str,
-    /// At home: the whole order.
+    /// On the primary (`home`) shard: all items of the order.
     #[serde(skip_serializing_if = "Option::is_none")]
     order_items: Option<Vec<FlowItemJson<'a>>>,
-    /// At a guest: the order's first promotion, whose shard is home.
+    /// On a secondary (`guest`) shard: the order's first promotion, which determines the primary
+    /// shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     home_promotion_id: Option<&'a PromotionId>,
 }
@@ -163,7 +165,7 @@ struct SealedJson<'a> {
     order_id: &'a OrderId,
     items: &'a [Item],
     pay_by: Time,
-    /// At home: the whole order, with what remained on each shard.
+    /// On the primary shard: all items of the order, with the remaining stock of each.
     #[serde(skip_serializing_if = "<[GrantedItem]>::is_empty")]
     order_items: &'a [GrantedItem],
 }
@@ -174,7 +176,7 @@ struct ReturnedJson<'a> {
     reason: &'static str,
     from: &'static str,
     items: &'a [Item],
-    /// Where the cancel of an order not yet seen left its tombstone.
+    /// Set if the cancel arrived before the grab: the promotion whose shard stores the tombstone.
     #[serde(skip_serializing_if = "Option::is_none")]
     promotion_id: Option<&'a PromotionId>,
 }
@@ -182,21 +184,21 @@ struct ReturnedJson<'a> {
 #[derive(Debug, Serialize)]
 struct UndoneJson<'a> {
     try_id: Hex,
-    /// Absent when the undo came before the try.
+    /// Absent if the undo arrived before the tentative reservation.
     #[serde(skip_serializing_if = "Option::is_none")]
     order_id: Option<&'a OrderId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     items: Option<Vec<FlowItemJson<'a>>>,
 }
 
-/// Appends one flow and its line end.
+/// Appends one flow and a newline.
 pub(crate) fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
     let line = FlowLine {
         cursor: FlowCursor(flow.cursor),
         shard: flow.shard.0,
         index: flow.index,
         at: Time(flow.record.at()),
-        // Readers know it as a change that shows all terms.
+        // The API shows a reopening as a change that includes all terms.
         kind: match &flow.record {
             Record::PromotionReopened { .. } => "promotion_changed",
             record => record.type_name(),
@@ -204,7 +206,7 @@ pub(crate) fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
         body: body_of(&flow.record),
     };
     serde_json::to_writer(&mut *out, &line)
-        .expect("memory takes every byte, and all keys are texts");
+        .expect("writing to memory cannot fail, and all keys are strings");
     out.push(b'\n');
 }
 
@@ -212,7 +214,7 @@ fn body_of(record: &Record) -> FlowBody<'_> {
     match record {
         Record::PromotionCreated { promotion } => FlowBody::Created(created(promotion)),
         Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
-            FlowBody::Changed(changed_shape(changed))
+            FlowBody::Changed(changed_json(changed))
         }
         Record::PromotionClosed {
             promotion_id,
@@ -223,7 +225,7 @@ fn body_of(record: &Record) -> FlowBody<'_> {
             reason: *reason,
         },
         Record::Granted(granted) | Record::GrantedTogether(granted) => {
-            FlowBody::Granted(granted_shape(granted))
+            FlowBody::Granted(granted_json(granted))
         }
         Record::Sealed {
             order_id,
@@ -302,7 +304,7 @@ fn created(promotion: &Promotion) -> CreatedJson<'_> {
     }
 }
 
-fn changed_shape(changed: &PromotionChanged) -> ChangedJson<'_> {
+fn changed_json(changed: &PromotionChanged) -> ChangedJson<'_> {
     ChangedJson {
         promotion_id: &changed.promotion_id,
         add_quantity: changed.add_quantity,
@@ -311,7 +313,7 @@ fn changed_shape(changed: &PromotionChanged) -> ChangedJson<'_> {
     }
 }
 
-fn granted_shape(granted: &Granted) -> GrantedJson<'_> {
+fn granted_json(granted: &Granted) -> GrantedJson<'_> {
     GrantedJson {
         order_id: &granted.order_id,
         pin: &granted.pin,
@@ -319,13 +321,13 @@ fn granted_shape(granted: &Granted) -> GrantedJson<'_> {
         channel: granted.channel.as_str(),
         items: &granted.items,
         pay_within_ms: granted.pay_within_ms,
-        cart: granted.cart.as_deref().map(cart_shape),
+        cart: granted.cart.as_deref().map(cart_json),
     }
 }
 
-fn cart_shape(part: &CartPart) -> CartJson<'_> {
+fn cart_json(part: &CartPart) -> CartJson<'_> {
     let (role, order_items, home_promotion_id) = match &part.role {
-        CartRole::Home { items, .. } => ("home", Some(item_shapes(items)), None),
+        CartRole::Home { items, .. } => ("home", Some(items_json(items)), None),
         CartRole::Guest { home } => ("guest", None, Some(home)),
     };
     CartJson {
@@ -341,11 +343,11 @@ fn undone(try_id: TryId, order: Option<&Order>) -> UndoneJson<'_> {
     UndoneJson {
         try_id: Hex(try_id.0),
         order_id: order.map(|order| &order.order_id),
-        items: order.map(|order| item_shapes(&order.items)),
+        items: order.map(|order| items_json(&order.items)),
     }
 }
 
-fn item_shapes(items: &[GrantedItem]) -> Vec<FlowItemJson<'_>> {
+fn items_json(items: &[GrantedItem]) -> Vec<FlowItemJson<'_>> {
     let shapes = items.iter().map(|item| FlowItemJson {
         promotion_id: &item.promotion_id,
         quantity: item.quantity,

@@ -1,4 +1,4 @@
-//! Each kind of flow as readers get it.
+//! The JSON format of each flow type.
 
 use super::*;
 use qiang_engine::order::{Buyer, Prices, ReturnReason};
@@ -24,7 +24,7 @@ fn line(record: Record) -> Value {
     serde_json::from_str(&text).unwrap()
 }
 
-/// The line without what every line has, after checking that.
+/// Checks the fields common to all lines, and returns the other fields.
 fn body(record: Record) -> Value {
     let mut line = line(record);
     assert_eq!(line["cursor"], "00000000000000196608");
@@ -175,7 +175,7 @@ fn grants_show_the_buyer_the_items_and_the_part_in_a_cart() {
 }
 
 #[test]
-fn every_other_kind_shows_what_it_moved() {
+fn every_other_flow_type_shows_its_changes() {
     let order_id = || id("o-1");
     let lines = || [item(2)].into_iter().collect();
     let items = json!([{"promotion_id": "A", "quantity": 2}]);
@@ -294,7 +294,7 @@ fn every_other_kind_shows_what_it_moved() {
 }
 
 #[test]
-fn cursors_grow_as_texts_too() {
+fn cursors_sort_correctly_as_strings() {
     let texts = [0, 1, 9, 10, u64::MAX].map(|cursor| FlowCursor(cursor).to_string());
     assert!(
         texts.is_sorted() && texts.iter().all(|text| text.len() == 20),

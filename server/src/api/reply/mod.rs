@@ -1,4 +1,4 @@
-//! Answers and problems, and the shapes of what they show.
+//! Responses, error documents and JSON views.
 
 pub(crate) mod flow_lines;
 pub(crate) mod order_view;

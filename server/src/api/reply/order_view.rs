@@ -1,7 +1,6 @@
-//! Orders and grants on their way out.
+//! JSON views of orders and grants.
 //!
-//! Invariant: an order shows all its items, of every shard, and a
-//! tombstone shows no buyer and no units.
+//! Invariant: an order shows its items from all shards. A tombstone shows no buyer and no units.
 
 use std::iter::repeat;
 use std::net::IpAddr;
@@ -13,7 +12,7 @@ use serde::Serialize;
 
 use super::time::{Time, write_time};
 
-/// An order as the contract shows it.
+/// An order in the public API.
 #[derive(Debug, Serialize)]
 pub(crate) struct OrderJson<'a> {
     order_id: &'a OrderId,
@@ -32,7 +31,7 @@ pub(crate) struct OrderJson<'a> {
 struct ItemJson<'a> {
     promotion_id: &'a PromotionId,
     quantity: u32,
-    /// What one unit cost, and absent where there was no price.
+    /// The unit price. Absent if the promotion had no price.
     #[serde(skip_serializing_if = "Option::is_none")]
     price_cents: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,8 +78,8 @@ pub(crate) fn granted_body(granted: &Granted) -> Vec<u8> {
     out
 }
 
-/// Appends the members of a grant and the closing brace. Written by hand: it is the one body of the
-/// hot path.
+/// Appends the fields of a grant and the closing brace. Serialized by hand because this is the hot
+/// path.
 pub(crate) fn write_granted(granted: &Granted, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\"order_id\":\"");
     write_id(granted.order_id.as_bytes(), out);
@@ -115,10 +114,10 @@ fn write_item(item: &GrantedItem, price: Option<&UnitPrice>, out: &mut Vec<u8>) 
     out.push(b'}');
 }
 
-/// Appends an id within quotation marks. It has no control characters.
+/// Appends an id, escaped for a JSON string. Ids contain no control characters.
 fn write_id(id: &[u8], out: &mut Vec<u8>) {
     let is_escaped = |byte: u8| matches!(byte, b'"' | b'\\');
-    // All of it is looked at, which takes less than to stop at the first.
+    // Scanning all bytes is faster than stopping at the first match.
     if !id.iter().fold(false, |any, byte| any | is_escaped(*byte)) {
         return out.extend_from_slice(id);
     }
@@ -175,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_order_shows_what_it_was_asked_for() {
+    fn a_held_order_shows_the_requested_items() {
         let expected = json!({
             "order_id": "o-1", "state": "held", "pin": "alice", "ip": "2001:db8::1", "channel": "wechat",
             "items": [{"promotion_id": "A", "quantity": 2}], "granted_at": "1970-01-01T00:00:01.000Z",
@@ -245,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_is_written_as_the_contract_shows_it() {
+    fn a_grant_is_written_in_the_documented_format() {
         let granted = Granted {
             order_id: OrderId::new("o-1001").unwrap(),
             replayed: false,

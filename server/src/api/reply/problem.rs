@@ -1,7 +1,7 @@
-//! Refusals as callers see them: RFC 9457 `application/problem+json`.
+//! Error responses in the RFC 9457 format, `application/problem+json`.
 //!
-//! Invariant: every code has one status and one title for ever; `code` is for
-//! programs, `detail` is for people.
+//! Invariant: the status and title of a code never change. `code` is for client software, and
+//! `detail` is for people.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::order_view::{OrderJson, write_number};
 use super::response::{Media, Reply};
 
-/// What a refusal says.
+/// An error response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Problem(Box<ProblemDetails>);
 
@@ -38,17 +38,17 @@ struct ProblemDetails {
     close: bool,
 }
 
-/// What is wrong with one shard, for a node that is not ready.
+/// Why one shard makes a node not ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct ShardProblem {
     /// The shard's number, or `meta`.
     pub(crate) shard: String,
-    /// Why it does not serve.
+    /// Why the shard cannot serve requests.
     pub(crate) reason: String,
 }
 
 impl Problem {
-    /// A refusal with what every one has.
+    /// Creates a problem with only the mandatory fields.
     pub(crate) fn new(
         status: u16,
         code: &'static str,
@@ -76,7 +76,8 @@ impl Problem {
         }))
     }
 
-    /// 400: `field` (a path, or empty where there is none) is wrong as `what` says.
+    /// 400: `field` is invalid, and `what` explains why. `field` is a path, or empty if the error
+    /// concerns no single field.
     pub(crate) fn invalid(field: &str, what: &str) -> Self {
         let detail = match field {
             "" => what.to_owned(),
@@ -89,7 +90,7 @@ impl Problem {
 
     /// 400: the body is larger than `max` bytes; the connection is closed.
     pub(crate) fn body_too_large(max: usize) -> Self {
-        let detail = format!("a body may have {max} bytes: send several requests");
+        let detail = format!("a body may have at most {max} bytes: split it into several requests");
         Self::new(400, "body_too_large", "The body is too large", detail).closing()
     }
 
@@ -105,18 +106,18 @@ impl Problem {
         .closing()
     }
 
-    /// 400: plain HTTP where TLS is spoken.
+    /// 400: plain HTTP on a TLS port.
     pub(crate) fn tls_required() -> Self {
-        let detail = "TLS is spoken on this port: ask for https:// instead of http://";
+        let detail = "this port requires TLS: use https:// instead of http://";
         Self::new(400, "tls_required", "TLS is required", detail).closing()
     }
 
-    /// 401: the request shows no token.
+    /// 401: the request has no token.
     pub(crate) fn no_token() -> Self {
         Self::unauthorised("a token is needed, in the header `Authorization: Bearer TOKEN`")
     }
 
-    /// 401: the request shows a token that nobody knows.
+    /// 401: the token is unknown.
     pub(crate) fn unknown_token() -> Self {
         Self::unauthorised("this node does not know the token")
     }
@@ -125,15 +126,15 @@ impl Problem {
         Self::new(401, "unauthorised", "Not authorised", detail)
     }
 
-    /// 403: the token is known, and not good for this.
+    /// 403: the token is valid, but its role is not sufficient.
     pub(crate) fn forbidden() -> Self {
         let detail = "a token of the role `admin` is needed; this one is a `client`'s";
         Self::new(403, "forbidden", "Not allowed with this token", detail)
     }
 
-    /// 403: a page of another site asks for a change.
+    /// 403: a cross-origin request was rejected (CSRF, DNS rebinding).
     pub(crate) fn foreign_page() -> Self {
-        let detail = "a page of another site asked for this, or somebody by a name within a domain; without tokens a node is asked by its address or as localhost, and changed from its own console";
+        let detail = "the request came from a page of another site, or its Host is a domain name; a node without tokens must be addressed by IP address or as localhost, and a browser may change it only from the node's own console";
         Self::new(
             403,
             "foreign_page",
@@ -156,17 +157,19 @@ impl Problem {
         problem
     }
 
-    /// 429: refused before anything was done.
+    /// 429: rejected before anything was done.
     pub(crate) fn overloaded(detail: &'static str) -> Self {
         Self::new(429, "overloaded", "Overloaded", detail).with_retry_after(1)
     }
 
     /// 503: nothing was done.
     pub(crate) fn unavailable() -> Self {
-        Self::unavailable_because("no leader or quorum just now; nothing was done, try again")
+        Self::unavailable_because(
+            "there is currently no leader or no quorum; nothing was done, try again",
+        )
     }
 
-    /// 503: nothing was done, for this reason.
+    /// 503: nothing was done, and `detail` gives the reason.
     pub(crate) fn unavailable_because(detail: impl Into<Cow<'static, str>>) -> Self {
         Self::new(503, "unavailable", "Unavailable", detail).with_retry_after(1)
     }
@@ -178,93 +181,92 @@ impl Problem {
         problem
     }
 
-    /// 504: it may have been done.
+    /// 504: the request may or may not have been applied.
     pub(crate) fn outcome_unknown() -> Self {
-        let detail =
-            "sent for commit, but the answer was not learnt in time: it may have been done";
+        let detail = "timed out waiting for the commit: the request may have been applied";
         Self::new(504, "outcome_unknown", "Outcome unknown", detail)
     }
 
-    /// 500: what could not be done on this node.
+    /// 500: an internal error on this node.
     pub(crate) fn internal(detail: String) -> Self {
         Self::new(500, "internal", "Internal error", detail)
     }
 
-    /// 409: the configuration was changed meanwhile; `current` is its version now.
+    /// 409: the configuration was changed concurrently. `current` is its current version.
     pub(crate) fn version_conflict(expected: u64, current: u64) -> Self {
         let detail = format!(
-            "version {expected} was to be replaced, but {current} is in force: read it and decide again"
+            "expected version {expected}, but the current version is {current}: read it again and retry"
         );
         Self::new(409, "version_conflict", "Changed meanwhile", detail).at_version(current)
     }
 
-    /// The same, telling the version that there is.
+    /// Adds the current version.
     pub(super) fn at_version(mut self, version: u64) -> Self {
         self.0.version = Some(version);
         self
     }
 
-    /// 410: the page that a list was to go on with is no more.
+    /// 410: the pagination cursor is no longer valid, because the leader changed.
     pub(crate) fn orders_moved() -> Self {
-        let detail = "another node leads since this list was begun, and has the orders in another sequence: \
-                      begin it anew";
+        let detail = "the leader changed during this listing, and the new leader stores orders in a different sequence: start again from the first page";
         Self::new(410, "orders_moved", "Begin anew", detail)
     }
 
-    /// 404: no such version of the configuration is kept.
+    /// 404: this configuration version is not in the history.
     pub(crate) fn version_not_found(version: u64) -> Self {
         let detail = format!("version {version} is not in the history");
         Self::new(404, "version_not_found", "No such version", detail)
     }
 
-    /// 410: the flows after the cursor are on no node any more; all that is left follows `oldest`.
+    /// 410: all nodes have deleted the flows that follow the cursor. The retained flows start after
+    /// `oldest`.
     pub(crate) fn flows_forgotten(oldest: String) -> Self {
         let detail = format!(
-            "the flows right after this cursor are on no node any more; all that is left follows {oldest}"
+            "all nodes have deleted the flows right after this cursor; the retained flows start after {oldest}"
         );
         let mut problem = Self::new(410, "flows_forgotten", "Flows were deleted", detail);
         problem.0.oldest = Some(oldest);
         problem
     }
 
-    /// 409: the cursor is of another history than `history`, the present one.
+    /// 409: the cursor belongs to a different change feed than the current one, `history`.
     pub(crate) fn other_history(detail: String, history: String) -> Self {
         let mut problem = Self::new(409, "other_history", "Cursors name other flows", detail);
         problem.0.history = Some(history);
         problem
     }
 
-    /// With `Retry-After`, in seconds.
+    /// Adds `Retry-After`, in seconds.
     pub(crate) fn with_retry_after(mut self, after_s: u64) -> Self {
         self.0.retry_after_s = Some(after_s);
         self
     }
 
-    /// With what remains of the promotion.
+    /// Adds the promotion's remaining stock.
     pub(crate) fn with_remaining(mut self, remaining: u64) -> Self {
         self.0.remaining = Some(remaining);
         self
     }
 
-    /// With the sheets of a workbook, of which one is to be named.
+    /// Adds the sheet names of a workbook, for the client to choose from.
     pub(crate) fn with_sheets(mut self, names: Vec<String>) -> Self {
         self.0.sheets = names;
         self
     }
 
-    /// With the order that it rests on.
+    /// Adds the order that caused the refusal.
     pub(super) fn with_order(mut self, order: Box<Order>) -> Self {
         self.0.order = Some(order);
         self
     }
 
-    /// With the orders that hold the units it rests on.
+    /// Adds the orders whose units caused the refusal.
     pub(super) fn with_holders(mut self, order_ids: Vec<OrderId>) -> Self {
         self.0.holders = order_ids;
         self
     }
 
-    /// As somebody is told who may not know whose orders come from an ip.
+    /// Removes the list of an IP address's orders, for callers that may not see it.
     pub(crate) fn without_orders_of_ip(mut self) -> Self {
         if self.0.code == "ip_limit" {
             self.0.holders.clear();
@@ -272,7 +274,7 @@ impl Problem {
         self
     }
 
-    /// With the promotion that it concerns.
+    /// Adds the id of the promotion concerned.
     pub(crate) fn about(mut self, promotion_id: Option<PromotionId>) -> Self {
         self.0.promotion_id = promotion_id;
         self
@@ -283,37 +285,37 @@ impl Problem {
         self
     }
 
-    /// What is told to people.
+    /// The human-readable explanation.
     pub(crate) fn detail(&self) -> &str {
         &self.0.detail
     }
 
-    /// The path of the member that is wrong, where one is.
+    /// The path of the invalid field, or an empty string.
     pub(crate) fn field(&self) -> &str {
         &self.0.field
     }
 
-    /// The status that HTTP answers with.
+    /// The HTTP status code.
     pub(crate) fn status(&self) -> u16 {
         self.0.status
     }
 
-    /// The stable code.
+    /// The stable error code.
     pub(crate) fn code(&self) -> &'static str {
         self.0.code
     }
 
-    /// Appends the problem document. Written by hand, for a stampede is answered with these: titles
-    /// and codes need no escapes.
+    /// Appends the problem document. Serialized by hand, because most responses in a traffic spike
+    /// are refusals. Titles and codes need no escaping.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.push(b'{');
         self.write_fields(out);
     }
 
-    /// Appends the members of the problem document and the closing brace.
+    /// Appends the fields of the problem document and the closing brace.
     pub(crate) fn write_fields(&self, out: &mut Vec<u8>) {
         let parts = &*self.0;
-        // Nothing resolves the type; a URN says so.
+        // The type is a URN, because no document can be fetched from it.
         out.extend_from_slice(b"\"type\":\"urn:problem-type:qiang:");
         out.extend_from_slice(parts.code.as_bytes());
         out.extend_from_slice(b"\",\"title\":\"");
@@ -358,7 +360,7 @@ impl Problem {
         out.push(b'}');
     }
 
-    /// The answer.
+    /// Converts to a response.
     pub(crate) fn into_reply(self) -> Reply {
         let mut body = Vec::with_capacity(256);
         self.write(&mut body);
@@ -369,7 +371,7 @@ impl Problem {
         }
     }
 
-    /// The answer without its body.
+    /// The response without its body.
     pub(crate) fn head(&self) -> Reply {
         Reply {
             code: self.0.code,
@@ -381,10 +383,10 @@ impl Problem {
     }
 }
 
-/// Appends a further member that is a text; most have nothing that needs an escape.
+/// Appends a comma and a string field. Optimized for strings that need no escaping.
 fn write_string_field(name: &str, text: &str, out: &mut Vec<u8>) {
     let needs_escape = |byte: u8| matches!(byte, b'"' | b'\\' | 0..b' ');
-    // All bytes are looked at, whatever the first ones say: that is done several at a time.
+    // Scanning all bytes without an early exit lets the compiler vectorize the loop.
     if text
         .bytes()
         .fold(false, |any, byte| any | needs_escape(byte))
@@ -396,12 +398,13 @@ fn write_string_field(name: &str, text: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// Appends a further member whose value may need escapes.
+/// Appends a comma and a field whose value may need escaping.
 fn write_json_field(name: &str, value: &impl Serialize, out: &mut Vec<u8>) {
     out.extend_from_slice(b",\"");
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b"\":");
-    serde_json::to_writer(out, value).expect("memory takes every byte, and all keys are texts");
+    serde_json::to_writer(out, value)
+        .expect("writing to memory cannot fail, and all keys are strings");
 }
 
 #[cfg(test)]
@@ -410,7 +413,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn a_wrong_member_is_named_twice_for_programs_and_for_people() {
+    fn an_invalid_field_is_named_in_field_and_in_detail() {
         let mut out = Vec::new();
         Problem::invalid("items[0].quantity", "is missing").write(&mut out);
         let document: Value = serde_json::from_slice(&out).unwrap();
@@ -422,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn every_member_is_written_where_there_is_one() {
+    fn every_present_field_is_written() {
         let read = |problem: &Problem| -> Value {
             let mut out = Vec::new();
             problem.write(&mut out);
@@ -461,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_was_not_read_costs_the_connection() {
+    fn an_unread_body_closes_the_connection() {
         assert!(Problem::body_too_large(1).into_reply().close);
         assert!(Problem::body_too_slow().into_reply().close);
         assert!(!Problem::unavailable().into_reply().close);

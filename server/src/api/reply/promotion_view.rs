@@ -1,6 +1,7 @@
-//! A promotion on its way out.
+//! The JSON view of a promotion.
 //!
-//! Invariant: every member of the contract is always there; what a promotion does not have is null.
+//! Invariant: absent values are written as null, except for the limits `unpaid_per_pin` and
+//! `ipv6_prefix`.
 
 use qiang_engine::promotion::{
     Channel, Channels, Limits, Price, PromotionState, PromotionView, Rate, Terms,
@@ -11,7 +12,7 @@ use serde::{Serialize, Serializer};
 
 use super::time::Time;
 
-/// The terms of a promotion, as a promotion and its flows show them.
+/// The terms of a promotion, as shown in promotions and in flows.
 #[derive(Debug, Serialize)]
 pub(crate) struct TermsJson<'a> {
     kind: u32,
@@ -48,7 +49,8 @@ struct LimitsJson {
     per_order: Option<u32>,
     per_pin: Option<u32>,
     per_ip: Option<u32>,
-    // Programs that know the three above compare all of it with what they have set.
+    // Omitted when unset, because clients that know only the three limits above compare the whole
+    // object with the one they sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     unpaid_per_pin: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,7 +79,7 @@ impl Serialize for ChannelNames {
     }
 }
 
-/// A promotion as the contract shows it.
+/// A promotion in the public API.
 #[derive(Debug, Serialize)]
 pub(crate) struct PromotionJson<'a> {
     promotion_id: &'a PromotionId,
@@ -101,7 +103,7 @@ pub(crate) struct PromotionJson<'a> {
 }
 
 impl<'a> PromotionJson<'a> {
-    /// The promotion in the state that it is in at `now`.
+    /// Builds the view, with the promotion's state at `now`.
     pub(crate) fn new(view: &'a PromotionView, now: UnixMs) -> Self {
         let promotion = &view.promotion;
         let terms = &*promotion.terms;
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promotion_shows_every_member_of_the_contract() {
+    fn a_promotion_shows_every_documented_field() {
         let terms = Terms {
             kind: 1,
             title: "Phone −500".to_owned(),
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_promotion_does_not_have_is_null() {
+    fn absent_values_are_null() {
         let to_json = to_json(&view(Terms::default(), 40), 0);
         for field in [
             "starts_at",

@@ -1,4 +1,4 @@
-//! What the engine refuses, as problems: the contract's tables of statuses and codes.
+//! Maps the engine's refusals to the API's status codes and error codes.
 
 use qiang_engine::command::{Basis, Code};
 use qiang_engine::limits::PAYMENT_TIMEOUT_MS_MAX;
@@ -11,7 +11,7 @@ impl From<Refusal> for Problem {
         match refusal {
             Refusal::Rejected(rejection) => rejection.into(),
             Refusal::Overloaded => {
-                Problem::overloaded("the shard has as much to do as it can hold; nothing was done")
+                Problem::overloaded("the shard's queue is full; nothing was done")
             }
             Refusal::Unavailable => Problem::unavailable(),
             Refusal::OutcomeUnknown => Problem::outcome_unknown(),
@@ -46,7 +46,7 @@ impl From<Rejection> for Problem {
     }
 }
 
-/// The refusals of the contract's tables.
+/// Builds the problem for a rejection code.
 fn of_code(code: Code, promotion: &str) -> Problem {
     let about = |what: &str| match promotion {
         "" => what.to_owned(),
@@ -57,7 +57,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             404,
             "promotion_not_found",
             "No such promotion",
-            about("there is none of this id"),
+            about("it does not exist"),
         ),
         Code::NotStarted => Problem::new(
             409,
@@ -76,46 +76,45 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         ),
         Code::RateLimited { retry_after_ms } => {
             let detail = about(&format!(
-                "the attempts of this window are used up; the next begins in {retry_after_ms} ms"
+                "the rate limit is reached; the next window starts in {retry_after_ms} ms"
             ));
             Problem::new(429, "rate_limited", "Too many attempts", detail)
         }
         Code::OrderMismatch => {
-            let detail = "the order of this id has another pin, other promotions or other quantities; \
-                          to give a part of it back, change the order";
+            let detail = "an order with this id exists with a different pin, promotions or quantities; to return some of its units, change the order";
             Problem::new(422, "order_mismatch", "Other content", detail)
         }
         Code::OrderReturned => {
-            let detail = "this order was cancelled or expired, or its cancel came first: it never grabs again";
+            let detail = "this order expired or was cancelled, possibly before the grab arrived; its id cannot be used for another grab";
             Problem::new(409, "order_returned", "Order returned", detail)
         }
         Code::OrderLimit => Problem::new(
             409,
             "order_limit",
             "Limit per order",
-            about("more units than one order may take"),
+            about("the limit of units per order would be exceeded"),
         ),
         Code::PinLimit => Problem::new(
             409,
             "pin_limit",
             "Limit per pin",
-            about("more units than one pin may take"),
+            about("the limit of units per pin would be exceeded"),
         ),
         Code::UnpaidLimit => Problem::new(
             409,
             "unpaid_limit",
             "Limit of unpaid orders",
-            about("this pin has let as many orders run out unpaid as it may"),
+            about("this pin has reached the limit of orders that expired unpaid"),
         ),
         Code::IpLimit => Problem::new(
             409,
             "ip_limit",
             "Limit per ip",
-            about("more units than one ip may take"),
+            about("the limit of units per ip would be exceeded"),
         ),
         Code::SoldOut { remaining } => {
-            // A stampede is answered with these: formatting would cost as
-            // much as the rest of the document.
+            // This is the most common response in a traffic spike. `format!` would cost as much as
+            // writing the rest of the document.
             let mut digits = itoa::Buffer::new();
             let (what, remaining) = (
                 "fewer units remain than asked for: ",
@@ -131,21 +130,20 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             404,
             "order_not_found",
             "No such order",
-            "there is no order of this id",
+            "there is no order with this id",
         ),
         Code::OrderConfirmed => {
-            let detail = "this order was paid: it is given back only with \"refund\": true";
+            let detail = "this order is paid: to cancel it, send \"refund\": true";
             Problem::new(409, "order_confirmed", "Order confirmed", detail)
         }
         Code::PromotionExists => {
-            let detail = about(
-                "one of this id exists with other content: change that one, or take another id",
-            );
+            let detail =
+                about("it already exists with different content: change it, or use another id");
             Problem::new(409, "promotion_exists", "Promotion exists", detail)
         }
         Code::InsufficientRemaining { remaining } => {
             let detail = about(&format!(
-                "more units to take away than the {remaining} that remain"
+                "cannot remove more units than the {remaining} that remain"
             ));
             Problem::new(409, "insufficient_remaining", "Too few remain", detail)
         }
@@ -153,7 +151,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             let most = qiang_engine::limits::QUANTITY_MAX;
             Problem::invalid(
                 "add_quantity",
-                &format!("a promotion offers at most {most} units in all"),
+                &format!("a promotion offers at most {most} units in total"),
             )
         }
         Code::AlreadyStarted => Problem::new(
@@ -161,18 +159,18 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             "already_started",
             "Already started",
             about(
-                "it has started: its start cannot be moved any more, nor, with many buyers, what counts as one ip",
+                "it has started: starts_at can no longer change, and neither can ipv6_prefix once there are many buyers",
             ),
         ),
         Code::VersionConflict { version } => {
             let detail = about(&format!(
-                "its version is {version}, not the one that the change rests on: read it and decide again"
+                "its version is {version}, not the expected version: read it again and retry"
             ));
             Problem::new(409, "version_conflict", "Changed meanwhile", detail).at_version(version)
         }
         Code::EndBeforeStart => Problem::invalid("ends_at", "must be later than starts_at"),
         Code::ShardFull => {
-            Problem::overloaded("the shard holds as many orders as it can; nothing was done")
+            Problem::overloaded("the shard has reached its limit of orders; nothing was done")
         }
         Code::MoreThanOrdered { ordered } => {
             let units = if ordered == 1 { "unit" } else { "units" };
@@ -187,8 +185,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             Problem::invalid("pay_by", &what)
         }
         Code::AmbiguousOrder => {
-            let detail = "there are different orders of this id, from before an id was one order in the whole \
-                          cluster: name a promotion of the one meant with ?promotion_id=";
+            let detail = "several orders have this id, created before order ids were unique across the cluster: select one with ?promotion_id=";
             Problem::new(409, "ambiguous_order", "Ambiguous order", detail)
         }
     }

@@ -1,4 +1,4 @@
-//! Every refusal has the status, code, extras and headers of the contract.
+//! Every refusal has its documented status, code, extra fields and headers.
 
 use super::*;
 use qiang_engine::order::{Order, OrderState, Prices};
@@ -17,7 +17,7 @@ fn rejected(code: Code) -> Problem {
 }
 
 #[test]
-fn every_code_has_the_status_of_the_contract() {
+fn every_code_has_its_documented_status() {
     let cases = [
         (Code::PromotionNotFound, 404, "promotion_not_found"),
         (Code::NotStarted, 409, "not_started"),
@@ -80,7 +80,7 @@ fn every_code_has_the_status_of_the_contract() {
 }
 
 #[test]
-fn refusals_that_are_no_rules_have_codes_of_their_own() {
+fn availability_errors_have_their_own_codes() {
     let seen = [
         Refusal::Overloaded,
         Refusal::Unavailable,
@@ -99,7 +99,7 @@ fn refusals_that_are_no_rules_have_codes_of_their_own() {
 }
 
 #[test]
-fn what_remains_is_a_member_and_part_of_the_detail() {
+fn remaining_stock_is_a_field_and_part_of_the_detail() {
     let sold_out = document(&rejected(Code::SoldOut { remaining: 7 }));
     assert_eq!(sold_out["remaining"], 7);
     let too_few = document(&rejected(Code::InsufficientRemaining { remaining: 57 }));
@@ -109,7 +109,7 @@ fn what_remains_is_a_member_and_part_of_the_detail() {
 }
 
 #[test]
-fn a_mismatch_shows_the_order_that_is_there() {
+fn a_mismatch_shows_the_existing_order() {
     let order = Order {
         order_id: OrderId::new("o-1").unwrap(),
         buyer: None,

@@ -1,7 +1,7 @@
-//! Answers on their way out: status, body and the few headers that the contract knows.
+//! HTTP responses: status, body and the headers that the API defines.
 //!
-//! Invariant: every answer but a streamed one has its whole body in memory
-//! and therefore a content-length.
+//! Invariant: every response that is not streamed has its complete body in memory, and therefore a
+//! `Content-Length`.
 
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -15,16 +15,16 @@ use tokio::sync::mpsc;
 use super::streamed::{Block, ReplyBody};
 use crate::api::Problem;
 
-/// The header that names the history of flows.
+/// The header with the id of the change feed (its history).
 pub(crate) const HISTORY: &str = "qiang-history";
 
-/// The header that names the node which leads, where another one answers.
+/// The header with the leader's address, set when the responding node is not the leader.
 const LEADER: &str = "qiang-leader";
 
-/// What a route answers.
+/// The result of a route handler.
 pub(crate) type ApiResult = Result<Reply, Problem>;
 
-/// What a body is.
+/// The media type of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Media {
     Json,
@@ -60,30 +60,30 @@ impl Media {
     }
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) status: u16,
-    /// What metrics count it as: a problem's code, or a word for success.
+    /// The metric label: the error code, or a label for success.
     pub(crate) code: &'static str,
     pub(crate) media: Media,
     pub(crate) body: Bytes,
-    /// A body that is still being made, in the place of `body`.
+    /// A streamed body, which replaces `body`.
     pub(crate) streamed: Option<mpsc::Receiver<Block>>,
     pub(crate) retry_after_s: Option<u64>,
     pub(crate) allow: Option<&'static str>,
-    /// Further headers, their names in lower case.
+    /// Extra headers, with lower-case names.
     pub(crate) headers: &'static [(&'static str, &'static str)],
-    /// The history that flows belong to, where it is about flows.
+    /// The id of the change feed, in responses about flows.
     pub(crate) history: Option<HeaderValue>,
-    /// The HTTP address of the node that leads, where it is another one.
+    /// The leader's HTTP address, if another node is the leader.
     pub(crate) leader: Option<HeaderValue>,
-    /// The connection is closed after it.
+    /// Whether to close the connection after this response.
     pub(crate) close: bool,
 }
 
 impl Reply {
-    /// An answer with `body` as it is.
+    /// A response with the given body.
     pub(crate) fn new(status: u16, media: Media, body: impl Into<Bytes>) -> Self {
         Reply {
             status,
@@ -100,7 +100,7 @@ impl Reply {
         }
     }
 
-    /// An answer whose body is still being made.
+    /// A response with a streamed body.
     pub(crate) fn streamed(status: u16, media: Media, body: mpsc::Receiver<Block>) -> Self {
         Reply {
             streamed: Some(body),
@@ -108,14 +108,14 @@ impl Reply {
         }
     }
 
-    /// `value` as JSON.
+    /// A response with `value` as its JSON body.
     pub(crate) fn json(status: u16, value: &impl Serialize) -> Self {
-        let body =
-            serde_json::to_vec(value).expect("memory takes every byte, and all keys are texts");
+        let body = serde_json::to_vec(value)
+            .expect("writing to memory cannot fail, and all keys are strings");
         Self::new(status, Media::Json, body)
     }
 
-    /// The answer as hyper takes it.
+    /// Converts to a hyper response.
     pub(crate) fn into_response(self) -> Response<ReplyBody> {
         let mut response = Response::new(());
         *response.status_mut() = self.http_status();
@@ -129,8 +129,8 @@ impl Reply {
         })
     }
 
-    /// Appends the answer as it goes over a connection, just as hyper would, with `body` in the
-    /// place of its own; `date` is the value of that header.
+    /// Appends the response in the same wire format as hyper, using `body` instead of `self.body`.
+    /// `date` is the value of the `Date` header.
     pub(crate) fn write(&self, date: &str, body: &[u8], out: &mut Vec<u8>) {
         let status = self.http_status();
         let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| out.extend_from_slice(part));
@@ -154,7 +154,7 @@ impl Reply {
         StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    /// Names every header but those that every answer has by itself.
+    /// Calls `put` for every header except `Content-Length` and `Date`.
     fn each_header(&self, mut put: impl FnMut(HeaderName, HeaderValue)) {
         let content_type = HeaderValue::from_static(self.media.content_type());
         put(CONTENT_TYPE, content_type);

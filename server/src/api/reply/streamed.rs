@@ -1,8 +1,8 @@
-//! Bodies of answers: whole in memory, or streamed by a thread that may block.
+//! Response bodies: buffered in memory, or streamed from a blocking thread.
 //!
-//! Invariant: of a streamed body only a few blocks are in memory at a time, and whoever
-//! does not read for [`STALL_TIMEOUT`] is given up; a body that breaks off is not
-//! ended, so that its reader notices.
+//! Invariant: only a few blocks of a streamed body are in memory at a time. A client that reads
+//! nothing for [`STALL_TIMEOUT`] is dropped. A failed body is not terminated normally, so the
+//! client detects the failure.
 
 use std::io;
 use std::pin::Pin;
@@ -14,23 +14,24 @@ use hyper::body::{Body, Bytes, Frame, SizeHint};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-/// Bytes sent at once.
+/// Size of one block.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// Blocks that wait for the connection.
+/// Maximum number of blocks queued for the connection.
 const BLOCKS_MAX: usize = 4;
 
-/// After so long without room for a block the reader counts as gone.
+/// The client is considered gone if the queue stays full for this long.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// What comes out of a stream.
+/// One item of a streamed body.
 pub(crate) type Block = io::Result<Bytes>;
 
-/// A body.
+/// A response body.
 pub(crate) enum ReplyBody {
     /// In memory.
     Buffered(Full<Bytes>),
-    /// Still being made. An empty block ends it; without one it has broken off.
+    /// Still being produced. An empty block marks the end. If the channel closes without one, the
+    /// body has failed.
     Streamed(mpsc::Receiver<Block>),
 }
 
@@ -69,7 +70,7 @@ impl Body for ReplyBody {
     }
 }
 
-/// Has `write` make a body on a thread that may block.
+/// Runs `write` on a blocking thread and streams its output.
 pub(crate) fn stream(
     write: impl FnOnce(&mut BlockWriter) -> io::Result<()> + Send + 'static,
 ) -> mpsc::Receiver<Block> {
@@ -85,15 +86,15 @@ pub(crate) fn stream(
             .and_then(|()| io::Write::flush(&mut writer))
             .and_then(|()| writer.send(Ok(Bytes::new())));
         if let Err(error) = written {
-            tracing::warn!(%error, "a streamed answer broke off");
-            // A reader that is gone needs not be told.
+            tracing::warn!(%error, "a streamed response was interrupted");
+            // Sending fails only if the client is gone.
             let _ = writer.send(Err(error));
         }
     });
     body
 }
 
-/// Writes a streamed body, block by block. It blocks while the reader is slow.
+/// Writes a streamed body in blocks. Writes block while the queue is full.
 pub(crate) struct BlockWriter {
     blocks: mpsc::Sender<Block>,
     runtime: Handle,
@@ -106,7 +107,7 @@ impl BlockWriter {
         self.runtime.block_on(sent).map_err(|_| {
             io::Error::new(
                 io::ErrorKind::BrokenPipe,
-                "the reader has left, or reads nothing",
+                "the client disconnected or stopped reading",
             )
         })
     }
@@ -138,7 +139,7 @@ mod tests {
     use std::io::Write;
 
     #[tokio::test]
-    async fn what_is_written_arrives_whole_and_in_order() {
+    async fn written_bytes_arrive_complete_and_in_order() {
         let content: Vec<u8> = (0..BLOCK_BYTES * 9 + 5).map(|at| (at * 7) as u8).collect();
         let expected = content.clone();
         let body = ReplyBody::Streamed(stream(move |out| out.write_all(&content)));
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_that_breaks_off_is_an_error_to_its_reader() {
+    async fn a_write_error_reaches_the_reader() {
         let body = ReplyBody::Streamed(stream(|out| {
             out.write_all(&[1; 10])?;
             Err(io::Error::other("the disk is gone"))
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_that_stood_still_for_long_does_not_seem_whole() {
+    async fn a_body_without_its_end_marker_is_an_error() {
         let (to, blocks) = mpsc::channel(BLOCKS_MAX);
         to.send(Ok(Bytes::from_static(b"half"))).await.unwrap();
         drop(to);
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_that_leaves_ends_the_writing() {
+    async fn a_disconnected_reader_stops_the_writer() {
         let (sender, ended) = std::sync::mpsc::channel();
         let body = stream(move |out| {
             let block = vec![1; BLOCK_BYTES];

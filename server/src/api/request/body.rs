@@ -1,7 +1,7 @@
-//! Reading a request's body.
+//! Reads request bodies.
 //!
-//! Invariant: no more than [`BODY_BYTES_MAX`] of a body are ever in memory, and none
-//! waits longer than its timeout.
+//! Invariant: at most [`BODY_BYTES_MAX`] bytes of a body are in memory, and reading ends at the
+//! timeout.
 
 use std::pin::pin;
 use std::task::Poll;
@@ -14,21 +14,21 @@ use tokio::time::timeout;
 
 use crate::api::Problem;
 
-/// Most bytes of a body (the public contract): a batch of 8,192 short grabs fits.
+/// Maximum body size, part of the public API. A batch of 8,192 short grabs fits.
 pub(crate) const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of a refused body that are still read and thrown away: closing on a sender would reset the
-/// connection, and the reset would overtake the answer.
+/// How many bytes of a rejected body are still read and discarded. Closing while the client is
+/// sending would reset the connection, and the client could lose the response.
 const DISCARD_BYTES_MAX: usize = 16 << 20;
 
-/// How long a refused body is still read.
+/// How long a rejected body is still read.
 const DISCARD_TIME: Duration = Duration::from_secs(1);
 
-/// Reads the whole body.
+/// Reads the complete body.
 ///
 /// # Errors
-/// 400 `body_too_large` before it is read where its length says so, otherwise when it passes the
-/// bound; 408 where it is too slow; 400 where the connection breaks off.
+/// 400 `body_too_large` if the declared length or the bytes received exceed the limit; 408 on
+/// timeout; 400 if the connection fails.
 pub(crate) async fn read_body(mut body: Incoming, within: Duration) -> Result<Bytes, Problem> {
     if body.is_end_stream() {
         return Ok(Bytes::new());
@@ -39,7 +39,7 @@ pub(crate) async fn read_body(mut body: Incoming, within: Duration) -> Result<By
     }
     let collected = {
         let mut collecting = pin!(collect(&mut body));
-        // Most bodies come with their head: those need no timer.
+        // Most bodies arrive together with the headers and need no timer.
         match poll!(collecting.as_mut()) {
             Poll::Ready(collected) => Ok(collected),
             Poll::Pending => timeout(within, collecting).await,
@@ -49,18 +49,18 @@ pub(crate) async fn read_body(mut body: Incoming, within: Duration) -> Result<By
         Ok(Ok(Some(bytes))) => Ok(bytes),
         Ok(Ok(None)) => Err(refuse(body)),
         Ok(Err(error)) => {
-            let what = format!("the body broke off: {error}");
+            let what = format!("cannot read the request body: {error}");
             Err(Problem::invalid("", &what))
         }
         Err(_) => Err(Problem::body_too_slow()),
     }
 }
 
-/// The body, or `None` when it passes the bound.
+/// Collects the body. Returns `None` if it exceeds the size limit.
 async fn collect(body: &mut Incoming) -> Result<Option<Bytes>, hyper::Error> {
     let mut first = Bytes::new();
     let mut whole: Vec<u8> = Vec::new();
-    // As it says itself; no more is taken than the bound, whatever it says.
+    // Reserve the declared length, but never more than the limit.
     let expected =
         usize::try_from(body.size_hint().lower()).map_or(0, |bytes| bytes.min(BODY_BYTES_MAX));
     while let Some(frame) = body.frame().await {
@@ -70,7 +70,7 @@ async fn collect(body: &mut Incoming) -> Result<Option<Bytes>, hyper::Error> {
         if first.len().max(whole.len()) + data.len() > BODY_BYTES_MAX {
             return Ok(None);
         }
-        // Most bodies come in one piece, which needs no copy.
+        // Most bodies arrive in one frame, which needs no copy.
         if first.is_empty() && whole.is_empty() {
             first = data;
             continue;
@@ -88,13 +88,13 @@ async fn collect(body: &mut Incoming) -> Result<Option<Bytes>, hyper::Error> {
     }
 }
 
-/// The problem, while the rest of the body is thrown away.
+/// Discards the rest of the body and returns `body_too_large`.
 fn refuse(body: Incoming) -> Problem {
     discard(body);
     Problem::body_too_large(BODY_BYTES_MAX)
 }
 
-/// Throws a body away that nobody wants, for a moment, while its request is answered.
+/// Reads and discards an unwanted body for a limited time, while the response is sent.
 pub(crate) fn discard(mut body: Incoming) {
     if body.is_end_stream() {
         return;

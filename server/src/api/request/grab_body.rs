@@ -1,7 +1,7 @@
-//! A grab on its way in: from JSON, or from plain words, to the engine's `Grab`.
+//! Parses a grab from JSON, or from command arguments, into the engine's `Grab`.
 //!
-//! Invariant: items that name the same promotion are summed before anything is checked, and an
-//! address written in two ways is one address.
+//! Invariant: items for the same promotion are summed before validation, and each IP address is
+//! converted to its canonical form.
 
 mod args;
 mod plain;
@@ -41,7 +41,7 @@ struct ItemBody {
     quantity: BoundedUint<1, QUANTITY_MAX>,
 }
 
-/// 1 to 32 items; most grabs have one, which needs no list.
+/// 1 to 32 items. Most grabs have one item, which needs no allocation.
 #[derive(Debug, PartialEq, Eq)]
 struct ItemsBody(Items);
 
@@ -83,10 +83,10 @@ struct BatchBody<'a> {
     grabs: List<&'a RawValue, 0, BATCH_GRABS_MAX>,
 }
 
-/// Reads one grab.
+/// Parses one grab.
 ///
 /// # Errors
-/// 400 `invalid_request` naming the member that is wrong.
+/// 400 `invalid_request`, naming the invalid field.
 pub(crate) fn parse_grab(body: &[u8]) -> Result<Grab, Problem> {
     match plain::read_grab(body) {
         Some(body) => grab_of(body),
@@ -111,7 +111,7 @@ fn grab_of(body: GrabBody) -> Result<Grab, Problem> {
     Ok(Grab {
         order_id: body.order_id,
         pin: body.pin,
-        // An IPv4 address inside an IPv6 one is the same buyer's.
+        // An IPv4-mapped IPv6 address counts as the IPv4 address.
         ip: body.ip.to_canonical(),
         channel: body.channel.0,
         items,
@@ -119,12 +119,12 @@ fn grab_of(body: GrabBody) -> Result<Grab, Problem> {
     })
 }
 
-/// The elements of a batch: grabs, and those that are none.
+/// A parsed batch: the valid grabs, and the errors of the invalid elements.
 #[derive(Debug)]
 pub(crate) struct ParsedBatch {
-    /// In their order.
+    /// The valid grabs, in request order.
     pub(crate) grabs: Vec<Grab>,
-    /// What is wrong with each of the others, and its position among all, ascending.
+    /// The position in the batch and the error of each invalid element, in ascending order.
     pub(crate) invalid: Vec<(usize, Problem)>,
 }
 
@@ -143,21 +143,21 @@ impl ParsedBatch {
         batch
     }
 
-    /// How many elements there are.
+    /// The number of elements, valid or not.
     pub(crate) fn len(&self) -> usize {
         self.grabs.len() + self.invalid.len()
     }
 }
 
-/// Reads a batch.
+/// Parses a batch.
 ///
 /// # Errors
-/// 400 `invalid_request` where the batch itself is wrong.
+/// 400 `invalid_request` if the batch itself is malformed.
 pub(crate) fn parse_batch(body: &[u8]) -> Result<ParsedBatch, Problem> {
     if let Some(grabs) = plain::read_batch(body) {
         return Ok(ParsedBatch::of(grabs.into_iter().map(grab_of)));
     }
-    // Elements are read one by one, so that a wrong one fails alone.
+    // Each element is parsed separately, so an invalid element does not fail the others.
     let Object(batch) = parse::<Object<BatchBody<'_>>>(body)?;
     let grabs = batch.grabs.0.into_iter();
     Ok(ParsedBatch::of(

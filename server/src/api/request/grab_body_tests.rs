@@ -1,4 +1,4 @@
-//! Grabs that are taken and grabs that are refused, member by member.
+//! Valid and invalid grabs, field by field.
 
 use proptest::prelude::*;
 use qiang_engine::promotion::Channel;
@@ -15,7 +15,7 @@ fn read(body: &Value) -> Result<Grab, Problem> {
     parse_grab(body.to_string().as_bytes())
 }
 
-/// The grab with the member at `pointer` set.
+/// The sample grab with the field at `pointer` set to `value`.
 fn with(pointer: &str, value: Value) -> Value {
     let mut body = grab();
     let (parent, field) = pointer.rsplit_once('/').unwrap();
@@ -30,7 +30,7 @@ fn without(parent: &str, field: &str) -> Value {
     body
 }
 
-/// Ids as people have them, plainly written, written with escapes, and in a way that hides none.
+/// Real-world ids, including some that JSON writes with escapes.
 #[test]
 fn ids_are_kept_as_given() {
     for id in [
@@ -53,14 +53,14 @@ fn ids_are_kept_as_given() {
 }
 
 #[test]
-fn a_number_for_a_text_is_told_how_to_be_written() {
+fn a_number_in_a_string_field_gets_a_quoting_hint() {
     let problem_for = |value| read(&with("/order_id", value)).unwrap_err();
     assert_eq!(
         problem_for(json!(1001)).detail(),
         "order_id: write \"1001\""
     );
     assert_eq!(problem_for(json!(-5)).detail(), "order_id: write \"-5\"");
-    // The number of a payment, with more digits than a number keeps.
+    // A payment number with more digits than a float can hold.
     let long = problem_for(json!(4_200_001_234_202_606_181_234_567_890.0));
     assert_eq!(
         long.detail(),
@@ -70,7 +70,7 @@ fn a_number_for_a_text_is_told_how_to_be_written() {
 }
 
 #[test]
-fn a_whole_number_may_have_a_point() {
+fn an_integer_may_have_a_decimal_point() {
     for (text, quantity) in [("5.0", 5), ("1e3", 1000)] {
         let body = grab().to_string();
         let body = body.replace("\"quantity\":1", &format!("\"quantity\":{text}"));
@@ -82,7 +82,7 @@ fn a_whole_number_may_have_a_point() {
 }
 
 #[test]
-fn a_grab_is_read_whole() {
+fn every_field_of_a_grab_is_parsed() {
     let read = read(&grab()).unwrap();
     assert_eq!(read.order_id.as_str(), "o-1");
     assert_eq!(read.pin.as_str(), "bob");
@@ -95,7 +95,7 @@ fn a_grab_is_read_whole() {
 }
 
 #[test]
-fn each_wrong_member_is_named() {
+fn each_invalid_field_is_named() {
     let long = "x".repeat(129);
     let over = (1_u64 << 31) + 1;
     let quantity = "items[0].quantity";
@@ -155,7 +155,7 @@ fn each_wrong_member_is_named() {
 }
 
 #[test]
-fn the_array_form_of_a_grab_is_no_grab() {
+fn a_grab_written_as_an_array_is_rejected() {
     assert!(
         parse_grab(br#"["o-1","bob","203.0.113.9","app",[{"promotion_id":"A","quantity":1}]]"#)
             .is_err()
@@ -163,7 +163,7 @@ fn the_array_form_of_a_grab_is_no_grab() {
 }
 
 #[test]
-fn a_member_given_twice_is_named() {
+fn a_duplicate_field_is_named() {
     let twice = r#"{"order_id":"o-1","order_id":"o-2","pin":"bob"}"#;
     assert_eq!(
         parse_grab(twice.as_bytes()).unwrap_err().field(),
@@ -177,7 +177,7 @@ fn a_member_given_twice_is_named() {
 }
 
 #[test]
-fn the_most_of_everything_is_taken() {
+fn maximum_values_are_accepted() {
     let id = format!("{:-<128}", "abcXYZ019._:-");
     let mut body = with("/items/0/quantity", json!(1_u64 << 31));
     for field in ["order_id", "pin"] {
@@ -196,7 +196,7 @@ fn the_most_of_everything_is_taken() {
 }
 
 #[test]
-fn items_of_one_promotion_are_summed_where_it_is_first_named() {
+fn items_of_one_promotion_are_summed_at_its_first_position() {
     let item = |id: &str, quantity: u64| json!({"promotion_id": id, "quantity": quantity});
     let body = with("/items", json!([item("A", 1), item("B", 5), item("A", 2)]));
     let items = read(&body).unwrap().items;
@@ -212,14 +212,14 @@ fn items_of_one_promotion_are_summed_where_it_is_first_named() {
 }
 
 #[test]
-fn an_address_has_one_form() {
+fn ip_addresses_are_canonicalised() {
     let ip = |text: &str| read(&with("/ip", json!(text))).unwrap().ip;
     assert_eq!(ip("::ffff:203.0.113.9"), ip("203.0.113.9"));
     assert_eq!(ip("2001:db8::1"), ip("2001:0db8:0:0:0:0:0:1"));
 }
 
 #[test]
-fn a_wrong_element_of_a_batch_fails_alone() {
+fn an_invalid_batch_element_does_not_fail_the_others() {
     let batch =
         json!({"grabs": [grab(), {"order_id": 5}, "text", with("/colour", json!(1)), grab()]});
     let read = parse_batch(batch.to_string().as_bytes()).unwrap();
@@ -233,7 +233,7 @@ fn a_wrong_element_of_a_batch_fails_alone() {
 }
 
 #[test]
-fn a_batch_that_is_wrong_itself_is_refused_whole() {
+fn a_malformed_batch_is_rejected_entirely() {
     let batch = |count: usize| json!({"grabs": vec![json!(1); count]}).to_string();
     assert_eq!(parse_batch(batch(8192).as_bytes()).unwrap().len(), 8192);
     assert_eq!(parse_batch(br#"{"grabs":[]}"#).unwrap().len(), 0);
@@ -251,14 +251,14 @@ fn a_batch_that_is_wrong_itself_is_refused_whole() {
     }
 }
 
-/// The grab that JSON's own reader takes a text for.
+/// Parses a grab with the full JSON parser.
 fn read_as_json(text: &str) -> Option<GrabBody> {
     let read = serde_json::from_str::<Object<GrabBody>>(text);
     read.ok().map(|Object(grab)| grab)
 }
 
 #[test]
-fn the_plain_form_is_read_as_json_is() {
+fn the_fast_parser_agrees_with_the_full_parser() {
     let plain = [
         r#"{"order_id":"o-1","pin":"bob","ip":"203.0.113.9","channel":"app","items":[{"promotion_id":"A","quantity":1}]}"#,
         r#"{"items":[{"quantity":2147483648,"promotion_id":"A"},{"promotion_id":"A.b_c:d-9","quantity":10}],
@@ -275,7 +275,7 @@ fn the_plain_form_is_read_as_json_is() {
 }
 
 #[test]
-fn what_is_not_plain_is_left_to_json() {
+fn unusual_input_is_left_to_the_full_parser() {
     let plain = |text: &str| plain::read_grab(text.as_bytes()).is_some();
     let grab = r#"{"order_id":"o-1","pin":"bob","ip":"203.0.113.9","channel":"app","items":[{"promotion_id":"A","quantity":1}]}"#;
     assert!(plain(grab));
@@ -312,9 +312,10 @@ fn what_is_not_plain_is_left_to_json() {
 }
 
 proptest! {
-    /// However a text was spoilt: what is taken for plain JSON takes for the same.
+    /// For any corrupted input: if the fast parser accepts it, the full parser gives the same
+    /// result.
     #[test]
-    fn a_spoilt_grab_is_nothing_else_than_json_says(
+    fn both_parsers_agree_on_corrupted_input(
         spots in prop::collection::vec((any::<prop::sample::Index>(), 0..3, any::<prop::sample::Index>()), 0..4)
     ) {
         const PIECES: [&str; 24] = [

@@ -1,8 +1,7 @@
-//! Reading JSON strictly: whatever is given and not understood is refused and named.
+//! Strict JSON parsing: anything that is not understood is rejected.
 //!
-//! Invariant: a body that is taken has every member that is required, none that is
-//! unknown, none twice, and no value out of its bounds; a refusal names the member by its
-//! path, such as `items[0].quantity`.
+//! Invariant: an accepted body has all required fields, no unknown or duplicate fields, and no
+//! value out of range. An error names the field by its path, such as `items[0].quantity`.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -16,14 +15,13 @@ use serde_json::error::Category;
 use crate::api::Problem;
 use crate::api::reply::time::parse_time;
 
-/// Reads `bytes` as one JSON value of type `T`.
+/// Parses `bytes` as one JSON value of type `T`.
 ///
 /// # Errors
-/// 400 `invalid_request` naming the member that is wrong, or saying
-/// where the text stops being JSON.
+/// 400 `invalid_request`, with the invalid field or the position of the syntax error.
 pub(crate) fn parse<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Problem> {
-    // The path is only followed when there is something to name: it
-    // costs more than the parsing itself.
+    // Tracking the field path costs more than parsing, so it is done in a second pass, only after
+    // an error.
     serde_json::from_slice(bytes).map_err(|error| explain::<T>(bytes, error))
 }
 
@@ -41,15 +39,15 @@ fn explain<'de, T: Deserialize<'de>>(bytes: &'de [u8], error: serde_json::Error)
         let (field, what) = split_error(&path, &error.to_string());
         Problem::invalid(&field, &what)
     } else if bytes.trim_ascii().is_empty() {
-        Problem::invalid("", "the body is empty: it is to be a JSON object")
+        Problem::invalid("", "the body is empty: expected a JSON object")
     } else {
         Problem::invalid("", &format!("the body is not JSON: {error}"))
     }
 }
 
-/// The member that is wrong, and what is wrong with it, from serde's words.
+/// Extracts the field path and a description of the error from serde's message.
 fn split_error(path: &str, message: &str) -> (String, String) {
-    // Line and column say less than the path does.
+    // Drop the line and column, because the path is more useful.
     let message = message
         .rsplit_once(" at line ")
         .map_or(message, |(message, _)| message);
@@ -68,7 +66,7 @@ fn split_error(path: &str, message: &str) -> (String, String) {
         .strip_prefix("unknown field `")
         .and_then(|rest| rest.split_once("`, "))
     {
-        // The path ends with the member where the reader was at its key already.
+        // The path already ends with the field if the parser had reached its key.
         let before = path.strip_suffix(name);
         let field = if before.is_some_and(|before| before.is_empty() || before.ends_with('.')) {
             path.to_owned()
@@ -81,7 +79,7 @@ fn split_error(path: &str, message: &str) -> (String, String) {
     if let Some((number, _)) = number.and_then(|rest| rest.split_once("`, expected a text")) {
         return (path.to_owned(), format!("write \"{number}\""));
     }
-    // Its digits are lost: it has more than a number keeps.
+    // The number cannot be quoted in the message, because a float may have lost digits.
     if message.starts_with("invalid type: floating point") && message.ends_with("expected a text") {
         let what = "is a number, expected a text: write it in quotation marks";
         return (path.to_owned(), what.to_owned());
@@ -89,8 +87,8 @@ fn split_error(path: &str, message: &str) -> (String, String) {
     (path.to_owned(), message.to_owned())
 }
 
-/// A JSON object, and nothing else: a derived `Deserialize` would take an array
-/// of the members' values as well.
+/// Accepts only a JSON object. A derived `Deserialize` would also accept an array of the field
+/// values.
 #[derive(Debug)]
 pub(crate) struct Object<T>(pub(crate) T);
 
@@ -110,21 +108,24 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     }
 }
 
-/// The whole number that one with a point or an exponent is, as JSON Schema has it: `5.0` is 5.
-/// Those that a float does not tell from their neighbours are none.
+/// Converts a number with a decimal point or an exponent to an integer, as JSON Schema does: `5.0`
+/// is 5. Returns `None` for fractions and for integers too large for a float to represent exactly.
 fn float_to_integer(number: f64) -> Option<i64> {
     const EXACT: f64 = 9_007_199_254_740_991.0;
     let is_integer = number.fract() == 0.0 && number.abs() <= EXACT;
-    #[expect(clippy::cast_possible_truncation, reason = "it is whole, and fits")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "the value is an integer in range"
+    )]
     is_integer.then_some(number as i64)
 }
 
-/// A whole number from `MIN` to `MAX`.
+/// An integer from `MIN` to `MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BoundedUint<const MIN: u64, const MAX: u64>(pub(crate) u64);
 
 impl<const MIN: u64, const MAX: u64> BoundedUint<MIN, MAX> {
-    /// The number in 32 bits; for bounds that fit them.
+    /// The value as `u32`. Compiles only if `MAX` fits.
     pub(crate) fn u32(self) -> u32 {
         const { assert!(MAX <= u32::MAX as u64) };
         u32::try_from(self.0).expect("the bound fits 32 bits")
@@ -163,7 +164,7 @@ impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for BoundedUint<MIN, 
     }
 }
 
-/// A whole number of either sign, at most `MAX` away from 0.
+/// An integer from `-MAX` to `MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BoundedInt<const MAX: u64>(pub(crate) i64);
 
@@ -199,7 +200,7 @@ impl<'de, const MAX: u64> Deserialize<'de> for BoundedInt<MAX> {
     }
 }
 
-/// A list of `MIN` to `MAX` elements; one more is refused before it is read.
+/// A list of `MIN` to `MAX` elements. An excess element is rejected without being stored.
 #[derive(Debug)]
 pub(crate) struct List<T, const MIN: usize, const MAX: usize>(pub(crate) Vec<T>);
 
@@ -238,7 +239,7 @@ impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Deserialize<'
     }
 }
 
-/// A text of at most `MAX` bytes.
+/// A string of at most `MAX` bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Text<const MAX: usize>(pub(crate) String);
 
@@ -285,12 +286,12 @@ impl<'de> Deserialize<'de> for TimeText {
     }
 }
 
-/// A channel by its name; a derived `Deserialize` would take `{"app":null}` as well.
+/// A channel name. A derived `Deserialize` would also accept `{"app":null}`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ChannelName(pub(crate) Channel);
 
 impl ChannelName {
-    /// The channel of this name.
+    /// Looks up a channel by name.
     pub(crate) fn of(name: &str) -> Option<Self> {
         let mut known = Channel::ALL.into_iter();
         known.find(|known| known.as_str() == name).map(ChannelName)
@@ -313,14 +314,14 @@ impl<'de> Deserialize<'de> for ChannelName {
     }
 }
 
-/// For a member that may be absent but not null.
+/// Deserializes a field that may be absent but not null.
 pub(crate) fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
     T::deserialize(deserializer).map(Some)
 }
 
-/// The value of a member whose null says something else than its absence.
+/// The value of a field for which null and absent have different meanings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Nullable<T>(pub(crate) Option<T>);
 
@@ -360,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_by_its_path() {
+    fn an_invalid_field_is_named_by_its_path() {
         let cases = [
             (r#"{"list":[{"number":0}]}"#, "list[0].number"),
             (r#"{"list":[{"number":6}]}"#, "list[0].number"),
@@ -406,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_object_is_refused_without_a_field() {
+    fn a_non_object_body_is_rejected_without_a_field() {
         let deep = "[".repeat(100_000);
         for body in [
             "",
@@ -432,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn absent_null_and_given_are_told_apart() {
+    fn absent_null_and_present_fields_are_distinguished() {
         let read = |body: &str| parse::<Object<Outer>>(body.as_bytes()).unwrap().0;
         let absent = read(r#"{"list":[{"number":5}]}"#);
         assert_eq!((absent.time, absent.signed), (None, None));
@@ -451,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_is_a_text() {
+    fn a_channel_must_be_a_string() {
         let parse = |body: &str| parse::<ChannelName>(body.as_bytes()).ok();
         assert_eq!(parse("\"qq\""), Some(ChannelName(Channel::Qq)));
         for wrong in ["\"APP\"", "{\"app\":null}", "null", "1"] {

@@ -1,4 +1,4 @@
-//! What a request says: its route, its query and its body, read strictly and bounded.
+//! Request parsing: route, query and body, validated strictly and limited in size.
 
 pub(crate) mod body;
 pub(crate) mod grab_body;
@@ -12,7 +12,7 @@ use hyper::header::HeaderMap;
 
 use super::connection::idle::OpenConnection;
 
-/// A request that has been read.
+/// A fully received request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ApiRequest<'a> {
     pub(crate) method: &'a Method,
@@ -20,6 +20,6 @@ pub(crate) struct ApiRequest<'a> {
     pub(crate) query: Option<&'a str>,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) body: &'a [u8],
-    /// The connection that it came on.
+    /// The connection that the request arrived on.
     pub(crate) tracker: &'a OpenConnection,
 }

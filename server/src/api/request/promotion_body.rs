@@ -1,7 +1,7 @@
-//! Promotions and their changes on their way in: from JSON to the engine's commands.
+//! Parses JSON requests that create or change a promotion into the engine's commands.
 //!
-//! Invariant: what reaches the engine is within its limits and its end is after its start. Of a
-//! change, only a member that can be taken away may be null.
+//! Invariant: a promotion that reaches the engine is within the engine's limits and ends after it
+//! starts. In a change, only removable fields may be null.
 
 use qiang_engine::command::PromotionChange;
 use qiang_engine::ids::deserialize_id;
@@ -23,7 +23,7 @@ use crate::service::import::Offer;
 use crate::settings::cluster_config::ATTEMPTS_MAX;
 use crate::sheets::cell::money::CENTS_MAX;
 
-/// The highest version of a promotion that every JSON reader holds exactly.
+/// The highest promotion version that every JSON parser represents exactly.
 const VERSION_MAX: u64 = CENTS_MAX;
 
 #[derive(Debug, Deserialize)]
@@ -37,8 +37,8 @@ struct CreateBody {
     title: Option<Text<TITLE_BYTES_MAX>>,
     #[serde(default, deserialize_with = "present")]
     sku_ids: Option<List<SkuId, 0, SKUS_MAX>>,
-    // Null is what a promotion without them shows, so a promotion that
-    // was read can be created again.
+    // Responses show null for absent values. Accepting null lets a client create a promotion from
+    // one that it has read.
     starts_at: Option<TimeText>,
     ends_at: Option<TimeText>,
     #[serde(default, deserialize_with = "present")]
@@ -101,11 +101,11 @@ struct PriceBody {
     currency: Currency,
 }
 
-/// An id of goods.
+/// A product id (SKU).
 #[derive(Debug, Deserialize)]
 struct SkuId(#[serde(deserialize_with = "deserialize_id")] String);
 
-/// Three capital letters, as ISO 4217 writes currencies.
+/// An ISO 4217 currency code: three capital letters.
 #[derive(Debug)]
 struct Currency(String);
 
@@ -121,7 +121,7 @@ impl<'de> Deserialize<'de> for Currency {
     }
 }
 
-/// Channels, at least one and none twice.
+/// A non-empty set of channels, without duplicates.
 #[derive(Debug, Clone, Copy)]
 struct ChannelSet(Channels);
 
@@ -172,10 +172,10 @@ impl From<Object<PriceBody>> for Price {
     }
 }
 
-/// Reads a promotion to be created.
+/// Parses a request to create a promotion.
 ///
 /// # Errors
-/// 400 `invalid_request` naming the member that is wrong.
+/// 400 `invalid_request`, naming the invalid field.
 pub(crate) fn parse_create(body: &[u8]) -> Result<Offer, Problem> {
     let Object(body) = parse::<Object<CreateBody>>(body)?;
     let terms = Terms {
@@ -203,15 +203,15 @@ pub(crate) fn parse_create(body: &[u8]) -> Result<Offer, Problem> {
     })
 }
 
-/// The same of what is no request: what is wrong with it is told in words.
+/// Like [`parse_create`], for input that is not an HTTP request. The error is a plain message.
 pub(crate) fn read_offer(body: &[u8]) -> Result<Offer, String> {
     parse_create(body).map_err(|problem| problem.detail().to_owned())
 }
 
-/// Reads a change of a promotion.
+/// Parses a request to change a promotion.
 ///
 /// # Errors
-/// 400 `invalid_request` naming the member that is wrong.
+/// 400 `invalid_request`, naming the invalid field.
 pub(crate) fn parse_change(body: &[u8]) -> Result<PromotionChange, Problem> {
     let Object(body) = parse::<Object<ChangeBody>>(body)?;
     Ok(PromotionChange {

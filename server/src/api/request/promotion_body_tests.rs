@@ -1,4 +1,4 @@
-//! Promotions and changes that are taken, and those that are refused, member by member.
+//! Valid and invalid promotions and promotion changes, field by field.
 
 use super::*;
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ fn change(body: &Value) -> Result<PromotionChange, Problem> {
     parse_change(body.to_string().as_bytes())
 }
 
-/// The least promotion with one more member.
+/// A minimal promotion with one extra field.
 fn with(field: &str, value: Value) -> Value {
     let mut body = json!({"promotion_id": "B", "quantity": 1});
     body[field] = value;
@@ -20,7 +20,7 @@ fn with(field: &str, value: Value) -> Value {
 }
 
 #[test]
-fn the_contracts_example_is_read_whole() {
+fn the_documented_example_is_parsed() {
     let body = json!({
         "promotion_id": "A", "kind": 1, "title": "Phone −500", "sku_ids": ["100012043978"], "quantity": 100,
         "starts_at": "2026-06-18T00:00:00Z", "ends_at": "2026-06-20T23:59:59Z",
@@ -69,7 +69,7 @@ fn only_id_and_quantity_are_required_and_null_is_absent_where_views_show_it() {
 }
 
 #[test]
-fn each_wrong_member_of_a_promotion_is_named() {
+fn each_invalid_field_of_a_promotion_is_named() {
     let over = (1_u64 << 31) + 1;
     let cases = [
         ("promotion_id", json!({"quantity": 1})),
@@ -178,7 +178,7 @@ fn an_end_that_is_not_after_the_start_is_named() {
 }
 
 #[test]
-fn the_most_of_everything_is_taken() {
+fn maximum_values_are_accepted() {
     let mut body = with("quantity", json!(1_u64 << 31));
     body["title"] = json!("x".repeat(512));
     body["sku_ids"] = json!(vec!["1"; 1024]);
@@ -193,7 +193,7 @@ fn the_most_of_everything_is_taken() {
 }
 
 #[test]
-fn a_change_tells_absent_from_null() {
+fn a_change_distinguishes_absent_from_null() {
     assert_eq!(change(&json!({})).unwrap(), PromotionChange::default());
     let removed = change(&json!({"ends_at": null, "rate": null, "price": null})).unwrap();
     assert_eq!(
@@ -226,7 +226,7 @@ fn a_change_tells_absent_from_null() {
 }
 
 #[test]
-fn each_wrong_member_of_a_change_is_named() {
+fn each_invalid_field_of_a_change_is_named() {
     let cases = [
         ("add_quantity", json!({"add_quantity": "1"})),
         ("add_quantity", json!({"add_quantity": 1.5})),

@@ -1,6 +1,6 @@
-//! What stands in a request's path and query: ids and parameters, percent-decoded.
+//! Parses and percent-decodes path ids and query parameters.
 //!
-//! Invariant: a parameter that no route asked for, or that is given twice, is refused by name.
+//! Invariant: an unknown or duplicate parameter is rejected, and the error names it.
 
 use std::str::FromStr;
 
@@ -8,20 +8,20 @@ use qiang_engine::ids::IdError;
 
 use crate::api::Problem;
 
-/// More than any route has.
+/// Maximum number of query parameters. No route has this many.
 const PARAMETERS_MAX: usize = 16;
 
-/// The parameters of a query that have not been asked for yet.
+/// The query parameters that the route has not consumed yet.
 #[derive(Debug)]
 pub(crate) struct Query {
     left: Vec<(String, String)>,
 }
 
 impl Query {
-    /// Reads `name=value&…`.
+    /// Parses `name=value&…`.
     ///
     /// # Errors
-    /// 400 where an escape is wrong or a parameter is given twice.
+    /// 400 for an invalid escape or a duplicate parameter.
     pub(crate) fn parse(query: Option<&str>) -> Result<Self, Problem> {
         let mut left: Vec<(String, String)> = Vec::new();
         for pair in query.unwrap_or_default().split('&') {
@@ -31,13 +31,16 @@ impl Query {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let decoded = |text: &str| decode(&text.replace('+', " "));
             let Some(name) = decoded(name) else {
-                return Err(Problem::invalid(name, "is not UTF-8 in percent escapes"));
+                return Err(Problem::invalid(name, "is not valid percent-encoded UTF-8"));
             };
             let Some(value) = decoded(value) else {
-                return Err(Problem::invalid(&name, "is not UTF-8 in percent escapes"));
+                return Err(Problem::invalid(
+                    &name,
+                    "is not valid percent-encoded UTF-8",
+                ));
             };
             if left.len() == PARAMETERS_MAX {
-                return Err(Problem::invalid(&name, "is one parameter too many"));
+                return Err(Problem::invalid(&name, "the query has too many parameters"));
             }
             if left.iter().any(|(known, _)| *known == name) {
                 return Err(Problem::invalid(&name, "is given twice"));
@@ -53,10 +56,10 @@ impl Query {
         Some(self.left.swap_remove(at).1)
     }
 
-    /// Takes the id `name`, if it was given.
+    /// Takes the parameter `name` as an id, if it was given.
     ///
     /// # Errors
-    /// 400 naming it.
+    /// 400, naming the parameter.
     pub(crate) fn take_id<T: FromStr<Err = IdError>>(
         &mut self,
         name: &str,
@@ -67,17 +70,18 @@ impl Query {
         let id = text.parse().map_err(|error: IdError| {
             let mut what = error.to_string();
             if text.starts_with(' ') {
-                what.push_str("; in a query a + is a blank, and %2B is a +");
+                what.push_str("; in a query, + means a space: write %2B for a +");
             }
             Problem::invalid(name, &what)
         })?;
         Ok(Some(id))
     }
 
-    /// Takes the whole number `name` from `least` to `most`, or `default` where it was not given.
+    /// Takes the parameter `name` as an integer from `least` to `most`, or `default` if it is
+    /// absent.
     ///
     /// # Errors
-    /// 400 naming it.
+    /// 400, naming the parameter.
     pub(crate) fn take_number(
         &mut self,
         name: &str,
@@ -91,10 +95,10 @@ impl Query {
         parse_number(name, &text, least, most)
     }
 
-    /// Takes the flag `name`; false where it was not given.
+    /// Takes the parameter `name` as a boolean, or false if it is absent.
     ///
     /// # Errors
-    /// 400 naming it.
+    /// 400, naming the parameter.
     pub(crate) fn take_flag(&mut self, name: &str) -> Result<bool, Problem> {
         match self.take(name).as_deref() {
             None | Some("false") => Ok(false),
@@ -106,10 +110,10 @@ impl Query {
         }
     }
 
-    /// Checks that nothing is left.
+    /// Checks that all parameters were consumed.
     ///
     /// # Errors
-    /// 400 naming the first parameter that no route asked for.
+    /// 400, naming the first unknown parameter.
     pub(crate) fn finish(self) -> Result<(), Problem> {
         match self.left.first() {
             None => Ok(()),
@@ -118,10 +122,10 @@ impl Query {
     }
 }
 
-/// Reads the whole number `text` of the parameter `name`, from `least` to `most`.
+/// Parses the value of the parameter `name` as an integer from `least` to `most`.
 ///
 /// # Errors
-/// 400 naming the parameter.
+/// 400, naming the parameter.
 pub(crate) fn parse_number(name: &str, text: &str, least: u64, most: u64) -> Result<u64, Problem> {
     let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let number = text
@@ -134,10 +138,10 @@ pub(crate) fn parse_number(name: &str, text: &str, least: u64, most: u64) -> Res
     })
 }
 
-/// Reads the id in a segment of a path; `name` is what the segment is called.
+/// Parses a path segment as an id.
 ///
 /// # Errors
-/// 400 naming it.
+/// 400, with `name` as the field.
 pub(crate) fn path_id<T: FromStr<Err = IdError>>(name: &str, segment: &str) -> Result<T, Problem> {
     let wrong = |what: &str| Problem::invalid(name, what);
     if !segment.contains('%') {
@@ -145,15 +149,15 @@ pub(crate) fn path_id<T: FromStr<Err = IdError>>(name: &str, segment: &str) -> R
             .parse()
             .map_err(|error: IdError| wrong(&error.to_string()));
     }
-    let text = decode(segment).ok_or_else(|| wrong("is not UTF-8 in percent escapes"))?;
+    let text = decode(segment).ok_or_else(|| wrong("is not valid percent-encoded UTF-8"))?;
     text.parse()
         .map_err(|error: IdError| wrong(&error.to_string()))
 }
 
-/// Checks that an id that is to be given out can stand in a path: clients leave `.` and `..` away.
+/// Checks that a new id can be used in a URL path. HTTP clients remove `.` and `..` segments.
 ///
 /// # Errors
-/// 400 naming it.
+/// 400, with `name` as the field.
 pub(crate) fn check_in_path(name: &str, id: &str) -> Result<(), Problem> {
     match id {
         "." | ".." => Err(Problem::invalid(
@@ -164,7 +168,7 @@ pub(crate) fn check_in_path(name: &str, id: &str) -> Result<(), Problem> {
     }
 }
 
-/// Resolves percent escapes; `None` where one is broken or the bytes are not UTF-8.
+/// Decodes percent escapes. Returns `None` if an escape is invalid or the result is not UTF-8.
 fn decode(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -205,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_parameters_are_named() {
+    fn invalid_parameters_are_named() {
         let number = |query: &str| {
             Query::parse(Some(query))
                 .unwrap()

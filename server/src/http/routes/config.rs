@@ -1,7 +1,7 @@
-//! `/v1/config`: the cluster's configuration, its history, and the way back.
+//! `/v1/config`: the cluster configuration, its history, and rollback.
 //!
-//! Invariant: a document is put in force whole and checked, or not at all; whoever has read an
-//! older version changes nothing.
+//! Invariant: a configuration is validated and applied atomically. An update based on an old
+//! version changes nothing (compare-and-set).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -21,10 +21,10 @@ use crate::api::{Problem, ServerContext};
 use crate::service::{ConfigRefusal, ConfigVersion};
 use crate::settings::cluster_config::{ClusterConfig, UnknownFields};
 
-/// The name of the member that is not of the document itself.
+/// The field that is sent with the configuration but is not part of it.
 const VERSION: &str = "version";
 
-/// A document with its version, as it is shown and as it is put.
+/// A configuration with its version, the format of both GET and PUT.
 #[derive(Debug, Serialize)]
 struct VersionJson<'a> {
     version: u64,
@@ -56,13 +56,13 @@ struct RollbackBody {
     expected_version: Option<BoundedUint<0, { u64::MAX }>>,
 }
 
-/// Shows the document in force.
+/// Returns the current configuration.
 pub(crate) fn get(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Query::parse(query)?.finish()?;
     Ok(show(&context.service.config()))
 }
 
-/// Puts a document in the place of the version that it names.
+/// Replaces the configuration, if the given version is still current.
 pub(crate) async fn put(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let body = strip_unknown_fields(body, &context.service.config().later);
@@ -71,13 +71,13 @@ pub(crate) async fn put(context: &ServerContext, query: Option<&str>, body: &[u8
     put_reply(expected, put)
 }
 
-/// Lists the versions that are kept, newest first.
+/// Lists the retained versions, newest first.
 pub(crate) fn history(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Query::parse(query)?.finish()?;
     let versions = context.service.config_history();
     let versions = versions.iter().map(|past| PastVersionJson {
         version: past.version,
-        // The default document was put by nobody.
+        // Version 0 is the built-in default and has no timestamp.
         at: (past.version > 0).then_some(Time(past.at)),
         document: &past.document,
         later: &past.later,
@@ -88,7 +88,7 @@ pub(crate) fn history(context: &ServerContext, query: Option<&str>) -> ApiResult
     Ok(Reply::json(200, &shape))
 }
 
-/// Puts the document of an earlier version in force again, as a new version.
+/// Restores an earlier configuration as a new version.
 pub(crate) async fn rollback(
     context: &ServerContext,
     query: Option<&str>,
@@ -129,8 +129,8 @@ fn show(version: &ConfigVersion) -> Reply {
     Reply::json(200, &shape)
 }
 
-/// What is to be put, without what the present document has for `later` versions of qiang: that is
-/// shown, so it may come back as it is, and stays.
+/// Removes from `body` the unchanged fields that a newer qiang version has stored (`later`). GET
+/// shows these fields, so a client may send them back. They stay in the configuration.
 fn strip_unknown_fields<'a>(body: &'a [u8], later: &UnknownFields) -> Cow<'a, [u8]> {
     if later.is_empty() {
         return body.into();
@@ -151,8 +151,7 @@ fn parse_put(body: &[u8]) -> Result<(u64, ClusterConfig), Problem> {
     Ok((version, document))
 }
 
-/// A document whose object has one member more: its version. (A derived `flatten`
-/// would let unknown members through.)
+/// A configuration with an extra `version` field. A derived `flatten` would accept unknown fields.
 #[derive(Debug)]
 struct Versioned {
     version: u64,
@@ -183,7 +182,7 @@ impl<'de> Deserialize<'de> for Versioned {
     }
 }
 
-/// The members of an object but its version, which is set aside.
+/// Yields all fields of an object except `version`, which is stored separately.
 struct WithoutVersion<'a, A> {
     map: A,
     version: &'a mut Option<u64>,
@@ -224,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_can_be_put() {
+    fn a_get_response_is_a_valid_put_body() {
         let document = ClusterConfig {
             grab_concurrency: 123,
             degraded: true,
@@ -248,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_for_later_versions_may_come_back_as_it_was_shown() {
+    fn fields_of_newer_versions_may_be_sent_back_unchanged() {
         let later = json!({"colour": "red"}).as_object().unwrap().clone();
         let put = |body: &Value| {
             let body = body.to_string().into_bytes();
@@ -262,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn each_wrong_member_is_named() {
+    fn each_invalid_field_is_named() {
         for (field, body) in [
             ("version", json!({})),
             ("version", json!({"version": "1"})),

@@ -1,14 +1,13 @@
-//! The web console: the files of `server/console/`, which are part of the binary. Whatever they
-//! show or do goes through the public routes.
+//! Serves the web console from the embedded files of `server/console/`. The console uses only the
+//! public API.
 //!
-//! Invariant: the page runs nothing but these files, and speaks with
-//! nobody but the node that served it.
+//! Invariant: the page runs only these files, and contacts only the node that served it.
 
 use crate::api::reply::response::{Media, Reply};
 use crate::api::request::route::{ConsoleRoute, FILES};
 
-/// What browsers are told with every file: to load, run and frame nothing foreign, to make no HTML
-/// of texts, and to ask again each time, since the next binary has other files.
+/// Headers sent with every file. They forbid foreign resources, framing and HTML built from
+/// strings. They also force revalidation, because an upgrade changes the files.
 static HEADERS: [(&str, &str); 4] = [
     (
         "content-security-policy",
@@ -21,11 +20,11 @@ static HEADERS: [(&str, &str); 4] = [
     ("cache-control", "no-cache"),
 ];
 
-/// Sends a file, or the way to the page.
+/// Serves a file, or redirects to the console.
 pub(crate) fn dispatch(route: ConsoleRoute) -> Reply {
     let ConsoleRoute::File(at) = route else {
         return Reply {
-            // Relative, so that it holds below a gateway's path, too.
+            // A relative location also works behind a gateway with a path prefix.
             headers: &[("location", "console")],
             ..Reply::new(302, Media::Text, "the console is at /console\n")
         };

@@ -1,7 +1,7 @@
-//! `GET /v1/promotions.csv` and `GET /v1/orders.csv`: whole lists, for spreadsheets.
+//! `GET /v1/promotions.csv` and `GET /v1/orders.csv`: complete lists for spreadsheets.
 //!
-//! Invariant: a list is fetched page by page as it is read. One that cannot be finished breaks
-//! off, so that nobody takes a part of it for the whole.
+//! Invariant: a list is fetched page by page while the client reads it. If a page fails, the
+//! response is aborted, so a partial list is never mistaken for a complete one.
 
 use std::io::{self, Write};
 
@@ -25,26 +25,26 @@ use crate::service::Service;
 use crate::service::order_list::OrderCursor;
 use crate::sheets::write::{Language, Table};
 
-/// Promotions or orders that are fetched at a time.
+/// Number of promotions or orders fetched at a time.
 const PAGE_SIZE: usize = 256;
 
-/// Downloads at a time: each has a thread.
+/// Limits concurrent downloads, because each needs a thread.
 static DOWNLOAD_PERMITS: Semaphore = Semaphore::const_new(4);
 
-/// A list, and where it goes on.
+/// A list's filter and pagination cursor.
 enum ListPosition {
     Promotions(Option<PromotionState>, Option<PromotionId>),
     Orders(OrderFilter, Option<OrderCursor>),
 }
 
-/// All promotions, or those in one state.
+/// Downloads all promotions, or those in one state.
 pub(crate) async fn promotions(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let all = ListPosition::Promotions(promotions::take_state(&mut query)?, None);
     download(context, query, Table::Promotions, all).await
 }
 
-/// All orders that a filter finds.
+/// Downloads all orders that match a filter.
 pub(crate) async fn orders(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let filter = orders::take_filter(&mut query)?;
@@ -65,10 +65,10 @@ async fn download(
         Some(_) => return Err(Problem::invalid("language", "is neither en nor zh")),
     };
     query.finish()?;
-    let busy = |_| Problem::overloaded("other lists are being downloaded; try again");
+    let busy = |_| Problem::overloaded("too many downloads are in progress; try again");
     let permit = DOWNLOAD_PERMITS.try_acquire().map_err(busy)?;
     let (service, runtime) = (context.service.clone(), Handle::current());
-    // Before the answer begins, a refusal can still be told.
+    // Fetch the first page before the response starts, while an error status can still be sent.
     let (mut page, mut rest) = all.next_page(&service).await?;
     let body = stream(move |out| {
         let _permit = permit;

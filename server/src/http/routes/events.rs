@@ -1,10 +1,10 @@
-//! `GET /v1/events`: changes of promotions' states, as server-sent events.
+//! `GET /v1/events`: promotion state changes as server-sent events.
 //!
-//! While anybody listens, a thread looks at the states that replicas show, several times a
-//! second. Grabs have no part in it.
+//! While there are subscribers, a thread scans the replicated promotion states several times a
+//! second. This adds no work to grabs.
 //!
-//! Invariant: a listener is never waited for. One that is slow, or was away, hears the
-//! last change of each promotion.
+//! Invariant: the server never waits for a subscriber. A slow or reconnecting subscriber gets the
+//! latest change of each promotion.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,27 +21,27 @@ use crate::api::request::ApiRequest;
 use crate::api::request::query::Query;
 use crate::api::{Phase, ServerContext, wait_past_phase};
 
-/// How often states are looked at, which is how late a message may be.
+/// The minimum pause between scans, and so the usual maximum delay of an event.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many times as long as a look took there is none: with very many promotions looks are rarer,
-/// and cost a twentieth of a core.
+/// The pause after a scan, as a multiple of the scan's duration. With very many promotions, this
+/// limits scanning to 5% of a core.
 const SCAN_PAUSE_FACTOR: u32 = 19;
 
-/// The longest pause: a look takes long also where another node is slow to answer.
+/// The maximum pause. A scan can also be slow because it waits for another node.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// How often a listener gets a comment where there is nothing to tell: proxies
-/// close what is silent for a minute.
+/// How often an idle subscriber gets a heartbeat. Proxies close connections that are silent for a
+/// minute.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
-/// What says nothing to a listener.
+/// An empty comment, which subscribers ignore.
 const HEARTBEAT: Bytes = Bytes::from_static(b":\n\n");
 
-/// The header in which a listener that comes back says what it has heard.
+/// The header in which a reconnecting subscriber sends the id of its last event.
 const LAST_EVENT_ID: &str = "last-event-id";
 
-/// Begins to tell a listener what it has not heard yet.
+/// Starts streaming the events that a subscriber has not received yet.
 pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     Query::parse(request.query)?.finish()?;
     let feed = context.event_feed.subscribe();
@@ -64,7 +64,7 @@ pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiRes
     Ok(Reply::streamed(200, Media::EventStream, body))
 }
 
-/// Has the connection of a listener fail that has left.
+/// Sends probes, so that the connection of a disconnected subscriber fails.
 async fn probe(mut probes: Probes, to: &mpsc::Sender<Block>) {
     loop {
         probes.next().await;
@@ -74,13 +74,13 @@ async fn probe(mut probes: Probes, to: &mpsc::Sender<Block>) {
     }
 }
 
-/// Tells a listener what comes after number `last_sent`, until it leaves or reads nothing any more.
+/// Sends the events after number `last_sent`, until the subscriber disconnects or stalls.
 async fn send_events(
     mut feed: watch::Receiver<EventFeed>,
     mut last_sent: u64,
     to: mpsc::Sender<Block>,
 ) {
-    // Nothing is looked at while nobody listens, so the news may be of long ago.
+    // No scans run without subscribers, so the feed may be stale. Wait for a fresh scan.
     let (came, mut scanned_at) = (Instant::now(), feed.borrow().scanned_at.subscribe());
     if scanned_at.wait_for(|at| *at >= came).await.is_err() {
         return;
@@ -108,7 +108,7 @@ async fn send_events(
     }
 }
 
-/// Looks at promotions for whoever listens, until the node stops.
+/// Scans promotions while there are subscribers, until the node stops.
 pub(crate) async fn run_scanner(context: Arc<ServerContext>) {
     let mut phase = context.phase.clone();
     tokio::select! {
@@ -127,7 +127,7 @@ async fn scan_loop(context: &ServerContext) {
             let now = context.service.now();
             let state_of = |id: &_| Some(context.service.read_view().get(id)?.state(now));
             let (changes, closed) = known.scan(states, state_of);
-            // Part by part, for whoever reads waits meanwhile.
+            // Add changes in chunks, because each update blocks the readers.
             for part in changes.chunks(MESSAGES_MAX) {
                 let add =
                     |feed: &mut EventFeed| part.iter().for_each(|change| feed.add(change, now));

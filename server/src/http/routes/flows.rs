@@ -1,8 +1,7 @@
-//! `GET /v1/flows`: the committed changes of one shard, one line of JSON each.
+//! `GET /v1/flows`: the change feed of one shard, one JSON line per committed change.
 //!
-//! Invariant: a reader that keeps the last cursor, and the history that it belongs to, misses none
-//! and sees none twice, or is told that cursors name other flows by now; a waiting reader never
-//! holds up the end of the node.
+//! Invariant: a client that keeps its last cursor and the history id gets every flow exactly once,
+//! or an error if the history has changed. A long poll never delays shutdown.
 
 use std::time::Duration;
 
@@ -17,19 +16,19 @@ use crate::api::request::query::{Query, parse_number};
 use crate::api::{Phase, Problem, ServerContext, wait_past_phase};
 use crate::service::FlowQuery;
 
-/// Flows in one answer, at most: it is built in memory.
+/// Maximum number of flows per response. The response is built in memory.
 const FLOWS_MAX: u64 = 10_000;
 
-/// Flows in one answer, unless asked otherwise.
+/// Default number of flows per response.
 const FLOWS_DEFAULT: u64 = 1000;
 
-/// Longest wait for the first flow, in milliseconds: shorter than what proxies allow an answer.
+/// Maximum long-poll wait in milliseconds, chosen to stay within proxy timeouts.
 const WAIT_MS_MAX: u64 = 60_000;
 
-/// Bytes of a line, roughly: what the buffer starts with.
+/// Estimated size of one line, used for the initial buffer capacity.
 const LINE_BYTES: usize = 256;
 
-/// Reads flows, and waits for the first one where asked.
+/// Reads flows. With `wait_ms`, waits for the first one (long polling).
 pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let (query, known_history) = parse_flows(query)?;
     let known = known_history.as_deref();
@@ -52,7 +51,7 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
     Ok(reply)
 }
 
-/// What is asked for, and the history that the caller knows.
+/// Parses the query, and the history id that the client expects.
 fn parse_flows(query: Option<&str>) -> Result<(FlowQuery, Option<String>), Problem> {
     let mut query = Query::parse(query)?;
     let promotion_id: Option<PromotionId> = query.take_id("promotion_id")?;
@@ -64,7 +63,7 @@ fn parse_flows(query: Option<&str>) -> Result<(FlowQuery, Option<String>), Probl
         }
         (None, Some(promotion_id)) => shard_of(promotion_id),
         (None, None) => {
-            let what = "is missing: name a shard from 0 to 15, or a promotion_id, whose shard is then read";
+            let what = "is missing: give a shard from 0 to 15, or a promotion_id to read its shard";
             return Err(Problem::invalid("shard", what));
         }
     };
@@ -93,7 +92,7 @@ fn problem_of(error: FlowError) -> Problem {
         }
         FlowError::NodeUnreachable { .. } => Problem::unavailable_because(error.to_string()),
         FlowError::Storage(detail) => {
-            tracing::error!(detail, "reading flows for a caller failed");
+            tracing::error!(detail, "cannot read flows for a client");
             Problem::internal(format!("the flows cannot be read: {detail}"))
         }
     }
@@ -104,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flows_are_asked_for_by_shard_or_by_promotion() {
+    fn flows_are_requested_by_shard_or_by_promotion() {
         let (query, history) = parse_flows(Some("shard=3")).unwrap();
         assert_eq!(history, None);
         assert_eq!(
@@ -127,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_parameters_are_named() {
+    fn invalid_parameters_are_named() {
         for (field, query) in [
             ("shard", ""),
             ("shard", "order_id=o-1"),
@@ -158,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forgotten_cursor_is_told_where_to_go_on() {
+    fn an_expired_cursor_gets_the_oldest_valid_one() {
         let problem = problem_of(FlowError::Forgotten { oldest: 1 << 16 });
         assert_eq!((problem.status(), problem.code()), (410, "flows_forgotten"));
         assert!(problem.detail().contains("00000000000000065536"));

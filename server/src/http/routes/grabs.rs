@@ -1,7 +1,7 @@
 //! `POST /v1/grabs` and `POST /v1/grabs/batch`.
 //!
-//! Invariant: every grab that is let in passes the gate first and is counted
-//! once in metrics by its outcome.
+//! Invariant: every grab passes admission control before it is executed, and is counted once in the
+//! metrics, by outcome.
 
 use qiang_engine::Refusal;
 use qiang_engine::command::{Grab, Granted};
@@ -15,10 +15,10 @@ use crate::api::request::query::Query;
 use crate::api::{Problem, ServerContext};
 use crate::auth::Caller;
 
-/// Bytes of the answer to one grab, roughly: what the buffer starts with.
+/// Estimated size of one grab's result, used as the initial buffer capacity.
 const RESULT_BYTES: usize = 256;
 
-/// One grab.
+/// Handles a single grab.
 pub(crate) async fn grab(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     let read = || {
         Query::parse(request.query)?.finish()?;
@@ -35,13 +35,13 @@ pub(crate) async fn grab(context: &ServerContext, request: ApiRequest<'_>) -> Ap
     Ok(Reply { body, ..reply })
 }
 
-/// Asks for a grab that came alone, if there is room for it.
+/// Applies admission control and executes a single grab.
 async fn grab_one(context: &ServerContext, grab: Grab) -> Result<Granted, Problem> {
     let _permit = admit(context, 1)?;
     Ok(context.service.grab(grab).await?)
 }
 
-/// Up to 8,192 independent grabs.
+/// Handles a batch of up to 8,192 independent grabs.
 pub(crate) async fn grab_batch(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     Query::parse(request.query)?.finish()?;
     let batch = parse_batch(request.body)?;
@@ -74,7 +74,7 @@ fn result_of(result: Option<Result<Granted, Refusal>>) -> Result<Granted, Proble
         .map_err(Problem::from)
 }
 
-/// Appends one result of a batch; returns what metrics count it as.
+/// Appends one result of a batch, and returns its metric label.
 fn write_result(result: Result<Granted, Problem>, out: &mut Vec<u8>) -> &'static str {
     match result {
         Ok(granted) => {
@@ -97,7 +97,7 @@ mod tests {
     use serde_json::Value;
 
     #[test]
-    fn results_of_a_batch_say_their_status_themselves() {
+    fn each_batch_result_has_its_own_status() {
         let item = GrantedItem {
             promotion_id: PromotionId::new("A").unwrap(),
             quantity: 1,

@@ -1,6 +1,6 @@
-//! What operators' tools look at: `/livez`, `/readyz` and `/metrics`.
+//! Monitoring endpoints: `/livez`, `/readyz` and `/metrics`.
 //!
-//! Invariant: a node says that it is ready only where it would serve a grab of any of its shards.
+//! Invariant: a node reports ready only if it could serve a grab for any of its shards.
 
 use std::collections::BTreeSet;
 
@@ -12,15 +12,15 @@ use crate::api::reply::problem::ShardProblem;
 use crate::api::reply::response::{ApiResult, Media, Reply};
 use crate::api::{Problem, ServerContext};
 
-/// What the group of the cluster's own state is called.
+/// The name of the Raft group that holds the cluster's metadata.
 pub(crate) const META: &str = "meta";
 
-/// The process answers.
+/// Liveness: the process responds.
 pub(crate) fn livez() -> Reply {
     Reply::new(200, Media::Text, &b"ok\n"[..])
 }
 
-/// The node should get traffic, or not and why.
+/// Readiness: whether the node should get traffic, and if not, why.
 pub(crate) fn readyz(context: &ServerContext) -> ApiResult {
     let status = context.service.status();
     let cluster = context.service.node().cluster();
@@ -34,14 +34,14 @@ pub(crate) fn metrics(context: &ServerContext) -> Reply {
     Reply::new(200, Media::OpenMetrics, context.metrics.render())
 }
 
-/// Whether a node should get traffic.
+/// Checks whether a node should get traffic.
 ///
 /// # Errors
-/// 503 saying why not, and which of its groups do not serve.
+/// 503 with the reason, and the groups that cannot serve.
 pub(crate) fn readiness(status: &NodeReport) -> Result<(), Problem> {
     if let Some(fault) = &status.fault {
         return Err(Problem::not_ready(
-            format!("the store takes no more writes: {fault}"),
+            format!("the store accepts no more writes: {fault}"),
             Vec::new(),
         ));
     }
@@ -76,8 +76,8 @@ pub(crate) fn readiness(status: &NodeReport) -> Result<(), Problem> {
     Ok(())
 }
 
-/// The problems in words, once for each of the two groups. A shard is named only where it differs
-/// from the others, as one that has stopped does.
+/// Summarizes the problems for each of the two Raft groups. A shard is named only if its problem
+/// differs from the others', for example because it has stopped.
 fn by_group(problems: &[ShardProblem]) -> String {
     let (meta, shards): (Vec<_>, Vec<_>) =
         problems.iter().partition(|problem| problem.shard == META);
@@ -98,7 +98,7 @@ fn by_group(problems: &[ShardProblem]) -> String {
     )
 }
 
-/// A node that was removed goes on running, and nobody tells it anything any more.
+/// A removed node keeps running but receives no more updates, so it must not get traffic.
 fn check_not_removed(removed: &BTreeSet<u64>, node_id: u64) -> Result<(), Problem> {
     if removed.contains(&node_id) {
         let number = node_number(node_id);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_outside_the_cluster_says_whether_it_waits_or_was_left_behind() {
+    fn a_node_outside_the_cluster_reports_whether_it_is_joining_or_fenced() {
         let mut waiting = status();
         waiting.groups[2].hosted = false;
         let message = unready(&waiting)["detail"].to_string();
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_not_ready_says_why_and_where() {
+    fn an_unready_node_reports_the_reason_and_the_shards() {
         let mut draining = status();
         draining.draining = true;
         assert!(
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shards_are_one_group_in_words_and_a_row_each_for_programs() {
+    fn shards_are_summarised_in_detail_and_listed_individually() {
         let mut status = status();
         let names = (0..SHARDS).map(|shard| shard.to_string());
         let names = names.chain([META.to_owned()]);

@@ -1,4 +1,4 @@
-//! The routes, one file for each family.
+//! The route handlers, one module per group of routes.
 
 pub(crate) mod cluster;
 pub(crate) mod config;

@@ -1,14 +1,14 @@
-//! `GET /openapi.json`: the public interface for programs, as OpenAPI 3.1.
+//! `GET /openapi.json`: the API description in `OpenAPI` 3.1.
 //!
-//! Invariant: the document has the routes, methods, parameters, members of bodies and codes that
-//! the code has, and no others. Its tests read both.
+//! Invariant: the document has exactly the routes, methods, parameters, body fields and error codes
+//! of the code. The tests compare them.
 
 use crate::api::reply::response::{Media, Reply};
 
-/// The document, which is a file of the sources.
+/// The document, embedded from the source tree.
 const DOCUMENT: &str = include_str!("../../../openapi.json");
 
-/// The document as an answer.
+/// The response that serves the document.
 pub(crate) fn document() -> Reply {
     Reply::new(200, Media::Json, DOCUMENT)
 }

@@ -1,5 +1,5 @@
-//! The document beside the code: what one of them has and the other lacks is found in the source
-//! text, so that nobody has to remember to list it here.
+//! Compares the `OpenAPI` document with the code. The tests scan the source text, so new routes and
+//! fields are found without a hand-written list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::*;
 use crate::api::Route;
 
-/// Codes of requests that name no operation.
+/// Error codes that belong to no particular operation.
 const OF_NO_OPERATION: [(u16, &str); 4] = [
     (400, "tls_required"),
     (403, "foreign_page"),
@@ -18,8 +18,8 @@ const OF_NO_OPERATION: [(u16, &str); 4] = [
     (405, "method_not_allowed"),
 ];
 
-/// What is read from requests, and its schema. A structure that refuses unknown members
-/// and is not here fails the test.
+/// Each request struct and its schema. A struct with `deny_unknown_fields` that is missing here
+/// fails the test.
 const BODIES: [(&str, &str); 20] = [
     ("GrabBody", "Grab"),
     ("ItemBody", "GrabItem"),
@@ -47,7 +47,7 @@ fn document() -> Value {
     serde_json::from_str(DOCUMENT).expect("the document is JSON")
 }
 
-/// The sources of the interface, without their tests.
+/// The source text of the interface, without tests.
 fn sources() -> Vec<String> {
     fn gather(folder: &Path, found: &mut Vec<PathBuf>) {
         for entry in fs::read_dir(folder).expect("the sources are there") {
@@ -73,7 +73,7 @@ fn sources() -> Vec<String> {
     texts.filter_map(product).collect()
 }
 
-/// The operations of the document: path, method, and what it says.
+/// The path, method and definition of each operation in the document.
 fn operations(document: &Value) -> impl Iterator<Item = (&String, &String, &Value)> {
     let paths = document["paths"].as_object().expect("paths");
     paths.iter().flat_map(|(path, item)| {
@@ -84,7 +84,7 @@ fn operations(document: &Value) -> impl Iterator<Item = (&String, &String, &Valu
     })
 }
 
-/// What a `$ref` leads to, or the value itself.
+/// Resolves a `$ref`. Other values are returned unchanged.
 fn resolved<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
     match value["$ref"].as_str() {
         Some(path) => document
@@ -119,7 +119,7 @@ fn every_route_is_in_the_document_with_its_methods_and_no_other_is() {
             .collect::<Vec<_>>()
             .join("/");
         let route = Route::of(&path);
-        // As in `Promotion("1")` and `Cluster(Nodes)`.
+        // Route names look like `Promotion("1")` or `Cluster(Nodes)`.
         let name = format!("{route:?}")
             .replace("(\"1\")", "")
             .replace("(\"import\")", "");
@@ -225,7 +225,7 @@ fn every_problem_code_is_in_the_document_with_its_status_and_no_other_is() {
     assert_eq!(all, known.into_iter().map(|(_, code)| code).collect());
 }
 
-/// The members of structures that refuse unknown ones, and whether each is required.
+/// The fields of each struct with `deny_unknown_fields`, and whether each field is required.
 fn bodies() -> BTreeMap<String, BTreeMap<String, bool>> {
     let mut found = BTreeMap::new();
     for text in sources() {
@@ -257,7 +257,7 @@ fn bodies() -> BTreeMap<String, BTreeMap<String, bool>> {
 }
 
 #[test]
-fn every_member_of_a_request_is_in_the_document_and_no_other_is() {
+fn every_request_field_is_in_the_document_and_no_other_is() {
     let document = document();
     let schemas = document["components"]["schemas"]
         .as_object()
@@ -286,7 +286,7 @@ fn every_member_of_a_request_is_in_the_document_and_no_other_is() {
             fields,
         );
     }
-    // It stands beside the configuration itself.
+    // `version` is parsed separately from the configuration struct.
     let config = known.get_mut("ConfigPut").expect("the configuration");
     config.insert("version".to_owned(), true);
     assert_eq!(documented, known);
@@ -322,6 +322,6 @@ fn every_parameter_is_in_the_document_and_no_other_is() {
 }
 
 #[test]
-fn the_document_is_of_this_version() {
+fn the_document_has_the_crate_version() {
     assert_eq!(document()["info"]["version"], env!("CARGO_PKG_VERSION"));
 }

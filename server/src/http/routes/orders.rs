@@ -1,6 +1,6 @@
-//! `/v1/orders`: list, and of one order: read, change, confirm, cancel.
+//! `/v1/orders`: list orders, and read, change, confirm or cancel one.
 //!
-//! Invariant: an order that an old log has left undecided is shown to nobody.
+//! Invariant: an order that an old log left in the tentative state is never shown.
 
 use qiang_engine::command::{OrderChange, OrderFilter, OrderStage};
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
@@ -17,7 +17,7 @@ use crate::api::{Problem, ServerContext};
 use crate::service::CancelOrder;
 use crate::service::order_list::{ListRefusal, OrderCursor};
 
-/// A body without members: absent, or `{}`.
+/// A body without fields: absent, or `{}`.
 #[derive(Debug, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct EmptyBody {}
@@ -32,7 +32,7 @@ struct CancelBody {
     promotion_ids: Option<List<PromotionId, 0, ITEMS_MAX>>,
 }
 
-/// How an order is to be.
+/// The desired state of an order.
 #[derive(Debug, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ChangeOrderBody {
@@ -48,7 +48,7 @@ struct ChangeOrderBody {
     pin: Option<Pin>,
 }
 
-/// What an order keeps of an item.
+/// The quantity of an item that the order keeps.
 #[derive(Debug, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct KeptBody {
@@ -56,10 +56,10 @@ struct KeptBody {
     quantity: BoundedUint<0, QUANTITY_MAX>,
 }
 
-/// Orders in one page of a list, at most.
+/// Maximum number of orders per page.
 const LIST_MAX: u64 = 1000;
 
-/// Orders in one page of a list, unless asked otherwise.
+/// Default number of orders per page.
 const LIST_DEFAULT: u64 = 100;
 
 #[derive(Debug, serde::Serialize)]
@@ -88,12 +88,12 @@ impl From<ListRefusal> for Problem {
     }
 }
 
-/// Takes what says which orders are listed.
+/// Takes the order filter from the query.
 pub(super) fn take_filter(query: &mut Query) -> Result<OrderFilter, Problem> {
     let state = |name: String| {
         let mut known = OrderStage::ALL.into_iter();
         let known = known.find(|known| known.as_str() == name);
-        let wrong = || format!("{name:?} is none of held, confirmed, returned");
+        let wrong = || format!("{name:?} is not one of held, confirmed, returned");
         known.ok_or_else(|| Problem::invalid("state", &wrong()))
     };
     let time = |text: String| {
@@ -144,7 +144,7 @@ pub(crate) async fn change(
     order_reply(&order)
 }
 
-/// It was paid.
+/// Confirms that an order was paid.
 pub(crate) async fn confirm(
     context: &ServerContext,
     id: &str,
@@ -160,7 +160,7 @@ pub(crate) async fn confirm(
     order_reply(&order)
 }
 
-/// Gives it back.
+/// Cancels an order.
 pub(crate) async fn cancel(
     context: &ServerContext,
     id: &str,
@@ -173,10 +173,10 @@ pub(crate) async fn cancel(
     order_reply(&order)
 }
 
-/// Checks that a route without a body got none.
+/// Checks that the body is absent or `{}`.
 ///
 /// # Errors
-/// 400 naming the first member.
+/// 400, naming the first field.
 pub(crate) fn check_no_body(body: &[u8]) -> Result<(), Problem> {
     if body.is_empty() {
         return Ok(());
@@ -213,9 +213,10 @@ fn parse_change(
     body: &[u8],
 ) -> Result<OrderChange, Problem> {
     let Object(body) = parse::<Object<ChangeOrderBody>>(body)?;
-    // Without items nothing is given back, and whoever wants that would be told that all is well.
+    // Without `items` no units are returned, so the request would succeed without the intended
+    // effect.
     if body.items.is_none() && (body.refund || body.restock.is_some()) {
-        let what = "is missing: it says how many units the order keeps of what is given back";
+        let what = "is missing: refund and restock need the quantities that the order keeps";
         return Err(Problem::invalid("items", what));
     }
     let mut items = Items::new();
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn each_wrong_parameter_of_a_list_is_named() {
+    fn invalid_list_parameters_are_named() {
         let (filter, after, limit) = parse_list(None).unwrap();
         assert_eq!((filter, after, limit), (OrderFilter::default(), None, 100));
         for (field, query) in [
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_says_how_the_order_is_to_be() {
+    fn a_change_describes_the_desired_order() {
         let changed =
             |body: &str| parse_change(OrderId::new("o-1").unwrap(), None, body.as_bytes());
         let change = changed(r#"{"items":[{"promotion_id":"A","quantity":0}]}"#).unwrap();
@@ -307,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn each_wrong_member_of_a_cancel_is_named() {
+    fn each_invalid_field_of_a_cancel_is_named() {
         let many = format!(
             r#"{{"reason":"user","promotion_ids":["A"{}]}}"#,
             r#","A""#.repeat(32)
@@ -333,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_where_none_belongs_is_refused_unless_it_says_nothing() {
+    fn an_unexpected_body_is_rejected_unless_it_is_empty() {
         check_no_body(b"").unwrap();
         check_no_body(b"{}").unwrap();
         assert_eq!(

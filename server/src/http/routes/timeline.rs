@@ -1,4 +1,4 @@
-//! `GET /v1/timeline`: the sale of a promotion, or of all together, over time.
+//! `GET /v1/timeline`: sales over time, for one promotion or for all.
 //!
 //! Invariant: the totals are the sums of the steps.
 
@@ -13,10 +13,10 @@ use crate::api::request::query::Query;
 use crate::api::{Problem, ServerContext};
 use crate::timeline::{CountKind, MergedTimeline, TimelineQuery};
 
-/// Steps in one answer, at most: an hour in seconds.
+/// Maximum number of steps per response: one hour at one-second resolution.
 const STEPS_MAX: u64 = 3600;
 
-/// Steps in one answer unless asked otherwise: enough for a chart.
+/// Default number of steps, enough for a chart.
 const STEPS_DEFAULT: u64 = 300;
 
 #[derive(Serialize)]
@@ -51,7 +51,7 @@ struct Counts<T> {
 }
 
 impl<T> Counts<T> {
-    /// What `show` makes of each row of a picture.
+    /// Applies `show` to each row of a merged timeline.
     fn of(merged: &MergedTimeline, show: impl Fn(&[u64]) -> T) -> Self {
         let zeros = vec![0; merged.remaining.len()];
         let row = |kind| show(merged.counts.get(&kind).unwrap_or(&zeros));
@@ -98,7 +98,7 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
 
 fn parse_query(query: Option<&str>) -> Result<TimelineQuery, Problem> {
     let time = |name: &str, text: Option<String>| -> Result<Option<UnixMs>, Problem> {
-        // The + of an offset comes as a blank where it was not escaped.
+        // An unescaped + in a UTC offset is decoded as a space.
         let time = text.map(|text| parse_time(&text.replace(' ', "+")));
         time.transpose()
             .map_err(|what| Problem::invalid(name, &what))

@@ -1,4 +1,4 @@
-//! What the types of settings cannot say: bounds, and settings that do not go together.
+//! Validates the ranges of settings and their combinations.
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -9,22 +9,22 @@ use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 use super::effective::{EffectiveConfig, Error};
 use super::{LogSection, NodeConfig};
 
-/// Shortest election timeout, in milliseconds: heartbeats every beat, which a
-/// slow sync still leaves room for.
+/// Minimum election timeout in milliseconds. It allows a heartbeat on every tick and still
+/// tolerates a slow sync.
 const ELECTION_TIMEOUT_MS_MIN: u64 = 100;
 
-/// Longest election timeout, in milliseconds: nobody wants to wait longer for the next leader.
+/// Maximum election timeout in milliseconds. A longer failover would not be useful.
 const ELECTION_TIMEOUT_MS_MAX: u64 = 60_000;
 
-/// Fewest bytes of a memtable, 1 MiB: below it the log is cut into more
-/// files than merging keeps up with.
+/// Minimum memtable size, 1 MiB. Smaller memtables produce files faster than compaction can merge
+/// them.
 const MEMTABLE_BYTES_MIN: usize = 1 << 20;
 
-/// Most bytes of a memtable, 1 GiB: four of them may exist at a time.
+/// Maximum memtable size, 1 GiB. Four memtables may exist at a time.
 const MEMTABLE_BYTES_MAX: usize = 1 << 30;
 
 impl EffectiveConfig {
-    /// Checks what the types cannot say.
+    /// Validates all settings.
     pub(super) fn check(&self) -> Result<(), Error> {
         let NodeConfig {
             node,
@@ -73,7 +73,7 @@ impl EffectiveConfig {
             ));
         }
         if peer.advertise.is_empty() && peer.listen.ip().is_unspecified() {
-            let detail = "others cannot find a node at an address that stands for all: say which in peer.advertise";
+            let detail = "other nodes cannot connect to a wildcard address: set peer.advertise";
             return Err(wrong("peer.listen", &peer.listen, detail));
         }
         self.check_files(
@@ -82,7 +82,7 @@ impl EffectiveConfig {
                 ("peer.tls_key", &peer.tls_key),
                 ("peer.tls_authority", &peer.tls_authority),
             ],
-            "TLS between nodes needs a certificate, its key and an authority: name all three files, or none",
+            "TLS between nodes needs a certificate, its key and a certificate authority: set all three files, or none",
         )?;
         if storage.logs != 0 && Sharing::over(storage.logs).is_none() {
             let detail = "must be 0, 1, 2, 4, 8 or 16; it has no effect";
@@ -125,7 +125,7 @@ impl EffectiveConfig {
         Ok(())
     }
 
-    /// Checks who is let in. Files with tokens are read at the start only.
+    /// Validates the authentication settings. Token files are not read until the node starts.
     fn check_auth(&self) -> Result<(), Error> {
         let http = &self.config.http;
         let roles = [
@@ -151,11 +151,11 @@ impl EffectiveConfig {
                 ("http.tls_certificate", &http.tls_certificate),
                 ("http.tls_key", &http.tls_key),
             ],
-            "TLS for clients needs a certificate and its key: name both files, or none",
+            "TLS for clients needs a certificate and its key: set both files, or none",
         )
     }
 
-    /// Checks that of files which need each other all are named, or none.
+    /// Checks that either all of these related files are set, or none.
     fn check_files(&self, files: &[(&'static str, &PathBuf)], detail: &str) -> Result<(), Error> {
         let is_empty = |path: &PathBuf| path.as_os_str().is_empty();
         match files.iter().find(|(_, path)| is_empty(path)) {
@@ -177,10 +177,11 @@ impl EffectiveConfig {
 }
 
 impl LogSection {
-    /// What is told. Of modules for which no level is given, errors are.
+    /// Builds the log filter. Modules without a configured level log only errors.
     ///
     /// # Errors
-    /// A word that is no level: `EnvFilter` would take it for a module, and silence all others.
+    /// A directive has no valid level. `EnvFilter` would treat it as a module name and silence all
+    /// other modules.
     pub fn filter(&self) -> Result<EnvFilter, String> {
         let mut parts = vec!["error"];
         for part in self
@@ -192,7 +193,7 @@ impl LogSection {
             let level = part.rsplit('=').next().unwrap_or(part);
             if level.is_empty() || level.parse::<LevelFilter>().is_err() {
                 return Err(format!(
-                    "{level:?} is no level: write error, warn, info, debug, trace or off, and \
+                    "{level:?} is not a log level: write error, warn, info, debug, trace or off, and \
                      MODULE=LEVEL for a single module"
                 ));
             }
@@ -202,7 +203,7 @@ impl LogSection {
     }
 }
 
-/// Names of data centres and nodes.
+/// Validates the name of a data centre or a node.
 fn check_name(name: &str) -> Result<(), String> {
     qiang_engine::ids::check_name(name).map_err(|error| error.to_string())
 }

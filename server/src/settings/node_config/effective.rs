@@ -1,8 +1,7 @@
-//! Where settings come from: flag over variable over file over default, and
-//! how what is in force is printed.
+//! Merges and prints the settings. Flags override environment variables, which override the file,
+//! which overrides the defaults.
 //!
-//! Invariant: whatever was given and is no setting, or cannot be one, is an error
-//! that names where it came from.
+//! Invariant: an unknown setting or an invalid value is an error that names its source.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,9 +12,9 @@ use serde::Deserialize;
 use super::{NodeConfig, SECTIONS};
 use crate::settings::tokens;
 
-/// Variables that begin like settings and are none: how the command line reaches a node, a database
-/// and a web service, where `./dev` keeps compiled crates, and which binary the tests and the load
-/// generator run.
+/// Variables with the `QIANG_` prefix that are not settings. They configure the CLI's access to a
+/// node, a database and a webhook, the build cache of `./dev`, and the binary that the tests and
+/// the load generator run.
 const NOT_SETTINGS: [&str; 7] = [
     "QIANG_SERVER",
     "QIANG_TOKEN",
@@ -26,7 +25,7 @@ const NOT_SETTINGS: [&str; 7] = [
     "QIANG_BINARY",
 ];
 
-/// What every variable that is a setting begins with.
+/// The prefix of environment variables that are settings.
 const PREFIX: &str = "QIANG_";
 
 /// Why a node's settings are not usable.
@@ -37,23 +36,23 @@ pub enum Error {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// The file is not TOML, or has an unknown key or a value of the wrong type.
-    #[error("the configuration file {} is wrong: {detail}", path.display())]
+    #[error("the configuration file {} is invalid: {detail}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// Where and what.
+        /// The line and a description of the error.
         detail: String,
     },
-    /// A variable that begins with `QIANG_` is no setting.
-    #[error("the environment variable {name} is no setting{hint}")]
+    /// A variable starts with `QIANG_` but is not a setting.
+    #[error("the environment variable {name} is not a setting{hint}")]
     UnknownVariable {
         /// The variable.
         name: String,
-        /// What may have been meant.
+        /// A hint at what was intended.
         hint: String,
     },
     /// A variable or flag has a value of the wrong type.
@@ -78,7 +77,7 @@ pub enum Error {
         /// Why it cannot be used.
         detail: String,
     },
-    /// Tokens cannot be used. They are not told.
+    /// The tokens are invalid. The message does not include them.
     #[error("{key} ({origin}): {error}")]
     Tokens {
         /// Section and key.
@@ -93,7 +92,7 @@ pub enum Error {
 /// Where a setting comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SettingSource {
-    /// Nobody gave it.
+    /// The setting was not given.
     Default,
     /// The file.
     File(PathBuf),
@@ -117,7 +116,7 @@ impl std::fmt::Display for SettingSource {
 /// A setting given as a flag: the flag, the section and key it sets, and its value.
 pub type FlagSetting = (&'static str, &'static str, String);
 
-/// The settings in force, with where each comes from.
+/// The effective settings, and the source of each.
 #[derive(Debug, Clone)]
 pub struct EffectiveConfig {
     /// The settings.
@@ -126,10 +125,10 @@ pub struct EffectiveConfig {
 }
 
 impl EffectiveConfig {
-    /// Brings together file, environment and flags: flag over variable over file over default.
+    /// Merges the file, the environment and the flags, in increasing order of precedence.
     ///
     /// # Errors
-    /// See [`Error`]; whatever was given and cannot be used is named.
+    /// See [`Error`]. The error names the invalid setting and its source.
     pub fn load(
         file: Option<&Path>,
         environment: impl IntoIterator<Item = (String, String)>,
@@ -161,7 +160,7 @@ impl EffectiveConfig {
         Ok(effective)
     }
 
-    /// The settings as a commented TOML file; the origin of each that is no default is named.
+    /// The settings as a commented TOML file. Each explicitly set value names its source.
     pub fn to_toml(&self) -> String {
         let table = self.config.to_table();
         let mut out = String::from(
@@ -188,7 +187,7 @@ impl EffectiveConfig {
         out
     }
 
-    /// Whether anybody gave this setting (`section.field`), be it the value of the default.
+    /// Whether this setting (`section.field`) was given explicitly, even with its default value.
     pub fn is_set(&self, key: &str) -> bool {
         self.sources.contains_key(key)
     }
@@ -201,8 +200,8 @@ impl EffectiveConfig {
     }
 }
 
-/// Sets one of the settings, which exists, from text. What was given is kept as it was: printed
-/// settings do not tell all of it.
+/// Sets a known setting from a string. This works on the raw input table, because serializing the
+/// settings would hide the tokens.
 fn set(
     given: &mut toml::Table,
     key: &str,
@@ -251,7 +250,8 @@ pub(super) fn is_setting(key: &str) -> bool {
 fn key_of_variable(name: &str) -> Option<String> {
     let (section, field) = name.strip_prefix(PREFIX)?.split_once("__")?;
     let key = format!("{section}.{field}");
-    // The exact name only: two spellings of one setting would leave open which one wins.
+    // Accept only the upper-case name. With two spellings of one setting, the precedence would be
+    // unclear.
     let exact = key == key.to_ascii_uppercase();
     let key = key.to_ascii_lowercase();
     (exact && is_setting(&key)).then_some(key)
@@ -269,7 +269,7 @@ fn unknown_variable(name: &str) -> Error {
         })
     });
     let hint = match meant {
-        Some(right) => format!("; {right} is"),
+        Some(right) => format!("; did you mean {right}?"),
         None if orchestrated => {
             ": Kubernetes sets it for a Service of this name; set `enableServiceLinks: false` in the pod".to_owned()
         }
@@ -281,7 +281,7 @@ fn unknown_variable(name: &str) -> Error {
     }
 }
 
-/// What the file gives, once it is known to be settings.
+/// Reads and validates the file, and records it as the source of its settings.
 fn read_file(
     path: &Path,
     sources: &mut BTreeMap<String, SettingSource>,
@@ -307,7 +307,8 @@ fn read_file(
     Ok(given)
 }
 
-/// What is wrong with a file, and where. The line itself is not shown: a token may stand there.
+/// Describes a TOML error with its line number. The line itself is omitted, because it may contain
+/// a token.
 fn describe_toml_error(mut error: toml::de::Error, text: &str) -> String {
     let before = error.span().and_then(|span| text.get(..span.start));
     let line = before.unwrap_or_default().matches('\n').count() + 1;

@@ -1,9 +1,9 @@
-//! What one node is told before it starts: one commented TOML file, overridden by the
-//! environment, overridden by flags.
+//! The startup settings of one node: a commented TOML file, overridden by the environment,
+//! overridden by flags.
 //!
-//! Invariant: nothing given is ignored. An unknown key of the file, an unknown `QIANG_` variable
-//! and a value of the wrong type are errors that name the key; the documentation of a setting, its
-//! default and its place in the printed file are one declaration.
+//! Invariant: no input is ignored. An unknown key, an unknown `QIANG_` variable or a value of the
+//! wrong type is an error that names the key. One declaration defines a setting's documentation,
+//! default and position in the printed file.
 
 mod check;
 mod effective;
@@ -188,7 +188,7 @@ section! {
     }
 }
 
-/// An address, or an empty text where there is none.
+/// An optional address, written as an empty string if absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct MaybeAddress(pub Option<SocketAddr>);
@@ -212,9 +212,9 @@ impl From<MaybeAddress> for String {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -222,11 +222,11 @@ pub enum LogFormat {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeConfig {
-    /// Who this node is.
+    /// The node's identity.
     pub node: NodeSection,
-    /// The public interface.
+    /// The HTTP interface.
     pub http: HttpSection,
-    /// Redis's protocol.
+    /// The Redis protocol interface.
     pub redis: RedisSection,
     /// The interface for other nodes.
     pub peer: PeerSection,
@@ -234,7 +234,7 @@ pub struct NodeConfig {
     pub storage: StorageSection,
     /// Threads.
     pub runtime: RuntimeSection,
-    /// The log for people.
+    /// Log messages.
     pub log: LogSection,
 }
 
@@ -250,12 +250,12 @@ const SECTIONS: [(&str, Docs); 7] = [
 ];
 
 impl HttpSection {
-    /// Whether callers must show a token.
+    /// Whether clients must present a token.
     pub fn has_tokens(&self) -> bool {
         !(self.client_tokens.is_empty() && self.admin_tokens.is_empty())
     }
 
-    /// Where the certificate for clients and its key lie, if there is one.
+    /// The paths of the certificate and key, if TLS for clients is enabled.
     pub fn tls(&self) -> Option<(&Path, &Path)> {
         let (certificate, key) = (&*self.tls_certificate, &*self.tls_key);
         (!certificate.as_os_str().is_empty()).then_some((certificate, key))
@@ -263,7 +263,7 @@ impl HttpSection {
 }
 
 impl NodeConfig {
-    /// What people call this node.
+    /// The node's display name.
     pub fn node_name(&self) -> String {
         if self.node.name.is_empty() {
             format!("node-{}", self.node.id)
@@ -272,7 +272,7 @@ impl NodeConfig {
         }
     }
 
-    /// Where peers find this node, `host:port`.
+    /// The `host:port` advertised to peers.
     pub fn peer_address(&self) -> String {
         if self.peer.advertise.is_empty() {
             self.peer.listen.to_string()
@@ -281,8 +281,8 @@ impl NodeConfig {
         }
     }
 
-    /// Where clients find this node, `host:port`: where it listens at every address, on
-    /// the host at which peers find it.
+    /// The `host:port` advertised to clients. If the node listens on a wildcard address, the host
+    /// is the one advertised to peers.
     pub fn http_address(&self) -> String {
         let listen = self.http.listen;
         let peer = self.peer_address();
@@ -292,13 +292,13 @@ impl NodeConfig {
         }
     }
 
-    /// The addresses on which callers are served, each with its setting.
+    /// The client listen addresses, each with the name of its setting.
     pub fn callers_listen(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         let redis = self.redis.listen.0.map(|listen| ("redis.listen", listen));
         [("http.listen", self.http.listen)].into_iter().chain(redis)
     }
 
-    /// Where the certificate for TLS between nodes lies, if there is one.
+    /// The TLS files for connections between nodes, if TLS is enabled.
     pub fn peer_tls(&self) -> Option<TlsFiles> {
         let peer = &self.peer;
         (!peer.tls_certificate.as_os_str().is_empty()).then(|| TlsFiles {
@@ -316,8 +316,8 @@ impl NodeConfig {
         }
     }
 
-    /// How many threads serve requests and nothing else. Where there is but one, it does
-    /// everything: threads that take turns on one core would only hand work over to each other.
+    /// The number of threads dedicated to requests. With one thread configured there are none,
+    /// because threads sharing one core would only add handovers.
     pub fn connection_threads(&self) -> usize {
         match self.threads() {
             1 => 0,
@@ -333,7 +333,7 @@ impl NodeConfig {
         }
     }
 
-    /// The sizes that the store runs with.
+    /// The storage options.
     pub fn storage_options(&self) -> qiang_storage::Options {
         let storage = &self.storage;
         qiang_storage::Options {

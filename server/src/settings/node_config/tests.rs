@@ -1,5 +1,5 @@
-//! Settings from file, environment and flags: who wins, and what is refused. The
-//! environment is given, never read.
+//! Precedence and validation of settings from the file, the environment and flags. The tests pass
+//! in the environment and never read the real one.
 
 use std::path::Path;
 
@@ -44,7 +44,7 @@ fn refused(result: Result<EffectiveConfig, Error>, parts: &[&str]) {
 }
 
 #[test]
-fn nothing_given_is_the_defaults() {
+fn no_input_gives_the_defaults() {
     let effective = EffectiveConfig::load(None, [], &[]).unwrap();
     assert_eq!(effective.config, NodeConfig::default());
     assert_eq!(effective.config.node_name(), "node-1");
@@ -52,7 +52,7 @@ fn nothing_given_is_the_defaults() {
 }
 
 #[test]
-fn connections_have_threads_of_their_own_unless_there_is_but_one() {
+fn connections_have_their_own_threads_unless_only_one_is_configured() {
     let threads = |threads: &str| {
         let text = format!("[runtime]\nthreads = {threads}\n");
         let config = load(&text, &[], &[]).unwrap().config;
@@ -62,7 +62,7 @@ fn connections_have_threads_of_their_own_unless_there_is_but_one() {
 }
 
 #[test]
-fn numbers_of_logs_that_could_be_asked_for_are_accepted() {
+fn formerly_valid_log_counts_are_accepted() {
     for logs in [0, 1, 2, 4, 8, 16] {
         load(&format!("[storage]\nlogs = {logs}\n"), &[], &[]).unwrap();
     }
@@ -120,7 +120,7 @@ fn unknown_keys_are_named() {
 }
 
 #[test]
-fn variables_of_the_command_line_and_of_the_tests_are_no_settings() {
+fn cli_and_test_variables_are_not_settings() {
     let environment = [
         ("QIANG_SERVER", "x"),
         ("QIANG_TOKEN", "x"),
@@ -196,7 +196,7 @@ fn values_that_cannot_be_used_are_named_with_their_origin() {
 }
 
 #[test]
-fn tokens_open_every_address_and_outlive_settings_that_are_given_after_them() {
+fn tokens_allow_any_address_and_survive_later_overrides() {
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
     let text = format!("[http]\nadmin_tokens = [\"{TOKEN}\"]\n");
     let flags = [("--listen", "http.listen", "0.0.0.0:1")];
@@ -205,15 +205,15 @@ fn tokens_open_every_address_and_outlive_settings_that_are_given_after_them() {
     let config = &effective.config;
     assert_eq!(config.http.admin_tokens.load().unwrap(), [TOKEN]);
     assert_eq!(config.http_address(), "10.0.0.1:1");
-    // What is printed says that something is left out, and cannot be
-    // taken for settings without tokens.
+    // The printed settings show that tokens are hidden, and cannot be loaded as settings without
+    // tokens.
     let printed = effective.to_toml();
     assert!(!printed.contains(TOKEN), "{printed}");
     refused(load(&printed, &[], &[]), &["http.admin_tokens", "<hidden>"]);
 }
 
 #[test]
-fn what_is_wrong_with_tokens_is_told_without_them() {
+fn token_errors_do_not_reveal_tokens() {
     let secret = "0123456789 secret";
     let assert_error = |result: Result<EffectiveConfig, Error>, parts: &[&str]| {
         assert!(!result.as_ref().unwrap_err().to_string().contains(secret));
@@ -231,7 +231,7 @@ fn what_is_wrong_with_tokens_is_told_without_them() {
 }
 
 #[test]
-fn files_that_need_each_other_are_named_together() {
+fn tls_files_must_be_set_together() {
     let certificate = "[http]\ntls_certificate = \"/a.pem\"\n";
     refused(load(certificate, &[], &[]), &["http.tls_key", "both"]);
     let authority = "[peer]\ntls_authority = \"/a.pem\"\n";
@@ -248,7 +248,7 @@ fn a_missing_file_is_named() {
 }
 
 #[test]
-fn what_is_printed_is_a_file_that_means_the_same() {
+fn printed_settings_load_to_the_same_values() {
     let text = "[node]\nid = 3\ndata_dir = \"/x \\\"y\\\"\"\n[log]\nformat = \"json\"\n";
     let effective = load(text, &[("QIANG_RUNTIME__THREADS", "2")], &[]).unwrap();
     let printed = effective.to_toml();

@@ -231,7 +231,9 @@ fn tokens_are_rotated_while_the_node_sells() {
     node.send_sighup();
     wait_until(RENEWED_WITHIN, "a line in the log", || {
         let log = node.log();
-        log.contains("stay as they were").then_some(()).ok_or(log)
+        log.contains("the previous ones stay in use")
+            .then_some(())
+            .ok_or(log)
     });
     new.grab("o-5", "alice").of("A", 1).granted();
     assert!(!node.log().contains(WRONG) && !node.log().contains(CLIENT));
@@ -243,7 +245,7 @@ fn with_tokens_a_public_address_is_served_and_the_log_warns_of_plaintext() {
         .public()
         .env("QIANG_HTTP__ADMIN_TOKENS", ADMIN)
         .start();
-    assert!(node.log().contains("tokens travel in the clear"));
+    assert!(node.log().contains("tokens are sent unencrypted"));
     let admin = node.with_token(ADMIN);
     admin.promotion("A").create();
     // The node advertises a reachable address, not 0.0.0.0.

@@ -50,7 +50,7 @@ fn cli_over_tls(node: &Node, authority: &TestCa, arguments: &[&str]) -> Run {
 fn only_a_client_that_trusts_the_ca_connects_and_sends_its_token() {
     let authority = TestCa::new();
     let node = start(&authority, Node::builder());
-    assert!(!node.log().contains("in the clear"), "{}", node.log());
+    assert!(!node.log().contains("sent unencrypted"), "{}", node.log());
     cli_over_tls(&node, &authority, &["promo", "get", "A"]).ok();
     let stranger = TestCa::new();
     cli_over_tls(&node, &stranger, &["promo", "get", "A"])
@@ -145,7 +145,7 @@ fn a_node_starts_with_an_expired_certificate_and_logs_a_warning() {
     node.launch(true);
     wait_for_log(&node, "expired at 2020-01-01");
     node.send_sighup();
-    wait_for_log(&node, "were read again");
+    wait_for_log(&node, "reloaded the tokens");
 }
 
 #[track_caller]

@@ -23,7 +23,7 @@ fn log_levels_are_validated() {
         "info;debug",
         "openraft=",
     ] {
-        level(wrong).fails_naming(2, &["log.level", "is no level", "error, warn, info"]);
+        level(wrong).fails_naming(2, &["log.level", "is not a log level", "error, warn, info"]);
     }
     for right in [
         "warn",

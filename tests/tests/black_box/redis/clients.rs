@@ -177,7 +177,10 @@ fn with_a_certificate_the_redis_port_uses_tls_too() {
     assert!(is_whole, "{benchmark:?}");
     let mut plain = RedisClient::connect(&address);
     let refused = plain.call("PING");
-    assert!(refused.starts_with("-ERR TLS is spoken"), "{refused}");
+    assert!(
+        refused.starts_with("-ERR this port requires TLS"),
+        "{refused}"
+    );
     assert_eq!(plain.read(), "closed");
 }
 

@@ -180,7 +180,7 @@ fn the_timeline_survives_a_shutdown_and_a_damaged_file_loses_only_rejections() {
         "",
         &json!({"granted": 2, "confirmed": 2, "refused": {}}),
     );
-    assert!(node.log().contains("the timeline cannot be read"));
+    assert!(node.log().contains("cannot read the timeline file"));
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Grabs in plain words, as protocols without JSON have them. Each word means what the member of
-//! its name means, and a wrong one is named like it.
+//! Parses a grab from command arguments, for protocols without JSON. Each argument has the same
+//! meaning as the JSON field of the same name, and errors use that name.
 
 use std::str::FromStr;
 
@@ -11,7 +11,7 @@ use qiang_engine::order::Item;
 use super::{ChannelName, GrabBody, ItemsBody, grab_of};
 use crate::api::Problem;
 
-/// What a grab says besides its items.
+/// The fields of a grab other than its items.
 pub(crate) struct GrabFields<'a> {
     pub(crate) order_id: &'a [u8],
     pub(crate) pin: &'a [u8],
@@ -19,10 +19,10 @@ pub(crate) struct GrabFields<'a> {
     pub(crate) channel: &'a [u8],
 }
 
-/// Reads one grab; `items` are promotions with their quantities.
+/// Parses one grab. `items` are pairs of promotion id and quantity.
 ///
 /// # Errors
-/// 400 `invalid_request` naming the member that is wrong.
+/// 400 `invalid_request`, naming the invalid field.
 pub(crate) fn parse_grab_fields<'a>(
     args: &GrabFields<'a>,
     items: impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])>,
@@ -31,13 +31,15 @@ pub(crate) fn parse_grab_fields<'a>(
     let channel = ChannelName::of(utf8_arg("channel", args.channel)?);
     let invalid = |field, what: &str| Problem::invalid(field, what);
     if items.len() == 0 || items.len() > ITEMS_MAX {
-        let what = format!("a grab has 1 to {ITEMS_MAX}, each a promotion and a quantity");
+        let what = format!("a grab needs 1 to {ITEMS_MAX} items, each a promotion and a quantity");
         return Err(invalid("items", &what));
     }
     grab_of(GrabBody {
         order_id: parse_id_arg("order_id", args.order_id)?,
         pin: parse_id_arg("pin", args.pin)?,
-        ip: ip.parse().map_err(|_| invalid("ip", "is no IP address"))?,
+        ip: ip
+            .parse()
+            .map_err(|_| invalid("ip", "is not an IP address"))?,
         channel: channel
             .ok_or_else(|| invalid("channel", "must be one of app, wechat, qq, web"))?,
         items: ItemsBody(items.enumerate().map(item_of).collect::<Result<_, _>>()?),
@@ -49,7 +51,7 @@ fn item_of((at, (promotion_id, quantity)): (usize, (&[u8], &[u8]))) -> Result<It
     let quantity = quantity.and_then(|quantity| quantity.parse().ok());
     let quantity = quantity.filter(|quantity| (1..=QUANTITY_MAX).contains(&u64::from(*quantity)));
     Ok(Item {
-        // Which item it is of is only worked out for a wrong one.
+        // The field path is formatted only if the id is invalid.
         promotion_id: parse_id_arg("promotion_id", promotion_id)
             .or_else(|_| parse_id_arg(&format!("items[{at}].promotion_id"), promotion_id))?,
         quantity: quantity.ok_or_else(|| {
@@ -59,10 +61,10 @@ fn item_of((at, (promotion_id, quantity)): (usize, (&[u8], &[u8]))) -> Result<It
     })
 }
 
-/// The id that a word is.
+/// Parses an argument as an id.
 ///
 /// # Errors
-/// 400 `invalid_request` naming it.
+/// 400 `invalid_request`, naming the field.
 pub(crate) fn parse_id_arg<T: FromStr<Err = IdError>>(
     name: &str,
     arg: &[u8],

@@ -1,8 +1,8 @@
-//! Grabs in the plain form in which nearly all callers write them, read by hand, since every
-//! refusal of a stampede begins here. Whatever is written in another way, right or wrong, is left
-//! to the reader that knows all of JSON and names what is wrong.
+//! A fast hand-written parser for grabs in the simple JSON form that nearly all clients send. Every
+//! request of a traffic spike is parsed here. Any other input, valid or not, falls back to the full
+//! JSON parser, which also reports errors.
 //!
-//! Invariant: what is read here the other reader would have read, and as the same.
+//! Invariant: the full parser accepts every input that this parser accepts, with the same result.
 
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::{Item, Items};
@@ -11,7 +11,7 @@ use qiang_engine::{OrderId, Pin, PromotionId};
 use super::{ChannelName, GrabBody, ItemsBody};
 use crate::service::BATCH_GRABS_MAX;
 
-/// The grab that `body` is.
+/// Parses `body` as one grab.
 pub(super) fn read_grab(body: &[u8]) -> Option<GrabBody> {
     let mut reader = Scanner::of(body)?;
     let grab = reader.grab()?;
@@ -19,7 +19,7 @@ pub(super) fn read_grab(body: &[u8]) -> Option<GrabBody> {
     Some(grab)
 }
 
-/// The grabs of the batch that `body` is.
+/// Parses `body` as a batch of grabs.
 pub(super) fn read_batch(body: &[u8]) -> Option<Vec<GrabBody>> {
     let mut reader = Scanner::of(body)?;
     let mut grabs = Vec::with_capacity(BATCH_GRABS_MAX.min(body.len() / GRAB_BYTES_MIN));
@@ -35,14 +35,14 @@ pub(super) fn read_batch(body: &[u8]) -> Option<Vec<GrabBody>> {
     Some(grabs)
 }
 
-/// Bytes of the shortest grab there can be, its ids of one byte each.
+/// Length of the shortest possible grab, with one-byte ids.
 const GRAB_BYTES_MIN: usize =
     br#"{"order_id":"o","pin":"p","ip":"::","channel":"qq","items":[{"promotion_id":"P","quantity":1}]}"#.len();
 
-/// Digits of the greatest quantity.
+/// Number of digits in the largest quantity.
 const DIGITS_MAX: usize = QUANTITY_MAX.ilog10() as usize + 1;
 
-/// What is left to be read. Each step is `None` where the form is not plain.
+/// The remaining input. Each method returns `None` if the input is not in the simple form.
 struct Scanner<'a> {
     rest: &'a str,
 }
@@ -106,7 +106,7 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    /// An object with members; `read` takes each.
+    /// Parses a non-empty object, calling `read` for each field.
     fn object(&mut self, mut read: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
         self.take("{")?;
         loop {
@@ -118,7 +118,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// A list that is not empty; `read` takes each element.
+    /// Parses a non-empty array, calling `read` for each element.
     fn list(&mut self, mut read: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
         self.take("[")?;
         loop {
@@ -129,7 +129,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Whether this name is what is next, and after it the value of a member.
+    /// Consumes this field name and its colon if they come next. Returns whether they did.
     #[inline]
     fn field(&mut self, name: &str) -> bool {
         let Some(rest) = self.rest.strip_prefix(name) else {
@@ -143,7 +143,7 @@ impl<'a> Scanner<'a> {
         is_field
     }
 
-    /// A text that is an id. An escape, or what JSON does not allow in a text, is no part of one.
+    /// Parses a string as an id. Fails on escapes and on characters that JSON forbids in strings.
     #[inline]
     fn id<T>(&mut self, at_start_of: impl FnOnce(&'a str) -> Option<(T, &'a str)>) -> Option<T> {
         self.take("\"")?;
@@ -152,8 +152,8 @@ impl<'a> Scanner<'a> {
         Some(id)
     }
 
-    /// A text that is an address or a channel, up to the next quotation mark. One that has an
-    /// escape, or what JSON does not allow in a text, is neither, whatever else it holds.
+    /// Returns a string up to the next quotation mark, for an IP address or a channel. Escapes and
+    /// forbidden characters need no check here, because no address or channel contains them.
     #[inline]
     fn word(&mut self) -> Option<&'a str> {
         self.take("\"")?;
@@ -163,7 +163,7 @@ impl<'a> Scanner<'a> {
         Some(word)
     }
 
-    /// A whole number from 1 to [`QUANTITY_MAX`], in digits alone.
+    /// Parses an integer from 1 to [`QUANTITY_MAX`], written with digits only.
     fn quantity(&mut self) -> Option<u32> {
         self.skip_space();
         let is_digit = |byte: &u8| byte.is_ascii_digit();
@@ -178,7 +178,7 @@ impl<'a> Scanner<'a> {
         u32::try_from(number).ok()
     }
 
-    /// This text, and the space before it.
+    /// Consumes `text` and any whitespace before it.
     #[inline]
     fn take(&mut self, text: &str) -> Option<()> {
         let rest = self.rest.strip_prefix(text).or_else(|| {
@@ -195,14 +195,14 @@ impl<'a> Scanner<'a> {
         self.rest = &self.rest[spaces..];
     }
 
-    /// The end: nothing follows.
+    /// Checks that only whitespace remains.
     fn end(&mut self) -> Option<()> {
         self.skip_space();
         self.rest.is_empty().then_some(())
     }
 }
 
-/// Puts a member in its place, where none was before.
+/// Stores a field's value. Fails if the field is a duplicate or the value is `None`.
 fn set_once<T>(slot: &mut Option<T>, value: Option<T>) -> Option<()> {
     if slot.is_some() {
         return None;

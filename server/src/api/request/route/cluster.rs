@@ -1,5 +1,4 @@
-//! The routes below `/v1/cluster`, with the parts of the path that name
-//! something still as they were sent.
+//! Routes under `/v1/cluster`. Path parameters are not yet percent-decoded.
 
 /// A route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +16,7 @@ pub(crate) enum ClusterRoute<'a> {
 }
 
 impl<'a> ClusterRoute<'a> {
-    /// The route of what follows `/v1/cluster` in a path.
+    /// Matches the part of a path that follows `/v1/cluster`.
     pub(crate) fn of(rest: &'a str) -> Option<Self> {
         let mut parts = rest.split('/');
         let empty = parts.next()?;
@@ -57,7 +56,7 @@ impl<'a> ClusterRoute<'a> {
         }
     }
 
-    /// The route's methods, as `Allow` tells them.
+    /// The route's methods, formatted for the `Allow` header.
     pub(crate) fn allow(self) -> &'static str {
         match self {
             Self::Status | Self::Moves => "GET, HEAD",
@@ -78,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_below_the_cluster_name_routes() {
+    fn cluster_paths_match_their_routes() {
         let cases = [
             ("/nodes", ClusterRoute::Nodes),
             ("/nodes/5", ClusterRoute::Node("5")),

@@ -1,16 +1,16 @@
-//! The paths of the web console: the files of `server/console/`, which are part of the binary.
+//! Routes of the web console. The files in `server/console/` are embedded in the binary.
 
-/// Each file's name and text.
+/// Expands to the name and content of each file.
 macro_rules! embedded {
     ($($name:literal)*) => {
         &[$(($name, include_str!(concat!("../../../../console/", $name)))),*]
     };
 }
 
-/// What `/console` itself is.
+/// The file served at `/console`.
 const PAGE: &str = "index.html";
 
-/// The files, each with its text.
+/// The name and content of each embedded file.
 pub(crate) static FILES: &[(&str, &str)] = embedded![
     "index.html" "style.css" "icon.svg" "main.js" "frame.js"
     "texts/en.js" "texts/language.js" "texts/zh.js"
@@ -28,14 +28,14 @@ pub(crate) static FILES: &[(&str, &str)] = embedded![
 /// A route of the console.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConsoleRoute {
-    /// `/`, where people begin: it leads to the page.
+    /// `/`, which redirects to the console.
     Root,
-    /// A file, by its place in the list.
+    /// A file, by its index in [`FILES`].
     File(usize),
 }
 
 impl ConsoleRoute {
-    /// The route of a path: the page is `/console`, and its other files are below.
+    /// Matches a path. The page is `/console`, and the other files are under `/console/`.
     pub(crate) fn of(path: &str) -> Option<Self> {
         let name = match path {
             "/" => return Some(Self::Root),

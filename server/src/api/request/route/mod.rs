@@ -1,4 +1,4 @@
-//! Which route a path names, and which methods it has.
+//! Maps a path to a route, and lists the methods of each route.
 
 mod cluster;
 mod console;
@@ -8,11 +8,11 @@ use hyper::Method;
 pub(crate) use cluster::ClusterRoute;
 pub(crate) use console::{ConsoleRoute, FILES};
 
-/// `POST` to a promotion of this name is the import; with every other method
-/// it is a promotion like others.
+/// `POST /v1/promotions/import` is the bulk import. With any other method, `import` is an ordinary
+/// promotion id.
 pub(crate) const IMPORT: &str = "import";
 
-/// A route, with the part of the path that names something still as it was sent.
+/// A route. Path parameters are not yet percent-decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route<'a> {
     Grabs,
@@ -45,7 +45,7 @@ pub(crate) enum Route<'a> {
 }
 
 impl<'a> Route<'a> {
-    /// The route of a path.
+    /// Matches a path to a route.
     pub(crate) fn of(path: &'a str) -> Self {
         match path {
             "/v1/grabs" => Route::Grabs,
@@ -76,7 +76,7 @@ impl<'a> Route<'a> {
         }
     }
 
-    /// The routes that name an order or a promotion.
+    /// Matches the routes that contain an order id or a promotion id.
     fn of_named(path: &'a str) -> Option<Self> {
         let (family, rest) = path.strip_prefix("/v1/")?.split_once('/')?;
         let (id, action) = match rest.split_once('/') {
@@ -132,7 +132,7 @@ impl<'a> Route<'a> {
         }
     }
 
-    /// The route's methods, as `Allow` tells them. `HEAD` goes with every `GET`.
+    /// The route's methods, formatted for the `Allow` header. Every `GET` route also allows `HEAD`.
     pub(crate) fn allow(self) -> &'static str {
         match self {
             Route::Grabs
@@ -166,10 +166,10 @@ impl<'a> Route<'a> {
         }
     }
 
-    /// Whether the route has this method.
+    /// Whether the route allows this method.
     pub(crate) fn allows(self, method: &Method) -> bool {
         let (allowed, method) = (self.allow(), method.as_str());
-        // Most often it is the only one.
+        // Shortcut for the common case of a route with one method.
         allowed == method || allowed.split(", ").any(|allowed| allowed == method)
     }
 }
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_name_routes() {
+    fn paths_match_their_routes() {
         let cases = [
             ("/v1/grabs", Route::Grabs),
             ("/v1/grabs/batch", Route::GrabsBatch),
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_name_none() {
+    fn other_paths_match_no_route() {
         for path in [
             "",
             "/v1",

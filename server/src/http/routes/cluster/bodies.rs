@@ -1,4 +1,4 @@
-//! What operators send, and what is wrong with it whatever the cluster is like.
+//! Request bodies of the cluster routes, and the validation that needs no cluster state.
 
 use serde::Deserialize;
 
@@ -8,7 +8,7 @@ use crate::api::request::json::BoundedUint;
 /// A node's number.
 pub(super) type NodeNumber = BoundedUint<1, { u64::MAX }>;
 
-/// Longest host name in bytes (RFC 1035), with room for brackets and a port.
+/// The longest host name in bytes (RFC 1035), plus brackets and a port.
 const ADDRESS_BYTES_MAX: usize = 255 + 8;
 
 /// The node to add.
@@ -21,7 +21,7 @@ pub(super) struct AddBody {
     pub(super) learner: Option<bool>,
 }
 
-/// Whether a node is to lead nothing.
+/// Whether to drain a node, so that it leads no groups.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DrainBody {
@@ -35,7 +35,7 @@ pub(super) struct DcBody {
     pub(super) dc: String,
 }
 
-/// The data centre that goes on, nodes of it that are lost, too, and whether also where
+/// The surviving data centre, any nodes in it that are also lost, and whether to proceed even if
 /// acknowledged changes may be lost.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -45,7 +45,7 @@ pub(super) struct RecoverBody {
     pub(super) force: Option<bool>,
 }
 
-/// Who is to lead.
+/// The node that should lead.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LeaderBody {
@@ -55,7 +55,7 @@ pub(super) struct LeaderBody {
 /// Checks that an address is `host:port`.
 ///
 /// # Errors
-/// 400 naming it.
+/// 400, naming the field.
 pub(super) fn check_address(address: &str) -> Result<(), Problem> {
     let parts = address.rsplit_once(':');
     let well_formed = parts.is_some_and(|(host, port)| {
@@ -71,10 +71,10 @@ pub(super) fn check_address(address: &str) -> Result<(), Problem> {
     Err(Problem::invalid("address", &what))
 }
 
-/// Checks that the name of a data centre is one.
+/// Validates the name of a data centre.
 ///
 /// # Errors
-/// 400 naming it.
+/// 400, naming the field.
 pub(super) fn check_dc(dc: &str) -> Result<(), Problem> {
     qiang_engine::ids::check_name(dc).map_err(|error| Problem::invalid("dc", &error.to_string()))
 }
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn each_wrong_member_of_a_node_to_add_is_named() {
+    fn each_invalid_field_of_a_new_node_is_named() {
         let whole = json!({"node_id": 5, "address": "10.0.0.5:7500", "dc": "a", "learner": true});
         assert!(parse::<Object<AddBody>>(whole.to_string().as_bytes()).is_ok());
         for (name, value) in [

@@ -1,52 +1,53 @@
-//! One group as an operator sees it: what its leader says of it, or, where none is
-//! heard, its most advanced replica.
+//! The operator's view of one group. The figures come from its leader or, if no leader is
+//! reachable, from its most advanced replica.
 //!
-//! Invariant: a group has a quorum only where its leader says so itself; what a
-//! follower last heard is no proof.
+//! Invariant: when all nodes are queried, a group has a quorum only if its leader reports one. A
+//! follower's information may be out of date.
 
 use qiang_engine::routing::SHARDS;
 use qiang_raft::{Cluster, GroupStatus, NodeReport};
 use serde::Serialize;
 
-/// Whom the figures come from.
+/// Which nodes the figures come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// Every node was asked; who is not heard was not reached.
+    /// All nodes were queried. A node without a report is unreachable.
     All,
-    /// One node tells what it knows, which may be old.
+    /// One node's local knowledge, which may be out of date.
     One,
 }
 
-/// A group: a shard, or the group of the cluster's own state.
+/// A shard, or the meta group.
 #[derive(Debug, Serialize)]
 pub(super) struct GroupJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) shard: Option<u16>,
-    /// The number of its log. All shards are in one, whose leader, voters and indexes they have.
+    /// The number of the shard's log. All shards share one log, with its leader, voters and
+    /// indexes.
     #[serde(skip_serializing_if = "Option::is_none")]
     log: Option<u16>,
     pub(super) leader: Option<u64>,
     planned_leader: Option<u64>,
     term: u64,
-    /// `None` where nobody was asked who could know.
+    /// `None` if no queried node can know.
     has_quorum: Option<bool>,
     deciding: bool,
     last_index: u64,
     pub(super) committed_index: u64,
     applied_index: u64,
-    /// Entries that whoever the figures come from knows to be committed and has not applied yet.
+    /// Committed entries that the reporting replica has not applied yet.
     lag: u64,
     orders: u64,
     stopped: Option<&'a str>,
     pub(super) voters: &'a [u64],
     pub(super) learners: &'a [u64],
-    /// Until a change of voters is committed those before are needed, too.
+    /// A membership change is in progress. Until it commits, the previous voters are needed too.
     changing: bool,
     pub(super) planned_voters: &'a [u64],
     pub(super) replicas: Vec<ReplicaJson<'a>>,
 }
 
-/// A replica on a node that was heard.
+/// A replica on a reachable node.
 #[derive(Debug, Serialize)]
 pub(super) struct ReplicaJson<'a> {
     pub(super) node: u64,
@@ -56,13 +57,14 @@ pub(super) struct ReplicaJson<'a> {
     applied_index: u64,
     /// Entries that are committed and that this replica has not applied yet.
     pub(super) lag: u64,
-    /// Older entries that are still to come to it from other replicas.
+    /// Older entries that this replica still has to fetch from other replicas.
     lacking_entries: u64,
     stopped: Option<&'a str>,
 }
 
 impl<'a> GroupJson<'a> {
-    /// The group of this `name`, whose place in the cluster's document is `number`.
+    /// Builds the view of the group `name`. `number` is its shard number, or `SHARDS` for the meta
+    /// group.
     pub(super) fn of(
         name: &str,
         number: u16,
@@ -72,7 +74,7 @@ impl<'a> GroupJson<'a> {
     ) -> Self {
         let replicas = replicas(name, reports);
         let leading = replicas.iter().filter(|(_, status)| status.leads);
-        // After a partition an old leader may not know yet that it is one no more.
+        // After a partition, a deposed leader may still believe that it leads.
         let leading = leading.max_by_key(|(_, status)| status.term);
         let told_by = leading.or_else(|| {
             let most = |(_, status): &&(u64, &GroupStatus)| (status.committed_index, status.term);
@@ -109,13 +111,13 @@ impl<'a> GroupJson<'a> {
         }
     }
 
-    /// Its leader has lost the quorum. Followers that still hear it do not know that.
+    /// Whether the leader has lost its quorum. Followers still connected to it cannot know this.
     pub(super) fn is_led_without_quorum(&self) -> bool {
         self.leader.is_some() && self.has_quorum == Some(false)
     }
 }
 
-/// The group's replicas on nodes that were heard and belong to the cluster's present life.
+/// The group's replicas on reachable nodes that are not fenced.
 fn replicas<'a>(name: &str, reports: &[&'a NodeReport]) -> Vec<(u64, &'a GroupStatus)> {
     let present = reports.iter().filter(|report| report.fenced.is_none());
     let found = present.filter_map(|report| {

@@ -1,11 +1,11 @@
-//! `/v1/cluster` and what is below it: the cluster as it is and as it should
-//! be, and what operators ask of it.
+//! `/v1/cluster` and its sub-routes: the actual and desired state of the cluster, and operator
+//! commands.
 //!
-//! A change is written to the cluster's document and answered with the document's revision; the
-//! nodes bring it about afterwards, and `GET /v1/cluster` shows how far they are.
+//! A change is written to the desired state, and the response contains the new revision. The nodes
+//! carry it out afterwards. `GET /v1/cluster` shows the progress.
 //!
-//! Invariant: a refusal changes nothing and says why; a change that may have been
-//! made is never answered as refused.
+//! Invariant: a refusal changes nothing and gives the reason. A change that may have been applied
+//! is never reported as refused.
 
 mod bodies;
 mod group_view;
@@ -31,7 +31,7 @@ use crate::api::{Problem, ServerContext};
 use crate::http::routes::health::META;
 use crate::http::routes::orders::check_no_body;
 
-/// What a change is answered with.
+/// The response to a change.
 #[derive(Debug, Serialize)]
 struct ChangeJson {
     revision: u64,
@@ -53,14 +53,14 @@ struct MoveJson {
     lead: Option<LeaderChangeJson>,
 }
 
-/// From whom the leadership goes to whom.
+/// A planned leadership transfer.
 #[derive(Debug, Serialize)]
 struct LeaderChangeJson {
     from: Option<u64>,
     to: u64,
 }
 
-/// Answers a request below `/v1/cluster`: each of its routes has one method.
+/// Dispatches a request under `/v1/cluster`. Each of these routes has only one method.
 pub(crate) async fn dispatch(
     context: &ServerContext,
     route: ClusterRoute<'_>,
@@ -81,7 +81,7 @@ pub(crate) async fn dispatch(
     }
 }
 
-/// Nodes and groups: as all nodes tell them, or, with `local=true`, as this one alone knows them.
+/// Returns the nodes and groups as reported by all nodes or, with `local=true`, by this node alone.
 async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let local = query.take_flag("local")?;
@@ -90,7 +90,7 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let known = if local {
         ClusterReport::from_local_node(&node.cluster(), node.report())
     } else {
-        // Read first: a document of after the survey could name nodes that were not asked.
+        // Read the desired state first. A later revision could list nodes that were not queried.
         let cluster = node.cluster();
         let survey = node.survey().await;
         let response = survey.into_iter().map(|(id, (info, report))| {
@@ -186,8 +186,8 @@ fn moves(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Ok(Reply::json(200, &to_json))
 }
 
-/// A move as it is for each shard, which all move together, then for `meta`, whose leader is not
-/// planned.
+/// Lists a move once per shard (all shards move together), and then for `meta`, which has no
+/// planned leader.
 fn by_group(planned: &Move) -> Vec<MoveJson> {
     let to_json = |group: String, lead: Option<(Option<u64>, u64)>| MoveJson {
         group,
@@ -219,7 +219,7 @@ async fn recover(context: &ServerContext, query: Option<&str>, body: &[u8]) -> A
     }) = parse(body)?;
     let lost: Vec<u64> = lost_nodes.into_iter().flatten().map(|id| id.0).collect();
     check_dc(&dc)?;
-    // A caller that leaves must not stop it halfway.
+    // Run in a separate task, so that a client disconnect cannot interrupt the recovery.
     let node = context.service.node().clone();
     let force = force.unwrap_or(false);
     let recovery = tokio::spawn(async move { node.recover(&dc, &lost, force).await });
@@ -243,7 +243,7 @@ async fn recover(context: &ServerContext, query: Option<&str>, body: &[u8]) -> A
     Ok(Reply::json(200, &recovered))
 }
 
-/// A change that concerns one node; 404 where the cluster has none of this number.
+/// Applies a change to one node. Returns 404 if the cluster has no node with this number.
 async fn of_node(context: &ServerContext, node_id: u64, wanted: ClusterChange) -> ApiResult {
     let outcome = change(context, wanted).await;
     let is_known = || {
@@ -268,7 +268,7 @@ async fn change(context: &ServerContext, change: ClusterChange) -> ApiResult {
     changed(context.service.node().change_cluster(change).await)
 }
 
-/// The code of what a rule of the cluster refuses.
+/// The error code for a change that violates a cluster rule.
 const REFUSED: &str = "cluster_refused";
 
 fn changed(result: Result<u64, MetaResponse>) -> ApiResult {
@@ -279,7 +279,7 @@ fn changed(result: Result<u64, MetaResponse>) -> ApiResult {
         Err(MetaResponse::Refused(why)) => {
             Err(Problem::new(409, REFUSED, "Refused by the cluster", why))
         }
-        // Neither has done anything: nobody leads, or others changed the document all the while.
+        // Nothing was changed: there is no leader, or concurrent changes kept conflicting.
         Err(MetaResponse::NotLeader { .. } | MetaResponse::Conflict(_)) => {
             Err(Problem::unavailable())
         }
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_done_is_told_apart_from_what_may_have_been() {
+    fn refusals_are_distinguished_from_unknown_outcomes() {
         let refused = MetaResponse::Refused("node 3 is already a member".to_owned());
         let problem = changed(Err(refused)).unwrap_err();
         assert_eq!(problem.detail(), "node 3 is already a member");

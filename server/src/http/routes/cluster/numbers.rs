@@ -1,7 +1,7 @@
-//! The cluster in the numbers that people know its nodes by, where nodes know each other by ids.
+//! Translates internal node ids into the node numbers that operators use.
 //!
-//! Invariant: a number stands for one node. A node whose number another has now is not shown any
-//! more, nor its vote, until the groups have forgotten it, too; unless it is the one that tells.
+//! Invariant: a number refers to one node. If a new node has taken over a number, the old node and
+//! its vote are hidden, even while the groups still list it. The responding node is always shown.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use qiang_storage::node_number;
 
 use super::view::NodeResponse;
 
-/// What is known of nodes, by id or by number.
+/// Each node's address information and response, keyed by id or by number.
 pub(super) type Nodes = BTreeMap<u64, (NodeInfo, NodeResponse)>;
 
-/// The same, in numbers.
+/// Replaces the node ids in `cluster` and `nodes` with node numbers.
 pub(super) fn with_node_numbers(cluster: &Cluster, told_by: u64, nodes: Nodes) -> (Cluster, Nodes) {
     let is_listed = |id: &u64| {
         let holder = cluster.find(node_number(*id)).unwrap_or(*id);

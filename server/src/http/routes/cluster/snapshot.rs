@@ -1,7 +1,7 @@
-//! `POST /v1/cluster/snapshot`: a backup of the whole cluster, streamed while it is made.
+//! `POST /v1/cluster/snapshot`: a backup of the whole cluster, streamed while it is created.
 //!
-//! Invariant: what can be refused is refused before the first byte; what goes wrong afterwards
-//! breaks the answer off, and a backup that broke off has no end and is no backup.
+//! Invariant: all refusals happen before the first byte. A later error aborts the response. An
+//! aborted backup has no end marker and is invalid.
 
 use qiang_raft::backup::TakeError;
 
@@ -15,7 +15,7 @@ use crate::http::routes::orders::check_no_body;
 pub(super) async fn take(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     check_no_body(body)?;
-    // A caller that leaves meanwhile leaves nothing half done: nothing is changed.
+    // Taking a backup changes nothing, so the client may safely disconnect at any time.
     let started = context.service.node().begin_backup().await;
     let backup = started.map_err(|error| problem_of(&error))?;
     Ok(Reply::streamed(
@@ -35,7 +35,7 @@ fn problem_of(error: &TakeError) -> Problem {
             Problem::new(503, "unavailable", "Unavailable", message)
         }
         TakeError::Read { .. } => {
-            tracing::error!(%error, "no backup could be begun");
+            tracing::error!(%error, "cannot start a backup");
             Problem::internal(message)
         }
     }

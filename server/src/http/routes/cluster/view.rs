@@ -1,12 +1,11 @@
-//! The cluster as operators see it: each node and each group, from the document and from
-//! what every node says of itself.
+//! The operator's view of the cluster: all nodes and groups, built from the desired state and each
+//! node's own report.
 //!
-//! A node's `commit_index` and `lag` are sums over the logs it holds, each counted once however
-//! many shards share it, so that they can be compared between nodes that hold the same: entries
-//! known to be committed, and entries committed that it has not applied yet.
+//! A node's `commit_index` and `lag` are sums over its logs. Each log counts once, however many
+//! shards share it, so nodes with the same logs are comparable. `commit_index` counts the entries
+//! known to be committed, and `lag` the committed entries not yet applied.
 //!
-//! Invariant: every node of the document is shown, whether it answers or
-//! not; what nobody said is null.
+//! Invariant: every node in the desired state is listed, reachable or not. Unknown values are null.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +20,14 @@ use super::numbers::{Nodes, with_node_numbers};
 use crate::api::reply::time::Time;
 use crate::http::routes::health::{META, readiness};
 
-/// What became of asking a node.
+/// The result of querying a node.
 #[derive(Debug)]
 pub(super) enum NodeResponse {
-    /// It answered.
+    /// The node's report.
     Report(Box<NodeReport>),
-    /// It did not.
+    /// The node did not respond.
     Unreachable,
-    /// It was not asked.
+    /// The node was not queried.
     NotQueried,
 }
 
@@ -41,21 +40,21 @@ impl NodeResponse {
     }
 }
 
-/// What is known of the cluster.
+/// The collected state of the cluster.
 #[derive(Debug)]
 pub(super) struct ClusterReport {
     cluster: Cluster,
-    /// The node that tells it.
+    /// The responding node.
     told_by: u64,
     nodes: Nodes,
     second_life: Option<SplitBrain>,
-    /// How far the nodes' clocks are ahead of the time that `told_by` decides by.
+    /// How far each node's clock is ahead of the time that `told_by` uses for decisions.
     clock_offsets_ms: BTreeMap<u64, i64>,
     protocol: u16,
     scope: Scope,
 }
 
-/// A node of another life of the cluster.
+/// A node on the other side of a split brain.
 #[derive(Debug, Serialize)]
 struct SecondLifeJson<'a> {
     node_id: u64,
@@ -67,18 +66,19 @@ struct SecondLifeJson<'a> {
 pub(super) struct ClusterJson<'a> {
     cluster_id: &'a str,
     incarnation: u64,
-    /// The peer protocol that the node which answers speaks.
+    /// The peer protocol version that the responding node uses.
     protocol: u16,
     revision: u64,
     preferred_dc: &'a str,
-    /// The node that answers.
+    /// The responding node.
     told_by: u64,
     nodes: Vec<NodeJson<'a>>,
-    /// Numbers that were removed and that no node has.
+    /// The numbers of removed nodes that have not been reused.
     removed: Vec<u64>,
     shards: Vec<GroupJson<'a>>,
     meta: GroupJson<'a>,
-    /// Where the cluster was recovered as well, if the node that answers has met it.
+    /// Split brain: a node of another cluster recovered from the same data, if the responding node
+    /// has detected one.
     second_life: Option<SecondLifeJson<'a>>,
 }
 
@@ -89,11 +89,11 @@ struct NodeJson<'a> {
     dc: &'a str,
     state: &'static str,
     duty: Option<&'static str>,
-    /// Whether it votes in any group.
+    /// Whether the node votes in any group.
     voter: bool,
-    /// Shards that it leads.
+    /// The number of shards that the node leads.
     leads: usize,
-    /// Shards that it holds.
+    /// The number of shards that the node holds.
     replicas: usize,
     http_address: &'a str,
     peer_address: &'a str,
@@ -107,12 +107,12 @@ struct NodeJson<'a> {
 }
 
 impl ClusterReport {
-    /// What all nodes say, asked by the node `told_by`.
+    /// Builds the view from the reports that node `told_by` collected from all nodes.
     pub(super) fn from_all_nodes(cluster: &Cluster, told_by: u64, nodes: Nodes) -> Self {
         Self::of(cluster, told_by, nodes, Scope::All)
     }
 
-    /// Beside it, where the cluster lives once more.
+    /// Adds the split-brain status.
     pub(super) fn with_second_life(self, second_life: Option<SplitBrain>) -> Self {
         ClusterReport {
             second_life,
@@ -120,7 +120,7 @@ impl ClusterReport {
         }
     }
 
-    /// Beside it, how far clocks are off.
+    /// Adds the clock offsets.
     pub(super) fn with_clocks(self, clock_offsets_ms: BTreeMap<u64, i64>) -> Self {
         ClusterReport {
             clock_offsets_ms,
@@ -128,12 +128,12 @@ impl ClusterReport {
         }
     }
 
-    /// Beside it, which peer protocol the node speaks.
+    /// Adds the peer protocol version.
     pub(super) fn with_protocol(self, protocol: u16) -> Self {
         ClusterReport { protocol, ..self }
     }
 
-    /// What one node knows without asking anybody.
+    /// Builds the view from one node's local knowledge.
     pub(super) fn from_local_node(cluster: &Cluster, own: NodeReport) -> Self {
         let fields = cluster.nodes.iter();
         let mut nodes: Nodes = fields
@@ -160,7 +160,7 @@ impl ClusterReport {
         }
     }
 
-    /// As it is shown.
+    /// Converts to the JSON view.
     pub(super) fn to_json(&self) -> ClusterJson<'_> {
         let reports: Vec<&NodeReport> = self
             .nodes
@@ -172,7 +172,7 @@ impl ClusterReport {
         let shards: Vec<_> = (0..SHARDS)
             .map(|shard| group(&shard.to_string(), shard))
             .collect();
-        // The meta group's place comes after the shards'.
+        // The meta group is numbered after the shards.
         let meta = group(META, SHARDS);
         let own = self.nodes.get(&self.told_by);
         let own = own.and_then(|(_, response)| response.report());
@@ -209,7 +209,7 @@ impl ClusterReport {
         let report = response.report();
         let info = report.map_or(info, |report| &report.info);
         let groups = || shards.iter().chain([meta]);
-        // The shards share a log: the first stands for all.
+        // All shards share one log, so the first shard represents them all.
         let logs = shards.iter().take(1);
         let held = logs.chain([meta]).flat_map(|group| &group.replicas);
         let held: Vec<_> = held.filter(|replica| replica.node == id).collect();
@@ -245,7 +245,7 @@ impl ClusterReport {
         }
     }
 
-    /// One word for what an operator has to know first.
+    /// The node's state: the condition that matters most to an operator.
     fn state<'g>(
         &self,
         id: u64,

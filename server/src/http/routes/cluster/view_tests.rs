@@ -1,4 +1,4 @@
-//! The cluster as it is shown: whose word counts, and what is said of nodes that say nothing.
+//! The cluster view: which reports take precedence, and how unreachable nodes are shown.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ fn info(id: u64, dc: &str) -> NodeInfo {
     }
 }
 
-/// Nodes 1 and 2 in data centre a, 3 and 4 in b, as the document says.
+/// A desired state with nodes 1 and 2 in data centre a, and nodes 3 and 4 in b.
 fn document() -> Cluster {
     let found = ClusterChange::Found {
         node_id: 1,
@@ -61,8 +61,8 @@ fn group(name: &str, leader: u64, own: u64) -> GroupStatus {
     }
 }
 
-/// A node that holds everything; node 1 leads the shards of even number and the
-/// meta group, node 2 the others.
+/// The report of a node that holds all groups. Node 1 leads the even shards and the meta group, and
+/// node 2 leads the odd shards.
 fn report(id: u64) -> NodeReport {
     let mut groups: Vec<GroupStatus> = (0..SHARDS)
         .map(|shard| group(&shard.to_string(), u64::from(1 + shard % 2), id))
@@ -105,7 +105,7 @@ fn states(view: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn a_healthy_cluster_shows_its_nodes_and_what_leaders_say() {
+fn a_healthy_cluster_shows_its_nodes_and_the_leaders_figures() {
     let view = view(&document(), (1..=4).map(report));
     assert_eq!(states(&view), ["ready"; 4]);
     assert_eq!(
@@ -121,7 +121,7 @@ fn a_healthy_cluster_shows_its_nodes_and_what_leaders_say() {
         (&first["leads"], &first["replicas"], &first["voter"]),
         (&json!(8), &json!(16), &json!(true))
     );
-    // Of the log of all shards and that of the meta group.
+    // Sums over the shards' shared log and the meta group's log.
     assert_eq!(first["commit_index"], 2 * 8);
     assert_eq!(first["lag"], 2 * 2);
     let shard = &view["shards"][3];
@@ -147,7 +147,7 @@ fn a_healthy_cluster_shows_its_nodes_and_what_leaders_say() {
 }
 
 #[test]
-fn a_node_that_does_not_answer_is_a_row_and_its_groups_have_no_leader() {
+fn an_unreachable_node_is_listed_and_its_groups_have_no_leader() {
     let view = view(&document(), [2, 3, 4].map(report));
     assert_eq!(states(&view), ["unreachable", "ready", "ready", "ready"]);
     let silent = &view["nodes"][0];
@@ -160,7 +160,7 @@ fn a_node_that_does_not_answer_is_a_row_and_its_groups_have_no_leader() {
         ),
         (&json!("node-1"), &json!("a"), &json!(null), &json!(null))
     );
-    // What followers last heard of it is no leader and no quorum.
+    // The followers' stale information does not count as a leader or a quorum.
     let (led_by_it, other) = (&view["shards"][0], &view["shards"][1]);
     assert_eq!(
         (&led_by_it["leader"], &led_by_it["has_quorum"]),
@@ -174,7 +174,7 @@ fn a_node_that_does_not_answer_is_a_row_and_its_groups_have_no_leader() {
 }
 
 #[test]
-fn of_two_that_say_they_lead_the_higher_term_counts() {
+fn of_two_leaders_the_higher_term_wins() {
     let mut newer = report(3);
     newer.groups[0].leader = Some(3);
     newer.groups[0].leads = true;
@@ -187,7 +187,7 @@ fn of_two_that_say_they_lead_the_higher_term_counts() {
 }
 
 #[test]
-fn one_word_says_what_an_operator_has_to_know_first() {
+fn the_node_state_shows_the_most_important_condition() {
     let mut cluster = document();
     cluster.nodes.get_mut(&2).unwrap().duty = Duty::NoLeading;
     let mut faulted = report(1);
@@ -211,7 +211,7 @@ fn one_word_says_what_an_operator_has_to_know_first() {
     fenced.fenced = Some("incarnation 2 has begun".to_owned());
     let mut listening = [report(1), report(2)];
     for report in &mut listening {
-        // Node 2 is to vote in shard 0 and does not yet.
+        // Node 2 is a planned voter of shard 0 but does not vote yet.
         report.groups[0].voters = vec![1, 3, 4];
     }
     let [one, two] = listening;
@@ -220,7 +220,7 @@ fn one_word_says_what_an_operator_has_to_know_first() {
 }
 
 #[test]
-fn who_has_the_number_of_another_is_shown_in_its_place() {
+fn a_replacement_node_is_shown_instead_of_its_predecessor() {
     let id = new_node_id(4, 1).unwrap();
     let add = ClusterChange::Add {
         node_id: id,
@@ -259,7 +259,7 @@ fn who_has_the_number_of_another_is_shown_in_its_place() {
 }
 
 #[test]
-fn what_one_node_knows_alone_says_so() {
+fn a_local_view_marks_other_nodes_as_unknown() {
     let known = ClusterReport::from_local_node(&document(), report(3));
     let view = serde_json::to_value(known.to_json()).unwrap();
     assert_eq!(states(&view), ["unknown", "unknown", "ready", "unknown"]);

@@ -1,7 +1,8 @@
-//! Changes that name only what is to be changed of a member, as RFC 7396 has it.
+//! JSON Merge Patch (RFC 7396) for promotions: a client sends only the nested fields to change.
 //!
-//! Invariant: what is merged is still there when it is changed. Otherwise it is read again. A
-//! member that is not known, or is given twice, is refused here as anywhere.
+//! Invariant: the patch is applied to the version it was merged with. After a concurrent change,
+//! the promotion is read and merged again. Unknown and duplicate fields are rejected, as
+//! everywhere.
 
 use std::fmt;
 
@@ -16,20 +17,20 @@ use crate::api::request::json::{Object, parse};
 use crate::api::request::promotion_body::parse_change;
 use crate::api::{Problem, ServerContext};
 
-/// What a body is called that is one.
+/// The media type of a merge patch.
 pub(super) const MEDIA_TYPE: &str = "application/merge-patch+json";
 
-/// How often a promotion is read that others change each time before it can be changed.
+/// Maximum number of read-merge-write attempts under concurrent changes.
 const ATTEMPTS_MAX: usize = 16;
 
-/// Changes a promotion by what `body` has of it.
+/// Applies the merge patch in `body` to a promotion.
 pub(super) async fn change(
     context: &ServerContext,
     promotion_id: &PromotionId,
     body: &[u8],
 ) -> Result<PromotionView, Problem> {
     let patch = parse_patch(body)?;
-    // It may rest on a version of the caller's own.
+    // If the client sent its own expected version, a conflict is not retried.
     let is_expected = patch.contains_key("expected_version");
     for tries in 1.. {
         let get = Command::GetPromotion {
@@ -65,7 +66,7 @@ fn parse_patch(body: &[u8]) -> Result<Map<String, Value>, Problem> {
     }
 }
 
-/// Any value whose objects have no member twice. A plain [`Value`] keeps the last of two.
+/// A JSON value without duplicate keys. A plain [`Value`] would silently keep the last duplicate.
 struct UniqueKeys(Value);
 
 impl<'de> Deserialize<'de> for UniqueKeys {
@@ -130,11 +131,11 @@ impl<'de> Visitor<'de> for UniqueKeysVisitor {
     }
 }
 
-/// The change that a patch of a promotion comes to.
+/// Converts a merge patch into a promotion change.
 fn merged_change(present: &Value, patch: &Map<String, Value>) -> Result<PromotionChange, Problem> {
     let merge = |(name, new): (&String, &Value)| {
         let new = match (name.as_str(), new) {
-            // Without any: a promotion always has this member.
+            // A promotion always has `limits`, so null means an empty object.
             ("limits", Value::Null) => Value::Object(Map::new()),
             _ => merged(&present[name], new),
         };
@@ -144,8 +145,8 @@ fn merged_change(present: &Value, patch: &Map<String, Value>) -> Result<Promotio
     parse_change(Value::Object(change).to_string().as_bytes())
 }
 
-/// A value with a patch merged into it. What the patch removes is null then, so that whoever reads
-/// it sees a name that is not known.
+/// Merges a patch into a value. Removed fields become null instead of disappearing, so that the
+/// parser still rejects unknown names.
 fn merged(present: &Value, patch: &Value) -> Value {
     let Value::Object(patch) = patch else {
         return patch.clone();
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_named_stays() {
+    fn omitted_fields_are_unchanged() {
         let limits = change(&json!({"limits": {"per_ip": 500}})).unwrap().limits;
         let expected = Limits {
             per_pin: Some(1),
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_fields_are_named() {
         for (field, patch) in [
             ("limits.per_ip", json!({"limits": {"per_ip": 0}})),
             ("limits.per_day", json!({"limits": {"per_day": 1}})),

@@ -1,6 +1,6 @@
 //! `/v1/promotions`: create, list, read, change, stop, resume, call off, delete.
 //!
-//! Invariant: a promotion is shown in the state that it is in when it is shown.
+//! Invariant: a promotion's state is computed at the time of the response.
 
 pub(crate) mod import;
 mod merge_patch;
@@ -21,16 +21,16 @@ use crate::api::request::promotion_body::{parse_change, parse_create};
 use crate::api::request::query::{Query, path_id};
 use crate::api::{Problem, ServerContext};
 
-/// Promotions in one page of a list, at most.
+/// Maximum number of promotions per page.
 const LIST_MAX: u64 = 1000;
 
-/// Promotions in one page of a list, unless asked otherwise.
+/// Default number of promotions per page.
 const LIST_DEFAULT: u64 = 100;
 
-/// Bytes of one page of a list, about: whoever reads slowly has the node keep them.
+/// Approximate size limit of a page. The node keeps a page in memory while a slow client reads it.
 const LIST_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of a promotion in a list without its SKUs, about.
+/// Approximate size of a listed promotion, without its SKUs.
 const PROMOTION_BYTES: usize = 1 << 10;
 
 const STATES: [PromotionState; 6] = [
@@ -46,11 +46,11 @@ const STATES: [PromotionState; 6] = [
 #[derive(Debug, Serialize)]
 struct PromotionsPage<'a> {
     promotions: Vec<PromotionJson<'a>>,
-    /// What `after` asks for the next page with; null on the last.
+    /// The value of `after` for the next page. Null on the last page.
     next: Option<&'a PromotionId>,
 }
 
-/// A promotion as a replica has it.
+/// A promotion as read from a replica.
 #[derive(Debug, Serialize)]
 struct StalePromotionJson<'a> {
     #[serde(flatten)]
@@ -58,25 +58,26 @@ struct StalePromotionJson<'a> {
     stale: StaleJson,
 }
 
-/// How far behind it may be.
+/// How far the replica may be behind.
 #[derive(Debug, Serialize)]
 struct StaleJson {
     applied_index: u64,
     lag_entries: u64,
-    /// Null where the replica leads, or has heard nothing.
+    /// Time since the last contact with the leader. Null if this replica is the leader or has had
+    /// no contact.
     leader_heard_ms: Option<u64>,
 }
 
-/// What a read of one promotion promises.
+/// The consistency level of a promotion read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Consistency {
-    /// Everything that was acknowledged before the read is in it.
+    /// The read reflects every write acknowledged before it started.
     Linearizable,
-    /// It may be behind, and says how far.
+    /// The read may be out of date, and reports the lag.
     Stale,
 }
 
-/// What a list asks for.
+/// The parameters of a list request.
 #[derive(Debug, PartialEq, Eq)]
 struct ListQuery {
     state: Option<PromotionState>,
@@ -95,7 +96,7 @@ pub(crate) async fn create(context: &ServerContext, query: Option<&str>, body: &
     Ok(show(context, if created { 201 } else { 200 }, &view))
 }
 
-/// Reads a promotion: as it is, or, with `consistency=stale`, as a replica has it.
+/// Reads a promotion. The read is linearizable, or served by a replica with `consistency=stale`.
 pub(crate) async fn get(context: &ServerContext, id: &str, query: Option<&str>) -> ApiResult {
     let (promotion_id, consistency) = parse_get(id, query)?;
     if consistency == Consistency::Stale {
@@ -114,7 +115,7 @@ async fn get_stale(context: &ServerContext, promotion_id: &PromotionId) -> ApiRe
     let stale = context.service.node().stale_promotion(promotion_id).await;
     let stale = stale.ok_or_else(Problem::unavailable)?;
     let promotion = stale.promotion.ok_or_else(unknown)?;
-    // Attempts are the leader's own count, which no replica has.
+    // Only the leader counts attempts.
     let view = PromotionView {
         promotion,
         attempts: 0,
@@ -172,7 +173,7 @@ pub(crate) async fn stop(
     .await
 }
 
-/// Which orders of a promotion that is called off are given back.
+/// The body of a call-off. With `refund`, paid orders are cancelled too.
 #[derive(Debug, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CallOffBody {
@@ -180,7 +181,7 @@ struct CallOffBody {
     refund: bool,
 }
 
-/// Ends a promotion and gives its orders back.
+/// Ends a promotion and cancels its orders.
 pub(crate) async fn call_off(
     context: &ServerContext,
     id: &str,
@@ -217,7 +218,7 @@ pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiRes
         after,
         limit,
     } = parse_list(query)?;
-    // One more than asked says whether there is a next page.
+    // Fetch one extra promotion to learn whether there is a next page.
     let mut views = context
         .service
         .list_promotions(state, after, limit + 1)
@@ -236,7 +237,7 @@ pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiRes
     Ok(Reply::json(200, &page))
 }
 
-/// How many of these have room in one answer: at least the first.
+/// How many of these promotions fit in one response. Always at least one.
 fn count_fitting(views: &[PromotionView]) -> usize {
     let mut bytes = 0;
     let fits = |view: &&PromotionView| {
@@ -269,7 +270,7 @@ fn parse_get(id: &str, query: Option<&str>) -> Result<(PromotionId, Consistency)
         None => Consistency::Linearizable,
         Some("stale") => Consistency::Stale,
         Some(text) => {
-            let what = format!("{text:?} is not known: leave it out, or say stale");
+            let what = format!("{text:?} is not known: omit it, or use stale");
             return Err(Problem::invalid("consistency", &what));
         }
     };
@@ -277,12 +278,12 @@ fn parse_get(id: &str, query: Option<&str>) -> Result<(PromotionId, Consistency)
     Ok((promotion_id, consistency))
 }
 
-/// Takes the state whose promotions are listed.
+/// Takes the `state` filter from the query.
 pub(super) fn take_state(query: &mut Query) -> Result<Option<PromotionState>, Problem> {
     let state = |text: String| {
         let known = STATES.into_iter().find(|state| state.as_str() == text);
         let states = STATES.map(PromotionState::as_str).join(", ");
-        known.ok_or_else(|| Problem::invalid("state", &format!("{text:?} is none of {states}")))
+        known.ok_or_else(|| Problem::invalid("state", &format!("{text:?} is not one of {states}")))
     };
     query.take("state").map(state).transpose()
 }
@@ -306,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_asked_for_by_state_place_and_size() {
+    fn a_list_takes_a_state_a_cursor_and_a_limit() {
         let all = ListQuery {
             state: None,
             after: None,
@@ -326,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_parameters_of_a_list_are_named() {
+    fn invalid_list_parameters_are_named() {
         for (field, query) in [
             ("state", "state=asleep"),
             ("state", "state="),
@@ -346,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_is_linearizable_unless_it_is_asked_to_be_stale() {
+    fn a_read_is_linearizable_unless_stale_is_requested() {
         let consistency = |query| parse_get("A", query).map(|(_, consistency)| consistency);
         assert_eq!(consistency(None), Ok(Consistency::Linearizable));
         assert_eq!(
