@@ -27,7 +27,7 @@ const BODIES: [(&str, &str); 20] = [
     ("CancelBody", "Cancel"),
     ("ChangeOrderBody", "OrderChange"),
     ("KeptBody", "KeptItem"),
-    ("Nothing", "Nothing"),
+    ("EmptyBody", "Nothing"),
     ("CreateBody", "NewPromotion"),
     ("ChangeBody", "PromotionChange"),
     ("CallOffBody", "CallOff"),
@@ -61,6 +61,7 @@ fn sources() -> Vec<String> {
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut files = vec![root.join("settings/cluster_config.rs")];
+    gather(&root.join("api"), &mut files);
     gather(&root.join("http"), &mut files);
     let is_test = |path: &PathBuf| path.to_string_lossy().ends_with("tests.rs");
     let text = |path: PathBuf| fs::read_to_string(path).expect("a source is text");
