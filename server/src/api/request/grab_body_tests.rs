@@ -64,9 +64,13 @@ fn a_number_in_a_string_field_gets_a_quoting_hint() {
     let long = problem_for(json!(4_200_001_234_202_606_181_234_567_890.0));
     assert_eq!(
         long.detail(),
-        "order_id: is a number, expected a text: write it in quotation marks"
+        "order_id: is a number, expected a string: write it in quotation marks"
     );
-    assert!(problem_for(json!(1.5)).detail().contains("expected a text"));
+    assert!(
+        problem_for(json!(1.5))
+            .detail()
+            .contains("expected a string")
+    );
 }
 
 #[test]

@@ -76,12 +76,13 @@ fn split_error(path: &str, message: &str) -> (String, String) {
         return (field, format!("is not known here: {known}"));
     }
     let number = message.strip_prefix("invalid type: integer `");
-    if let Some((number, _)) = number.and_then(|rest| rest.split_once("`, expected a text")) {
+    if let Some((number, _)) = number.and_then(|rest| rest.split_once("`, expected a string")) {
         return (path.to_owned(), format!("write \"{number}\""));
     }
     // The number cannot be quoted in the message, because a float may have lost digits.
-    if message.starts_with("invalid type: floating point") && message.ends_with("expected a text") {
-        let what = "is a number, expected a text: write it in quotation marks";
+    if message.starts_with("invalid type: floating point") && message.ends_with("expected a string")
+    {
+        let what = "is a number, expected a string: write it in quotation marks";
         return (path.to_owned(), what.to_owned());
     }
     (path.to_owned(), message.to_owned())
@@ -249,7 +250,7 @@ impl<'de, const MAX: usize> Deserialize<'de> for Text<MAX> {
         impl<const MAX: usize> Visitor<'_> for TextVisitor<MAX> {
             type Value = Text<MAX>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "a text of at most {MAX} bytes")
+                write!(f, "a string of at most {MAX} bytes")
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
                 if text.len() <= MAX {
