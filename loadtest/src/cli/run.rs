@@ -199,7 +199,8 @@ fn authorization(token: &str) -> Result<HeaderValue, LoadTestError> {
             LoadTestError::Usage(format!("cannot read a token from {path}: {error}"))
         })?,
     };
-    let mut lines = text.lines().map(str::trim);
+    // Windows editors put an invisible byte-order mark at the start of a file.
+    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
     let token = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
     let mut value = HeaderValue::from_str(&format!("Bearer {}", token.unwrap_or_default()))
         .map_err(|_| LoadTestError::Usage("the token contains invalid characters".to_owned()))?;
@@ -230,4 +231,17 @@ pub(super) fn stop_on_interrupt(runtime: &Runtime, stop: Arc<AtomicBool>) {
             std::process::exit(INTERRUPTED);
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_is_not_part_of_a_token() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}secret\r\n").unwrap();
+        let header = authorization(&format!("@{}", file.path().display()));
+        assert_eq!(header.unwrap(), "Bearer secret");
+    }
 }

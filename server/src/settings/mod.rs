@@ -2,4 +2,5 @@
 
 pub mod cluster_config;
 pub mod node_config;
+pub(crate) mod secret_file;
 pub mod tokens;

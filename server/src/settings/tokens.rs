@@ -63,7 +63,7 @@ impl TokenSource {
             TokenSource::Text(text) => return Ok(vec![text.clone()]),
             TokenSource::File(path) => path.clone(),
         };
-        let text = match std::fs::read_to_string(&path) {
+        let text = match super::secret_file::read(&path) {
             Ok(text) => text,
             Err(source) => return Err(Error::Read { path, source }),
         };

@@ -36,6 +36,7 @@ use super::state::StateFile;
 use crate::client::{Client, trust};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
+use crate::settings::secret_file;
 
 /// The response timeout, within the range that the standard recommends.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -125,7 +126,7 @@ pub(super) async fn run(
 /// The signing keys, from the secrets in a file or else in the environment.
 fn keys(file: Option<&PathBuf>) -> Result<Vec<hmac::Key>, Failure> {
     let text = match file {
-        Some(path) => std::fs::read_to_string(path).map_err(|error| {
+        Some(path) => secret_file::read(path).map_err(|error| {
             Failure::Usage(format!(
                 "cannot read secrets from {}: {error}",
                 path.display()

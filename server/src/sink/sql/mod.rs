@@ -24,6 +24,7 @@ use std::str::FromStr;
 use self::database::{Database, Error, mysql, postgres};
 use self::dialect::Dialect;
 use crate::program::Failure;
+use crate::settings::secret_file;
 
 pub(super) use rebuild::read;
 pub(super) use writer::{Writer, WriterOptions};
@@ -100,7 +101,7 @@ pub(super) fn password(file: Option<&PathBuf>) -> Result<Option<String>, Failure
     let Some(path) = file else {
         return Ok(std::env::var(PASSWORD).ok());
     };
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let text = secret_file::read(path).map_err(|error| {
         Failure::Usage(format!(
             "cannot read the password from {}: {error}",
             path.display()
