@@ -30,8 +30,8 @@ type Child = Maybe<Node | string | false> | Child[];
 /** The view, and what it is asked to show. */
 type Place = { view: string } & Partial<Record<string, string>>;
 
-/** Parameters of an address or a request. Empty ones are left out. */
-type Query = Record<string, Maybe<string | number | boolean>>;
+/** Parameters of an address or a request. Empty ones are left out, and a list repeats its parameter. */
+type Query = Record<string, Maybe<string | number | boolean | string[]>>;
 
 interface View {
   title(place: Place): string;

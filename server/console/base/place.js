@@ -16,5 +16,5 @@ export function linkTo(view, shown = {}) {
 /** @param {Query} query */
 export const parameters = (query) =>
   Object.entries(query)
-    .flatMap(([name, value]) => (value ? `${name}=${encodeURIComponent(value)}` : []))
+    .flatMap(([name, value]) => [value].flat().flatMap((one) => (one ? `${name}=${encodeURIComponent(one)}` : [])))
     .join("&");

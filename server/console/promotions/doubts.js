@@ -9,7 +9,7 @@ import { t } from "../texts/language.js";
  * @param {Terms} terms
  */
 export function doubtsOf({ starts_at, price, limits }) {
-  /** @type {Exclude<Doubt, "already_over" | "ends_as_day_begins">[]} */
+  /** @type {("starts_at_once" | "started_in_the_past" | "price_above_original" | "no_limit_per_pin")[]} */
   const doubts = [];
   if (starts_at === null) doubts.push("starts_at_once");
   if (starts_at && Date.parse(starts_at) <= now()) doubts.push("started_in_the_past");

@@ -1,7 +1,7 @@
-// Promotions from a spreadsheet: a node reads the file, and the page shows what each row would do.
+// Imports promotions from a spreadsheet. A node reads the file, and the page previews each row.
 //
-// Invariant: what is created is what the preview showed, and nothing is while a row is bad, unless
-// somebody says to skip those.
+// Invariant: the page creates exactly what the preview showed. While a row is invalid, it creates
+// nothing unless the user chooses to skip the invalid rows.
 
 import { api, Problem } from "../base/api.js";
 import { element, redraw, valuesOf } from "../base/dom.js";
@@ -12,24 +12,27 @@ import { button, choice, heading, link, pages, paragraph, small, subheading } fr
 import { explain, mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
+import { Mapping } from "./sheet_columns.js";
 import { doubtsOfRow, rowTable } from "./sheet_rows.js";
 
 /** @typedef {import("./sheet_rows.js").Row} Row */
 
-/** What a node takes in one request. It hangs up on more, which a browser tells as silence. */
+/** The maximum request body. A node disconnects on more, which a browser reports as a network error. */
 const BYTES_MAX = 1 << 20;
 
-/** Rows that are created by one request, at most. */
+/** The maximum number of rows that one request creates. */
 const ROWS_AT_ONCE = 200;
 
-/** @type {Values} How the file is to be read. */
+/** @type {Values} The options for reading the file. */
 let settings = { time_zone: ZONE, currency: "" };
 
 /** @type {{ file?: File, sheets?: string[] }} */
 let chosen = {};
 
-/** @type {{ rows?: Row[], ignored?: Preview["ignored"], problem?: Problem }} */
+/** @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], problem?: Problem }} */
 let read = {};
+
+let mapping = new Mapping(readFile);
 
 let reading = new AbortController();
 
@@ -61,6 +64,7 @@ export const show = (_, place) => [
     chosen.sheets && sheetChoice(chosen.sheets),
   ),
   read.problem && element("div", { class: "notice trouble", role: "alert" }, whyUnread(read.problem)),
+  mapping.show(),
   read.rows ? preview(read.rows, place) : chosen.file && !read.problem && paragraph("empty", t("frame.loading")),
 ];
 
@@ -69,10 +73,13 @@ function whyUnread(problem) {
   const { field } = problem.told;
   if (field === "time_zone") return explain(mistake(field, t("cell.unknown_zone")), t("word.zone"));
   if (field === "currency") return explain(mistake(field, t("mistake.currency")), t("terms.currency"));
-  return explain(problem);
+  if (field === "column") return explain(mistake(field, t("mapping.invalid")));
+  if (problem.code !== "headings_missing") return explain(problem);
+  const fields = (problem.told.missing ?? []).map((name) => t(`field.${name}`)).join(", ");
+  return [explain(problem), paragraph("problem", t("mapping.missing", { fields }))];
 }
 
-/** Excel takes a file for UTF-8 by the mark at its beginning. */
+/** Excel needs the byte-order mark to recognise the file as UTF-8. */
 const saveTemplate = () => save(`${t("promotions.title")}.csv`, new Blob([`\ufeff${t("sheet.headings")}\r\n`]));
 
 /** @param {string[]} sheets */
@@ -85,14 +92,17 @@ function sheetChoice(sheets) {
 function choose({ target }) {
   chosen = { file: target.files?.[0] };
   settings.sheet = "";
-  // So that the same file can be chosen again, once it is corrected.
+  mapping = new Mapping(readFile);
+  // Clearing the input lets the user choose the same file again after correcting it.
   target.value = "";
   readFile();
 }
 
 /** @param {Event} event */
 function changeSettings(event) {
+  const { sheet = "" } = settings;
   settings = valuesOf(event.currentTarget);
+  if (sheet !== (settings.sheet ?? "")) mapping = new Mapping(readFile);
   readFile();
 }
 
@@ -107,11 +117,13 @@ async function readFile() {
   try {
     if (chosen.file.size > BYTES_MAX) throw new Problem({ code: "file_too_large" });
     const bytes = await chosen.file.arrayBuffer().catch(() => Promise.reject(new Problem({ code: "file_changed" })));
-    read = await api.previewSheet(settings, new Blob([bytes]), signal);
+    read = await api.previewSheet({ ...settings, ...mapping.query }, new Blob([bytes]), signal);
+    mapping.update(read, false);
   } catch (thrown) {
     if (signal.aborted) return;
     const problem = Problem.of(thrown);
     read = { problem };
+    mapping.update(problem.told, true);
     chosen.sheets = problem.told.sheets ?? chosen.sheets;
     if (problem.isAboutToken) dispatchEvent(new Event("token"));
   }
@@ -124,7 +136,8 @@ function preview(rows, place) {
   const [good, bad] = [outcomes.get("valid") ?? [], outcomes.get("refused") ?? []];
   const summary = [...outcomes].map(([outcome, { length }]) => t(`sheet.${outcome}`, { count: length }));
   const ignored = read.ignored?.map(({ heading, cell }) => `${heading} (${cell})`).join(", ");
-  // What has to be corrected comes first, however long the file is.
+  const [sheets, totals] = [read.ignored_sheets?.join(", "), read.total_rows?.join(", ")];
+  // Invalid rows come first, so that they are visible in a long file too.
   const page = pageOf([...bad, ...rows.filter(({ outcome }) => outcome !== "refused")], place.after);
   return [
     subheading(
@@ -133,6 +146,8 @@ function preview(rows, place) {
       good.length > 0 && button(t("sheet.create", { count: good.length }), () => askToCreate(good, bad.length), "main"),
     ),
     ignored && paragraph("notice warning", t("sheet.ignored", { columns: ignored })),
+    sheets && paragraph("notice warning", t("sheet.ignored_sheets", { sheets })),
+    totals && paragraph("notice", t("sheet.total_rows", { rows: totals })),
     rowTable(page.rows),
     pages(place, page.next),
   ];
@@ -161,7 +176,7 @@ const askToCreate = (rows, bad) =>
   });
 
 /**
- * Creates them, and writes into each row what became of it.
+ * Creates the promotions, and records the result in each row.
  * @param {Row[]} rows
  */
 async function create(rows) {
@@ -172,7 +187,7 @@ async function create(rows) {
   }
   for (const [at, result] of (await api.importPromotions(lines)).entries()) {
     if ("outcome" in result) rows[at].outcome = result.outcome;
-    // It stays a row to be created: an import may be repeated.
+    // The row stays valid, because it is safe to retry an import.
     else if (result.status >= 429) throw new Problem(result);
     else Object.assign(rows[at], { outcome: "refused", problems: [result] });
   }

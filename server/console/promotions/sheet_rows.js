@@ -1,4 +1,4 @@
-// The rows of a spreadsheet as a node has understood them, and what is wrong with them.
+// The rows of a spreadsheet as the node has read them, with their problems and warnings.
 
 import { element } from "../base/dom.js";
 import { count } from "../base/format.js";
@@ -11,7 +11,7 @@ import { doubtsOf } from "./doubts.js";
 /** @typedef {Omit<Read, "outcome"> & { outcome: Read["outcome"] | "created" }} Row */
 
 /**
- * The node's, and the page's own: a start may have passed since the file was read.
+ * The node's warnings plus the page's own, because a start may have passed since the file was read.
  * @param {Row} row
  */
 export const doubtsOfRow = ({ warnings, promotion }) => [...new Set([...warnings, ...doubtsOf(promotion ?? {})])];
@@ -51,12 +51,12 @@ function goodRow(row) {
   /** @type {Terms} */
   const terms = row.promotion ?? {};
   const { promotion_id: id = "", title, sku_ids, quantity, starts_at, ends_at, limits } = terms;
-  const isToCome = row.outcome === "valid";
+  const isPending = row.outcome === "valid";
   const skus = sku_ids?.[0] && `SKU ${sku_ids.slice(0, 3).join(", ")}${sku_ids.length > 3 ? ", …" : ""}`;
   const cells = [
-    [isToCome ? element("strong", {}, id) : link(id, "promotion", { id }), small(title), small(skus)],
+    [isPending ? element("strong", {}, id) : link(id, "promotion", { id }), small(title), small(skus)],
     String(row.row),
-    [badge(row.outcome), isToCome && flags(doubtsOfRow(row))],
+    [badge(row.outcome), isPending && flags(doubtsOfRow(row))],
     count(quantity),
     prices(terms),
     [limit(limits?.per_pin), otherLimits(limits)],

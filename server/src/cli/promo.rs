@@ -1,6 +1,7 @@
 //! `qiang promo`: manages promotions, from creation to deletion.
 
 mod import;
+mod import_report;
 mod lines;
 mod list;
 pub(super) mod shown;

@@ -1,7 +1,7 @@
-//! Many promotions created together, or only looked at for whether they could be.
+//! Creates many promotions at once, or checks in a dry run whether they could be created.
 //!
-//! Invariant: those of one id are decided in the order in which they were given, and no more than
-//! [`TOGETHER_MAX`] are on their way at a time, so that grabs of the same shards go on in between.
+//! Invariant: promotions with the same id are decided in the order given. At most [`CHUNK_MAX`] are
+//! in flight at a time, so grabs on the same shards continue in between.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -16,22 +16,22 @@ use tokio::time::Instant;
 
 use super::{Service, as_read};
 
-/// Promotions asked about at a time: few beside what a turn of a shard may
-/// take, and many for one commit.
-const TOGETHER_MAX: usize = 256;
+/// The maximum number of promotions in flight. This is small compared with a shard's batch limit,
+/// but large enough to fill one commit.
+const CHUNK_MAX: usize = 256;
 
-/// Bytes of their terms after which no more are asked about at a time: on a slow link grabs wait
-/// until they have arrived.
-const TOGETHER_BYTES: usize = 64 << 10;
+/// A chunk ends once its terms reach this size, because on a slow link grabs wait until the chunk
+/// has been replicated.
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A promotion to be created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer {
-    /// Its id.
+    /// The id of the new promotion.
     pub promotion_id: PromotionId,
-    /// Units offered.
+    /// The number of units on offer.
     pub quantity: u64,
-    /// What the shop sets.
+    /// Its times, limits, prices and other terms.
     pub terms: Box<Terms>,
 }
 
@@ -41,7 +41,7 @@ impl Offer {
         Refusal::Rejected(Rejection::new(code, promotion_id))
     }
 
-    /// The command that creates it.
+    /// The command that creates the promotion.
     pub fn create(&self) -> Command {
         Command::CreatePromotion {
             promotion_id: self.promotion_id.clone(),
@@ -50,29 +50,29 @@ impl Offer {
         }
     }
 
-    fn look(&self) -> Command {
+    fn look_up(&self) -> Command {
         Command::GetPromotion {
             promotion_id: self.promotion_id.clone(),
         }
     }
 }
 
-/// What became of an offer.
+/// The result of importing one promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Imported {
     /// The promotion was created.
     Created,
-    /// It was there already, created with the same.
+    /// The promotion already exists and was created with the same quantity and terms.
     Exists,
-    /// It would be created: nothing was changed.
+    /// The promotion would be created. This is the result of a dry run.
     Valid,
 }
 
 impl Service {
-    /// Creates promotions, and says of each what became of it. What the time does not suffice for
-    /// is `unavailable`; creating all of them again is harmless.
+    /// Creates promotions and returns one result for each. Those that miss the deadline are
+    /// `unavailable`. It is safe to retry the whole import.
     pub async fn import(&self, offers: &[Offer]) -> Vec<Result<Imported, Refusal>> {
-        let outcomes = self.ask_each(offers, Offer::create).await;
+        let outcomes = self.execute_each(offers, Offer::create).await;
         let imported = |outcome| match outcome {
             Ok(Answer::Promotion { created: true, .. }) => Ok(Imported::Created),
             Ok(Answer::Promotion { created: false, .. }) => Ok(Imported::Exists),
@@ -82,9 +82,9 @@ impl Service {
         outcomes.into_iter().map(imported).collect()
     }
 
-    /// Says what [`Service::import`] would, and changes nothing.
-    pub async fn foresee_import(&self, offers: &[Offer]) -> Vec<Result<Imported, Refusal>> {
-        let outcomes = self.ask_each(offers, Offer::look).await;
+    /// Returns what [`Service::import`] would return, without changing anything.
+    pub async fn import_dry_run(&self, offers: &[Offer]) -> Vec<Result<Imported, Refusal>> {
+        let outcomes = self.execute_each(offers, Offer::look_up).await;
         let found = outcomes.into_iter().map(|outcome| match outcome {
             Ok(Answer::Promotion { view, .. }) => Ok(Some(view.promotion)),
             Ok(_) => Err(Refusal::Unavailable),
@@ -93,12 +93,11 @@ impl Service {
             }
             Err(refusal) => Err(as_read(refusal)),
         });
-        foresee(offers, found)
+        predict(offers, found)
     }
 
-    /// Asks of each offer's shard what `command` makes of it; the
-    /// answers in the order of the offers.
-    async fn ask_each(
+    /// Runs `command` for each offer on its shard. The results are in the order of the offers.
+    async fn execute_each(
         &self,
         offers: &[Offer],
         command: impl Fn(&Offer) -> Command,
@@ -107,36 +106,36 @@ impl Service {
         let mut outcomes = Vec::with_capacity(offers.len());
         let mut left = offers;
         while !left.is_empty() {
-            let (together, later) = left.split_at(count_together(left));
-            outcomes.extend(self.ask_together(together, &command, deadline).await);
+            let (chunk, later) = left.split_at(chunk_len(left));
+            outcomes.extend(self.execute_chunk(chunk, &command, deadline).await);
             left = later;
         }
         outcomes
     }
 
-    async fn ask_together(
+    async fn execute_chunk(
         &self,
         offers: &[Offer],
         command: impl Fn(&Offer) -> Command,
         deadline: Instant,
     ) -> Vec<CommandResult> {
-        // Without this the shards would still be asked, each for an answer that comes too late.
+        // Do not send commands whose results would arrive too late.
         if Instant::now() >= deadline {
             return vec![Err(Refusal::Unavailable); offers.len()];
         }
-        let mut of_shard: HashMap<ShardId, Vec<usize>> = HashMap::new();
+        let mut by_shard: HashMap<ShardId, Vec<usize>> = HashMap::new();
         for (position, offer) in offers.iter().enumerate() {
             let shard = shard_of(&offer.promotion_id);
-            of_shard.entry(shard).or_default().push(position);
+            by_shard.entry(shard).or_default().push(position);
         }
-        let asked = of_shard.into_iter().map(async |(shard, positions)| {
+        let requests = by_shard.into_iter().map(async |(shard, positions)| {
             let commands = positions.iter().map(|position| command(&offers[*position]));
             let batch = CommandBatch::new(commands.collect::<Vec<_>>());
             let answers = self.node.execute_batch(shard, &batch, deadline).await;
             (positions, answers)
         });
         let mut outcomes = vec![Err(Refusal::OutcomeUnknown); offers.len()];
-        for (positions, answers) in join_all(asked).await {
+        for (positions, answers) in join_all(requests).await {
             for (position, answer) in positions.into_iter().zip(answers) {
                 outcomes[position] = answer;
             }
@@ -145,30 +144,30 @@ impl Service {
     }
 }
 
-/// How many of these offers, one at least, are asked about together.
-fn count_together(offers: &[Offer]) -> usize {
+/// The number of offers in the next chunk, which is at least one.
+fn chunk_len(offers: &[Offer]) -> usize {
     let mut bytes = 0;
-    let are_few = |offer: &&Offer| {
+    let fits = |offer: &&Offer| {
         let before = bytes;
         bytes += offer.terms.bytes();
-        before < TOGETHER_BYTES
+        before < CHUNK_BYTES
     };
-    offers.iter().take(TOGETHER_MAX).take_while(are_few).count()
+    offers.iter().take(CHUNK_MAX).take_while(fits).count()
 }
 
-/// What would become of each offer, where the promotion of its id was `found` as it is.
-fn foresee(
+/// Predicts the result of each offer. `found` holds the existing promotion with its id, if any.
+fn predict(
     offers: &[Offer],
     found: impl IntoIterator<Item = Result<Option<Promotion>, Refusal>>,
 ) -> Vec<Result<Imported, Refusal>> {
-    let mut would_be: HashMap<&PromotionId, &Offer> = HashMap::new();
+    let mut pending: HashMap<&PromotionId, &Offer> = HashMap::new();
     let outcomes = offers.iter().zip(found).map(|(offer, found)| {
-        let is_same = match (found?, would_be.entry(&offer.promotion_id)) {
+        let is_same = match (found?, pending.entry(&offer.promotion_id)) {
             (Some(known), _) if matches!(known.closed, Some((CloseReason::Deleted, _))) => {
                 return Err(offer.rejected(Code::Deleted));
             }
             (Some(known), _) => known.was_created_with(offer.quantity, &offer.terms),
-            // An earlier line would have created it by then.
+            // An earlier line of the import would have created the promotion by then.
             (None, Entry::Occupied(earlier)) => *earlier.get() == offer,
             (None, Entry::Vacant(first)) => {
                 first.insert(offer);
@@ -218,33 +217,33 @@ mod tests {
     }
 
     #[test]
-    fn what_is_foreseen_is_what_creating_would_answer() {
+    fn a_dry_run_predicts_the_result_of_creating() {
         let given = offer("A", 5);
         let is_there = |closed| vec![Ok(Some(promotion(&given, closed)))];
         let alone = std::slice::from_ref(&given);
-        assert_eq!(foresee(alone, [Ok(None)]), [Ok(Imported::Valid)]);
+        assert_eq!(predict(alone, [Ok(None)]), [Ok(Imported::Valid)]);
         for closed in [None, Some(CloseReason::Ended)] {
-            assert_eq!(foresee(alone, is_there(closed)), [Ok(Imported::Exists)]);
+            assert_eq!(predict(alone, is_there(closed)), [Ok(Imported::Exists)]);
         }
-        let deleted = foresee(alone, is_there(Some(CloseReason::Deleted)));
+        let deleted = predict(alone, is_there(Some(CloseReason::Deleted)));
         assert_eq!(deleted, [Err(given.rejected(Code::Deleted))]);
         let other = [offer("A", 6)];
-        let refused = foresee(&other, is_there(None));
+        let refused = predict(&other, is_there(None));
         assert_eq!(refused, [Err(other[0].rejected(Code::PromotionExists))]);
-        let unknown = foresee(alone, [Err(Refusal::Unavailable)]);
+        let unknown = predict(alone, [Err(Refusal::Unavailable)]);
         assert_eq!(unknown, [Err(Refusal::Unavailable)]);
     }
 
     #[test]
     fn a_line_is_compared_with_the_lines_before_it() {
         let offers = [offer("A", 5), offer("B", 5), offer("A", 5), offer("A", 6)];
-        let foreseen = foresee(&offers, vec![Ok(None); 4]);
+        let predicted = predict(&offers, vec![Ok(None); 4]);
         let expected = [
             Ok(Imported::Valid),
             Ok(Imported::Valid),
             Ok(Imported::Exists),
             Err(offers[3].rejected(Code::PromotionExists)),
         ];
-        assert_eq!(foreseen, expected);
+        assert_eq!(predicted, expected);
     }
 }

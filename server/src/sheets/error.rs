@@ -1,6 +1,8 @@
-//! Why nothing of a file can be read. Invariant: this is said once, not for each of its lines.
+//! Errors that concern a whole file. Each is reported once, not once per row.
 
-/// What is wrong with a whole file.
+use super::headings::Layout;
+
+/// Why a file cannot be imported.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
     #[error("there is nothing in it: it is empty, or has only headings")]
@@ -9,23 +11,53 @@ pub(crate) enum Error {
     OtherKind(&'static str),
     #[error("it is damaged: {0}")]
     Damaged(String),
-    #[error("it is too large, with {0}: put the promotions into smaller files of their own")]
+    #[error("it is too large, with {0}: split it into smaller files")]
     TooLarge(String),
-    #[error(
-        "it is no table of promotions, which has a row with the headings 活动编号 (promotion_id) \
-         and 数量 (quantity); row {row} reads {found:?}"
-    )]
-    HeadingsMissing { row: u32, found: String },
-    #[error("cells {first} and {second} both are the heading {heading:?}: remove one column")]
+    #[error("it has no column for {}; row {row} reads {found:?}", missing(.layout))]
+    HeadingsMissing {
+        row: u32,
+        found: String,
+        layout: Box<Layout>,
+    },
+    #[error("the headings in {first} and {second} mean the same")]
     HeadingTwice {
         first: String,
         second: String,
-        heading: String,
+        layout: Box<Layout>,
     },
-    #[error("the time {text:?} in cell {cell} does not say its time zone")]
+    /// Columns or notes that are not understood could change money, time or stock.
+    #[error("{}", .0.problems().join("; "))]
+    MappingNeeded(Box<Layout>),
+    /// The user's mapping does not fit the file. `parameter` is its name in the HTTP API.
+    #[error("{reason}")]
+    InvalidMapping {
+        parameter: &'static str,
+        reason: String,
+    },
+    #[error("the time {text:?} in cell {cell} has no time zone")]
     ZoneNeeded { cell: String, text: String },
-    #[error("several of its sheets have promotions: {}", .0.join(", "))]
+    #[error("several of its sheets may have promotions: {}", .0.join(", "))]
     SeveralSheets(Vec<String>),
     #[error("it has no sheet {0:?}, only {names}", names = .1.join(", "))]
     NoSuchSheet(String, Vec<String>),
+}
+
+impl Error {
+    /// The columns of the table, if a column mapping can resolve the error.
+    pub(crate) fn layout(&self) -> Option<&Layout> {
+        match self {
+            Error::HeadingsMissing { layout, .. }
+            | Error::HeadingTwice { layout, .. }
+            | Error::MappingNeeded(layout) => Some(layout),
+            _ => None,
+        }
+    }
+}
+
+fn missing(layout: &Layout) -> String {
+    let bilingual = layout.missing.iter().map(|field| match *field {
+        "quantity" => "quantity (数量)",
+        _ => "promotion_id (活动编号)",
+    });
+    bilingual.collect::<Vec<_>>().join(" or ")
 }

@@ -1,12 +1,12 @@
-//! Promotions as merchandisers keep them: read from spreadsheets, and written for them. The command
-//! line and the console's routes both go through here; nothing here asks a node.
+//! Imports promotions from spreadsheets, and exports promotions and orders as CSV. The command line
+//! and the HTTP routes both use this module. It does not talk to a node.
 //!
-//! Each part uses only those after it: `write` makes CSV; `row` makes a promotion of a row, and
-//! `preview` is what people see of that; `warnings` says what is seldom meant; `headings` what the
-//! columns are; `cell` reads numbers, money and times; `file` turns bytes into cells; `error` says
-//! why a whole file cannot be read.
+//! An import goes through three steps: `file` turns bytes into cells, `headings` works out what each
+//! column means, and `row` turns each row into a promotion. `cell` parses numbers, money and times.
+//! `preview` and `warnings` are what the user sees of a row. `write` is the export.
 //!
-//! Invariant: what can be read in two ways is refused with the name of its cell, never guessed.
+//! Invariant: anything that could change money, time or stock, and that is not understood, stops the
+//! import and is named. Nothing ambiguous is guessed.
 
 pub(crate) mod cell;
 mod error;
@@ -14,6 +14,8 @@ pub(crate) mod file;
 mod headings;
 mod preview;
 mod row;
+#[cfg(test)]
+mod tests;
 pub(crate) mod warnings;
 pub(crate) mod write;
 
@@ -21,71 +23,142 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 
 pub(crate) use error::Error;
+pub(crate) use headings::{Assignment, Layout, Mapping};
 pub(crate) use preview::{Outcome, Row, RowProblem};
 
 use file::{Bounds, Grid, Opened};
-use headings::{Headings, Ignored};
+use headings::{Candidate, Field, Fit, Table};
 
-/// What a file does not say itself.
+/// What the user adds to a file.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
-    /// The zone of times that name none.
+    /// The zone of times that do not name one.
     pub(crate) time_zone: Option<TimeZone>,
-    /// The currency of prices that name none.
+    /// The currency of prices that do not name one.
     pub(crate) currency: Option<String>,
-    /// Which sheet of a workbook is meant.
+    /// The sheet of a workbook to import.
     pub(crate) sheet: Option<String>,
+    pub(crate) mapping: Mapping,
     pub(crate) bounds: Bounds,
 }
 
-/// What a file of promotions holds.
+/// The content of a file of promotions.
 #[derive(Debug)]
 pub(crate) enum Content {
-    /// JSON, as `POST /v1/promotions/import` takes it.
+    /// JSON lines, as `POST /v1/promotions/import` accepts them.
     Lines(Vec<u8>),
-    Sheet(Sheet),
+    Sheet(Box<Sheet>),
 }
 
-/// The promotions of a table.
+/// The promotions of one table, and the parts of the file that were left out.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Sheet {
-    /// What it is called in its workbook.
+    /// The name of the sheet in its workbook.
     #[serde(rename = "sheet")]
     pub(crate) name: Option<String>,
-    /// Columns that are not read.
+    #[serde(flatten)]
+    pub(crate) layout: Layout,
+    /// The columns that are not read.
     pub(crate) ignored: Vec<Ignored>,
-    /// In the order of their numbers.
+    /// The other sheets of the workbook, except empty ones.
+    pub(crate) ignored_sheets: Vec<String>,
+    /// The numbers of the total and subtotal rows, which are skipped.
+    pub(crate) total_rows: Vec<u32>,
+    /// Sorted by row number.
     pub(crate) rows: Vec<Row>,
 }
 
-/// Reads a file of promotions, whose kind is told by its bytes.
-pub(crate) fn read(bytes: &[u8], options: &Options) -> Result<Content, Error> {
-    let grid = match file::open(bytes, options.bounds, Headings::are_in)? {
-        Opened::Lines(lines) => return Ok(Content::Lines(lines)),
-        Opened::Table(grid) => grid,
-        Opened::Workbook(grids) => choose(grids, options.sheet.as_deref())?,
-    };
-    let headings = Headings::find(&grid)?;
-    let rows = row::read_all(&grid, &headings, options)?;
-    Ok(Content::Sheet(Sheet {
-        name: grid.name,
-        ignored: headings.ignored,
-        rows,
-    }))
+/// A column that is not read.
+#[derive(Debug, Serialize)]
+pub(crate) struct Ignored {
+    pub(crate) cell: String,
+    pub(crate) heading: String,
 }
 
-/// The sheet that is `named`, or else the only one with promotions.
-fn choose(mut grids: Vec<Grid>, named: Option<&str>) -> Result<Grid, Error> {
-    let names = |grids: &[Grid]| grids.iter().filter_map(|grid| grid.name.clone()).collect();
-    if let Some(name) = named {
-        let at = grids.iter().position(|grid| grid.name.as_deref() == named);
-        let at = at.ok_or_else(|| Error::NoSuchSheet(name.to_owned(), names(&grids)))?;
-        return Ok(grids.swap_remove(at));
+/// Reads a file of promotions. The file type is detected from the content.
+pub(crate) fn read(bytes: &[u8], options: &Options) -> Result<Content, Error> {
+    options.mapping.check()?;
+    let score = |grid: &Grid| {
+        let score = Candidate::find(grid, &options.mapping).map(|found| found.score());
+        (score.is_some_and(|(fit, ..)| fit > Fit::Incomplete), score)
+    };
+    let (grid, ignored_sheets) = match file::open(bytes, options.bounds, score)? {
+        Opened::Lines(lines) => return Ok(Content::Lines(lines)),
+        Opened::Table(grid) => (grid, Vec::new()),
+        Opened::Workbook {
+            mut visible,
+            hidden,
+        } => {
+            let grid = visible.remove(choose_sheet(&visible, options)?);
+            let others = visible.into_iter().filter(|grid| !grid.rows.is_empty());
+            (
+                grid,
+                others.filter_map(|grid| grid.name).chain(hidden).collect(),
+            )
+        }
+    };
+    let (table, layout) = Table::read(&grid, options)?;
+    let (rows, total_rows) = row::read_all(&table, options)?;
+    let unread = layout
+        .columns
+        .iter()
+        .filter(|column| column.field.is_none());
+    let ignored = unread.map(|column| Ignored {
+        cell: column.cell.clone(),
+        heading: column.heading.clone(),
+    });
+    Ok(Content::Sheet(Box::new(Sheet {
+        name: grid.name.clone(),
+        ignored: ignored.collect(),
+        layout,
+        ignored_sheets,
+        total_rows,
+        rows,
+    })))
+}
+
+/// The index of the sheet that the user has named, or else of the only one that may have promotions.
+fn choose_sheet(grids: &[Grid], options: &Options) -> Result<usize, Error> {
+    if let Some(name) = &options.sheet {
+        let names = || grids.iter().filter_map(|grid| grid.name.clone()).collect();
+        let found = grids.iter().position(|grid| grid.name == options.sheet);
+        return found.ok_or_else(|| Error::NoSuchSheet(name.clone(), names()));
     }
-    let (with, without): (Vec<Grid>, Vec<Grid>) = grids.into_iter().partition(Headings::are_in);
-    if with.len() > 1 {
-        return Err(Error::SeveralSheets(names(&with)));
+    let found: Vec<Option<Candidate>> = (grids.iter())
+        .map(|grid| Candidate::find(grid, &options.mapping))
+        .collect();
+    let filled = (0..grids.len()).filter(|at| !grids[*at].rows.is_empty());
+    let score = |at: &usize| found[*at].as_ref().map(Candidate::score);
+    let best = filled.clone().rev().max_by_key(score).ok_or(Error::Empty)?;
+    let is_rival = |at: &usize| match (&found[*at], &found[best]) {
+        _ if *at == best => true,
+        (Some(other), Some(best)) => may_have_promotions(&grids[*at], other, best),
+        _ => false,
+    };
+    let rivals = filled.filter(is_rival);
+    let names: Vec<String> = rivals.filter_map(|at| grids[at].name.clone()).collect();
+    if names.len() > 1 {
+        return Err(Error::SeveralSheets(names));
     }
-    let mut grids = with.into_iter().chain(without);
-    grids.find(|grid| !grid.rows.is_empty()).ok_or(Error::Empty)
+    Ok(best)
+}
+
+/// Whether another sheet than the `best` one may have promotions too. A product list or a page of
+/// instructions does not.
+fn may_have_promotions(grid: &Grid, headings: &Candidate, best: &Candidate) -> bool {
+    if headings.fit == best.fit && best.fit > Fit::Incomplete {
+        return true;
+    }
+    let mut below = grid.rows.range(headings.row + 1..);
+    let has_numbers = below.any(|(_, cells)| headings::has_values(cells));
+    // A product list often has a column "ID", but not 活动编号 or a start.
+    let id = headings
+        .column(Field::Id)
+        .map(|at| cell::normalized(grid.at(headings.row, at)));
+    let has = |field| headings.column(field).is_some();
+    let is_about_a_sale = id.is_some_and(|id| !cell::is_one_of(&id, "id|编号"))
+        || has(Field::Start)
+        || has(Field::PerPin)
+        || headings.known.len() * 2 > best.known.len() && has(Field::Id);
+    has_numbers && is_about_a_sale && !headings::has_values(&grid.rows[&headings.row])
 }

@@ -1,4 +1,4 @@
-//! What people are shown of a row before anything is created.
+//! The preview of a row, which is shown before anything is created.
 //!
 //! Invariant: a row is refused if, and only if, it has a problem.
 
@@ -6,36 +6,36 @@ use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::cell::{Fault, shortened};
+use super::cell::{CellError, shortened};
 use super::file::cell_name;
 use super::headings::Column;
 use super::warnings::Warning;
 
-/// A row, and what becomes of it.
+/// A row and the result of importing it.
 #[derive(Debug, Serialize)]
 pub(crate) struct Row {
-    /// As the spreadsheet shows it.
+    /// The row number that the spreadsheet shows.
     #[serde(rename = "row")]
     pub(crate) number: u32,
     pub(crate) promotion_id: Option<String>,
     pub(crate) outcome: Outcome,
-    /// As `POST /v1/promotions` takes it; `None` where a cell is wrong.
+    /// The request body for `POST /v1/promotions`, or `None` if a cell is invalid.
     pub(crate) promotion: Option<Value>,
     pub(crate) problems: Vec<RowProblem>,
     pub(crate) warnings: Vec<Warning>,
-    /// A warning that only its cells give, and not the promotion made of them.
+    /// Warnings that come from the cells and cannot be derived from the promotion.
     #[serde(skip)]
-    pub(super) doubt: Option<Warning>,
+    pub(super) cell_warnings: Vec<Warning>,
 }
 
-/// What becomes of a row.
+/// The result of importing a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
-    /// It would be created.
+    /// The promotion would be created.
     Valid,
     Created,
-    /// It was created with the same before.
+    /// A promotion with the same id and terms already exists.
     Exists,
     Refused,
 }
@@ -47,43 +47,43 @@ pub(crate) struct RowProblem {
     pub(crate) cell: Option<String>,
     heading: Option<String>,
     text: Option<String>,
-    /// All of it in a sentence.
+    /// The whole problem as one sentence.
     pub(crate) detail: String,
 }
 
 impl Row {
-    /// A row about which no node has been asked yet.
+    /// A row that no node has checked yet.
     pub(crate) fn new(
         number: u32,
         promotion_id: Option<String>,
         promotion: Value,
         problems: Vec<RowProblem>,
     ) -> Self {
-        let is_good = problems.is_empty();
+        let is_valid = problems.is_empty();
         Row {
             number,
             promotion_id,
-            outcome: if is_good {
+            outcome: if is_valid {
                 Outcome::Valid
             } else {
                 Outcome::Refused
             },
-            promotion: is_good.then_some(promotion),
+            promotion: is_valid.then_some(promotion),
             problems,
             warnings: Vec::new(),
-            doubt: None,
+            cell_warnings: Vec::new(),
         }
     }
 
-    /// A node would create it: its warnings count.
+    /// Fills in the warnings. Call this once a node has found that it would create the promotion.
     pub(crate) fn warn(&mut self, now: Timestamp) {
         if let Some(promotion) = &self.promotion {
             self.warnings = Warning::all_of(promotion, now);
-            self.warnings.extend(self.doubt);
+            self.warnings.extend(&self.cell_warnings);
         }
     }
 
-    /// A node refuses it.
+    /// Records that a node has refused the promotion.
     pub(crate) fn refuse(&mut self, code: &str, detail: &str) {
         self.outcome = Outcome::Refused;
         self.problems.push(RowProblem::of_row(code, detail));
@@ -91,7 +91,7 @@ impl Row {
 }
 
 impl RowProblem {
-    /// One for which no single cell is to blame.
+    /// A problem that does not belong to a single cell.
     pub(crate) fn of_row(code: &str, detail: &str) -> Self {
         RowProblem {
             code: code.to_owned(),
@@ -100,15 +100,15 @@ impl RowProblem {
         }
     }
 
-    pub(super) fn of_cell(column: &Column, row: u32, text: &str, fault: &Fault) -> Self {
+    pub(super) fn of_cell(column: &Column, row: u32, text: &str, error: &CellError) -> Self {
         let (cell, text) = (cell_name(column.at, row), shortened(text));
-        let (heading, what) = (column.heading.clone(), &fault.what);
+        let (heading, reason) = (column.heading.clone(), &error.reason);
         let detail = match text.as_str() {
-            "" => format!("{cell} ({heading}) is empty: the row {what}"),
-            _ => format!("{cell} ({heading}): {text:?} {what}"),
+            "" => format!("{cell} ({heading}) is empty: the row {reason}"),
+            _ => format!("{cell} ({heading}): {text:?} {reason}"),
         };
         RowProblem {
-            code: fault.code.to_owned(),
+            code: error.code.to_owned(),
             cell: Some(cell),
             heading: Some(heading),
             text: Some(text),

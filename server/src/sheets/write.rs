@@ -1,6 +1,6 @@
-//! Promotions and orders as CSV for spreadsheets, from the JSON that the API shows.
+//! Exports promotions and orders as CSV, from the JSON that the API returns.
 //!
-//! Invariant: no cell is a formula, and a table of promotions is read back with all their terms.
+//! Invariant: no cell is a formula, and importing exported promotions restores all their terms.
 
 use csv::{Terminator, WriterBuilder};
 use jiff::tz::TimeZone;
@@ -18,11 +18,11 @@ enum Form {
     Plain,
     Time,
     List,
-    /// With the place of its currency.
+    /// An amount, with the JSON pointer to its currency.
     Money(&'static str),
 }
 
-/// The English heading, the Chinese one, the place of the value, and its form.
+/// The English heading, the Chinese heading, the JSON pointer to the value, and its form.
 type Column = (&'static str, &'static str, &'static str, Form);
 
 #[rustfmt::skip]
@@ -86,12 +86,12 @@ pub(crate) enum Language {
 #[derive(Debug)]
 pub(crate) enum Table {
     Promotions,
-    /// A row for each item; only for those of this promotion where one is named.
+    /// One row per order item. If a promotion id is given, only its items are listed.
     Orders(Option<String>),
 }
 
 impl Table {
-    /// What the file begins with.
+    /// The start of the file: the byte-order mark and the headings.
     pub(crate) fn head(&self, language: Language) -> Vec<u8> {
         let headings = self
             .columns()
@@ -103,7 +103,7 @@ impl Table {
         [BYTE_ORDER_MARK, &lines([headings.collect()])].concat()
     }
 
-    /// The rows of some promotions or orders.
+    /// The rows for one page of promotions or orders.
     pub(crate) fn rows(&self, listed: &[Value], zone: &TimeZone) -> Vec<u8> {
         let row = |of: &Value| {
             self.columns()
@@ -130,7 +130,7 @@ impl Table {
     }
 }
 
-/// The order once with each of its items as `item`; as it is where it has none.
+/// One copy of the order per item, with that item under `item`. An order without items stays as is.
 fn by_item(order: &Value, only: Option<&str>) -> Vec<Value> {
     let items = order["items"].as_array().into_iter().flatten();
     let items = items.filter(|item| only.is_none_or(|id| item["promotion_id"] == id));
@@ -147,8 +147,8 @@ fn by_item(order: &Value, only: Option<&str>) -> Vec<Value> {
     }
 }
 
-fn cell(of: &Value, (_, _, place, form): &Column, zone: &TimeZone) -> String {
-    let value = of.pointer(place).unwrap_or(&Value::Null);
+fn cell(of: &Value, (_, _, pointer, form): &Column, zone: &TimeZone) -> String {
+    let value = of.pointer(pointer).unwrap_or(&Value::Null);
     let text = match form {
         Plain if value.is_number() => Some(value.to_string()),
         Plain => value.as_str().map(guarded),
@@ -181,7 +181,7 @@ fn lines(rows: impl IntoIterator<Item = Vec<String>>) -> Vec<u8> {
     for row in rows {
         writer
             .write_record(row)
-            .expect("memory takes every byte, and all rows are as long");
+            .expect("writing to memory cannot fail, and all rows have the same length");
     }
-    writer.into_inner().expect("memory takes every byte")
+    writer.into_inner().expect("writing to memory cannot fail")
 }

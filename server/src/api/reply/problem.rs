@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::order_view::{OrderJson, write_number};
 use super::response::{Media, Reply};
+use crate::sheets::Layout;
 
 /// An error response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +34,7 @@ struct ProblemDetails {
     history: Option<String>,
     shards: Vec<ShardProblem>,
     sheets: Vec<String>,
+    layout: Option<Box<Layout>>,
     retry_after_s: Option<u64>,
     allow: Option<&'static str>,
     close: bool,
@@ -70,6 +72,7 @@ impl Problem {
             history: None,
             shards: Vec::new(),
             sheets: Vec::new(),
+            layout: None,
             retry_after_s: None,
             allow: None,
             close: false,
@@ -254,6 +257,12 @@ impl Problem {
         self
     }
 
+    /// Adds the columns of a spreadsheet, so that the client can map them.
+    pub(crate) fn with_layout(mut self, layout: Option<Layout>) -> Self {
+        self.0.layout = layout.map(Box::new);
+        self
+    }
+
     /// Adds the order that caused the refusal.
     pub(super) fn with_order(mut self, order: Box<Order>) -> Self {
         self.0.order = Some(order);
@@ -356,6 +365,11 @@ impl Problem {
         }
         if !parts.sheets.is_empty() {
             write_json_field("sheets", &parts.sheets, out);
+        }
+        if let Some(layout) = &parts.layout {
+            write_json_field("columns", &layout.columns, out);
+            write_json_field("notes", &layout.notes, out);
+            write_json_field("missing", &layout.missing, out);
         }
         out.push(b'}');
     }

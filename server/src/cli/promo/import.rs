@@ -1,7 +1,8 @@
-//! `qiang promo import`: promotions from a spreadsheet, or from JSON.
+//! `qiang promo import`: creates promotions from a spreadsheet or from JSON.
 //!
-//! Invariant: of a spreadsheet nothing is created before all rows are looked at and shown, nor,
-//! without `--skip-bad`, while one is refused. Lines of JSON stand each for itself.
+//! Invariant: nothing from a spreadsheet is created before all its rows have been checked and shown.
+//! Without `--skip-bad`, one refused row holds back all of them. JSON lines are independent of each
+//! other.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,53 +14,70 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
+use super::import_report::{explain, print_left_out, print_table};
 use super::lines::{self, LineResult, Tally};
-use super::shown::{self, start_and_end};
 use crate::cli::output::Output;
-use crate::cli::values::Prompt as Ask;
+use crate::cli::values::Prompt;
 use crate::client::Client;
 use crate::program::Failure;
-use crate::program::terminal::{cell, print_stderr as tell, printable};
+use crate::program::terminal::{print_stderr, printable};
 use crate::sheets::cell::{money, time};
 use crate::sheets::file::{Bounds, has_json_lines};
 use crate::sheets::warnings::Warning;
-use crate::sheets::{self, Content, Error, Options, Outcome, Row, Sheet};
+use crate::sheets::{self, Assignment, Content, Error, Mapping, Options, Outcome, Row, Sheet};
 
-/// Bytes of a file that is read as a whole. Only lines of JSON can be longer.
+/// The maximum size of a file that is read into memory. Only JSON lines can be longer.
 const FILE_BYTES_MAX: usize = 64 << 20;
 
-/// All rows are in memory for the preview.
+/// The preview keeps all rows in memory.
 const BOUNDS: Bounds = Bounds {
     rows: 100_000,
     bytes: 256 << 20,
 };
 
-/// What to import.
+/// The arguments of `promo import`.
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// XLSX or CSV with a promotion a row, or JSON as `POST /v1/promotions` takes it; - for stdin
+    /// XLSX or CSV with one promotion per row, or JSON as for `POST /v1/promotions`; - for stdin
     file: PathBuf,
-    /// The zone of times that name none: Asia/Shanghai, or +08:00
+    /// Time zone for times that do not name one, such as Asia/Shanghai or +08:00
     #[arg(long, value_name = "ZONE", value_parser = time::zone, allow_hyphen_values = true)]
     time_zone: Option<TimeZone>,
-    /// The currency of prices that name none; without it CNY
+    /// Currency for prices that do not name one (default: CNY)
     #[arg(long, value_name = "CODE", value_parser = money::currency)]
     currency: Option<String>,
-    /// Which sheet of a workbook, where several have promotions
+    /// The sheet to import, if a workbook has several with promotions
     #[arg(long, value_name = "NAME")]
     sheet: Option<String>,
-    /// Create the good rows though others are refused, and exit with 0
+    /// Read a column as a field, such as quantity=促销库存 or quantity=C; can be repeated
+    ///
+    /// COLUMN is a heading or a column letter. The fields are `promotion_id`, `title`, `quantity`,
+    /// `starts_at`, `start_date`, `ends_at`, `end_date`, `time_zone`, `per_pin`, `per_order`,
+    /// `per_ip`, `unpaid_per_pin`, `ipv6_prefix`, `original_price`, `promotion_price`, `currency`,
+    /// `sku_ids`, `channels`, `payment_timeout`, `rate_attempts`, `rate_window` and `kind`.
+    ///
+    /// A field can state the unit of the column: `promotion_price(cents)=D`, `quantity(万)=B`,
+    /// `starts_at(UTC)=E`. Words in the heading that are not understood are then disregarded.
+    #[arg(long = "column", value_name = "FIELD=COLUMN", value_parser = Assignment::parse)]
+    columns: Vec<Assignment>,
+    /// Leave out the column with this heading or letter; can be repeated
+    #[arg(long = "ignore-column", value_name = "COLUMN")]
+    ignored_columns: Vec<String>,
+    /// Disregard the title or footnote in this cell, such as A1; can be repeated
+    #[arg(long = "ignore-note", value_name = "CELL")]
+    ignored_notes: Vec<String>,
+    /// Create the valid rows even if others are refused, and exit with 0
     #[arg(long)]
     skip_bad: bool,
-    /// Only say what would become of each row, and change nothing
+    /// Show the preview without changing anything
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Imports a file of any kind.
+/// Imports a file of any supported type.
 pub(super) async fn run(
     args: &ImportArgs,
-    ask: Ask,
+    prompt: Prompt,
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
@@ -75,15 +93,15 @@ pub(super) async fn run(
         lines::import(whole, args.dry_run, client, out).await?
     } else {
         match sheets::read(&start, &args.options()) {
-            Ok(Content::Sheet(sheet)) => import_sheet(sheet, args, ask, client, out).await?,
+            Ok(Content::Sheet(sheet)) => import_sheet(*sheet, args, prompt, client, out).await?,
             Ok(Content::Lines(text)) => {
-                if ask.has_person() && !args.dry_run {
-                    ask_about_lines(&text, ask)?;
+                if prompt.has_person() && !args.dry_run {
+                    confirm_warnings(&text, prompt)?;
                 }
                 lines::import(text.as_slice(), args.dry_run, client, out).await?
             }
             Err(error @ Error::Empty) => {
-                tell(format_args!("{}: {error}", args.name()));
+                print_stderr(format_args!("{}: {error}", args.name()));
                 Tally::default()
             }
             Err(error) => return Err(args.refusal(&error)),
@@ -105,7 +123,7 @@ impl ImportArgs {
         }
     }
 
-    /// The file up to a byte more than [`FILE_BYTES_MAX`], and the rest of it.
+    /// Reads up to one byte more than [`FILE_BYTES_MAX`]. Also returns a reader for the rest.
     fn open(&self) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
         let mut file: Box<dyn Read> = if self.is_stdin() {
             Box::new(io::stdin())
@@ -124,67 +142,50 @@ impl ImportArgs {
             time_zone: self.time_zone.clone(),
             currency: self.currency.clone(),
             sheet: self.sheet.clone(),
+            mapping: Mapping {
+                columns: self.columns.clone(),
+                ignored_columns: self.ignored_columns.clone(),
+                ignored_notes: self.ignored_notes.clone(),
+            },
             bounds: BOUNDS,
         }
     }
 
     fn refusal(&self, error: &Error) -> Failure {
-        let advice = match error {
-            Error::ZoneNeeded { .. } => {
-                let now = jiff::Zoned::now();
-                let offset = now.strftime("%:z").to_string();
-                let own = now.time_zone().iana_name().unwrap_or(&offset);
-                format!(": add --time-zone {own} if this machine's is meant")
-            }
-            Error::SeveralSheets(_) => "; name one with --sheet".to_owned(),
-            _ => String::new(),
-        };
-        Failure::Usage(printable(&format!(
-            "cannot import {}: {error}{advice}",
-            self.name()
-        )))
+        Failure::Usage(explain(&self.name(), error))
     }
 }
 
 async fn import_sheet(
     mut sheet: Sheet,
     args: &ImportArgs,
-    ask: Ask,
+    prompt: Prompt,
     client: &Client,
     out: &mut Output,
 ) -> Result<Tally, Failure> {
     let mut tally = send(&mut sheet.rows, true, client).await?;
-    // Rows for which the cluster did not answer would look like bad ones.
+    // If the cluster did not respond for some rows, the table would show them as refused.
     if !out.is_json() && tally.failed == 0 {
         let zone = args.time_zone.clone().unwrap_or_else(TimeZone::system);
         print_table(&sheet.rows, &zone, out)?;
     }
-    if !sheet.ignored.is_empty() {
-        let ignored = sheet
-            .ignored
-            .iter()
-            .map(|column| format!("{} ({})", column.heading, column.cell));
-        tell(printable(&format!(
-            "columns that are not read: {}",
-            ignored.collect::<Vec<_>>().join(", ")
-        )));
-    }
+    print_left_out(&sheet);
     let is_held_back = tally.failed > 0 || tally.refused > 0 && !args.skip_bad;
     if !args.dry_run && is_held_back {
-        // The preview may have gone to a file, or far up the screen.
+        // The preview may have been redirected to a file, or have scrolled off the screen.
         if let Some(first) = sheet.rows.iter().find_map(|row| row.problems.first()) {
-            tell(format_args!(
+            print_stderr(format_args!(
                 "the first problem: {}",
                 printable(&first.detail)
             ));
         }
         if tally.failed == 0 {
-            tell("nothing is created: correct the rows that are refused, or add --skip-bad");
+            print_stderr("nothing is created: correct the refused rows, or add --skip-bad");
         }
         tally.created = 0;
     } else if !args.dry_run && tally.created > 0 {
-        if ask.has_person() {
-            ask.confirm(&format!(
+        if prompt.has_person() {
+            prompt.confirm(&format!(
                 "Create {} of {}?",
                 tally.created,
                 sheet.rows.len()
@@ -201,7 +202,7 @@ async fn import_sheet(
     Ok(tally)
 }
 
-/// Sends the valid rows, and notes in each what the node says. The tally is of all rows.
+/// Sends the valid rows and records the node's result in each. The tally counts all rows.
 async fn send(rows: &mut [Row], dry_run: bool, client: &Client) -> Result<Tally, Failure> {
     let count = |outcome| rows.iter().filter(|row| row.outcome == outcome).count() as u64;
     let (there_already, refused) = (count(Outcome::Exists), count(Outcome::Refused));
@@ -226,9 +227,9 @@ async fn send(rows: &mut [Row], dry_run: bool, client: &Client) -> Result<Tally,
             None => {
                 let detail = result.detail.as_deref().unwrap_or_default();
                 row.refuse(result.code.as_deref().unwrap_or_default(), detail);
-                // The preview has shown it as valid.
+                // The preview showed this row as valid, so the refusal must be reported here.
                 if !dry_run {
-                    tell(format_args!("row {}: {}", row.number, printable(detail)));
+                    print_stderr(format_args!("row {}: {}", row.number, printable(detail)));
                 }
             }
         }
@@ -240,67 +241,8 @@ async fn send(rows: &mut [Row], dry_run: bool, client: &Client) -> Result<Tally,
     Ok(tally)
 }
 
-/// The rows, and below them what is wrong with which.
-fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Result<(), Failure> {
-    let cells = |row: &Row| {
-        let promotion = row.promotion.as_ref().unwrap_or(&Value::Null);
-        let [start, end] = start_and_end(promotion, zone);
-        let price = &promotion["price"];
-        vec![
-            row.number.to_string(),
-            cell(&json!(row.outcome)),
-            cell(&json!(row.promotion_id)),
-            cell(&promotion["quantity"]),
-            cell(&promotion["limits"]["per_pin"]),
-            shown::money(&price["promotion_cents"], price),
-            shown::money(&price["original_cents"], price),
-            start,
-            end,
-            cell(&promotion["title"]),
-        ]
-    };
-    let columns = [
-        ">ROW",
-        "OUTCOME",
-        "PROMOTION",
-        ">QUANTITY",
-        ">PER PERSON",
-        ">SALE PRICE",
-        ">ORIGINAL",
-        "STARTS",
-        "ENDS",
-        "TITLE",
-    ];
-    out.table(&columns, &rows.iter().map(cells).collect::<Vec<_>>())?;
-    let offset = || zone.to_offset(Timestamp::now()).to_string();
-    let name = zone
-        .iana_name()
-        .map_or_else(|| format!("UTC{}", offset()), str::to_owned);
-    out.text(&format!("times are in {name}"))?;
-    for Row {
-        number, warnings, ..
-    } in rows.iter().filter(|row| !row.warnings.is_empty())
-    {
-        let words: Vec<&str> = warnings.iter().map(|warning| warning.words()).collect();
-        out.text(&format!(
-            "row {number}, warning: it {}",
-            words.join(", and ")
-        ))?;
-    }
-    for row in rows {
-        for problem in &row.problems {
-            out.text(&format!(
-                "row {}, refused: {}",
-                row.number,
-                printable(&problem.detail)
-            ))?;
-        }
-    }
-    Ok(())
-}
-
-/// Lines of JSON have no preview, so a person is asked only if something looks wrong.
-fn ask_about_lines(text: &[u8], ask: Ask) -> Result<(), Failure> {
+/// JSON lines have no preview, so a person is asked to confirm only if there are warnings.
+fn confirm_warnings(text: &[u8], prompt: Prompt) -> Result<(), Failure> {
     let mut counts: BTreeMap<Warning, usize> = BTreeMap::new();
     let lines = text.split(|byte| *byte == b'\n');
     for promotion in lines.filter_map(|line| serde_json::from_slice(line).ok()) {
@@ -309,7 +251,7 @@ fn ask_about_lines(text: &[u8], ask: Ask) -> Result<(), Failure> {
         }
     }
     for (warning, count) in &counts {
-        tell(format_args!(
+        print_stderr(format_args!(
             "warning, {count} ×: a promotion {}",
             warning.words()
         ));
@@ -317,6 +259,6 @@ fn ask_about_lines(text: &[u8], ask: Ask) -> Result<(), Failure> {
     if counts.is_empty() {
         Ok(())
     } else {
-        ask.confirm("Go ahead?")
+        prompt.confirm("Go ahead?")
     }
 }

@@ -200,7 +200,7 @@ impl TermsArgs {
         ] {
             if let Some(amount) = amount {
                 let wrong = |fault| Failure::Usage(format!("{flag} {amount}: {fault}"));
-                price[member] = json!(money::cents(amount, "", &currency).map_err(wrong)?);
+                price[member] = json!(money::cents(amount, &currency).map_err(wrong)?);
             } else if before["currency"] != currency {
                 return Err(Failure::Usage(format!(
                     "a promotion has both prices or none: add {flag}"

@@ -1,44 +1,51 @@
-//! One cell, as people fill it in: texts and ids here; numbers, money and times beside.
+//! Parses one cell. This file handles text and ids. The submodules handle numbers, money and times.
 //!
-//! Invariant: a text that [`guarded`] has written is read back as it was.
+//! Invariant: text written by [`guarded`] is read back unchanged.
 
 pub(crate) mod money;
 pub(super) mod number;
 pub(crate) mod time;
+pub(super) mod unit;
+
+use std::net::IpAddr;
 
 use qiang_engine::ids::check_id;
 use qiang_engine::limits::{SKUS_MAX, TITLE_BYTES_MAX};
 use qiang_engine::promotion::Channel;
 
-/// What stands between the items of a list.
+/// The characters that separate the items of a list.
 pub(crate) const COMMAS: [char; 6] = [',', '，', '、', ';', '；', '\n'];
 
-/// Digits from which on a spreadsheet shows and saves a number as `1.00012E+11`.
+/// A spreadsheet shows and saves a number with this many digits as `1.00012E+11`.
 const MANGLED_DIGITS: usize = 12;
 
-/// Characters of a cell that a message repeats.
+/// Labels of total rows, without spaces.
+const TOTALS: &str = "合计|总计|小计|共计|累计|汇总|总合计|总和|合計|總計|小計|共計|匯總|\
+    total|totals|subtotal|grandtotal|sum";
+
+/// The maximum number of characters of a cell that a message quotes.
 const QUOTED_CHARS_MAX: usize = 80;
 
-/// What is wrong with a cell.
+/// Why a cell is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("it {what}")]
-pub(crate) struct Fault {
-    /// Stable, for programs and for the console's translations.
+#[error("it {reason}")]
+pub(crate) struct CellError {
+    /// A stable code for programs and for the console's translations.
     pub(super) code: &'static str,
-    /// The rest of a sentence about the cell's text.
-    pub(super) what: String,
+    /// The rest of a sentence whose subject is the cell's text.
+    pub(super) reason: String,
 }
 
-impl Fault {
-    pub(super) fn new(code: &'static str, what: impl Into<String>) -> Self {
-        Fault {
+impl CellError {
+    pub(super) fn new(code: &'static str, reason: impl Into<String>) -> Self {
+        CellError {
             code,
-            what: what.into(),
+            reason: reason.into(),
         }
     }
 }
 
-/// Without the blanks at its ends, nor the invisible ones that come with copying.
+/// Removes surrounding whitespace, including the invisible characters that copy and paste adds.
 pub(super) fn trimmed(cell: &str) -> &str {
     cell.trim_matches(|c: char| {
         c.is_whitespace()
@@ -46,13 +53,13 @@ pub(super) fn trimmed(cell: &str) -> &str {
     })
 }
 
-/// As much of a cell as a message repeats.
+/// The part of a cell that a message quotes.
 pub(super) fn shortened(cell: &str) -> String {
     trimmed(cell).chars().take(QUOTED_CHARS_MAX).collect()
 }
 
-/// In small letters, with ASCII for the full-width characters of Chinese keyboards.
-pub(super) fn plain(cell: &str) -> String {
+/// Converts to lower case, and replaces the full-width characters of Chinese keyboards with ASCII.
+pub(super) fn normalized(cell: &str) -> String {
     let narrow = |c: char| match c {
         '！'..='～' => char::from((u32::from(c) - 0xFEE0) as u8),
         '￥' => '¥',
@@ -65,36 +72,57 @@ pub(super) fn plain(cell: &str) -> String {
         .collect()
 }
 
-/// Whether it is one of `words`, which have `|` between them.
-pub(super) fn is_among(text: &str, words: &str) -> bool {
+/// Whether `text` equals one of `words`, which are separated by `|`.
+pub(super) fn is_one_of(text: &str, words: &str) -> bool {
     words.split('|').any(|word| word == text)
 }
 
-/// Whether it says that there is none.
+/// Whether a normalized text contains one of `words`, which are separated by `|`. An English word
+/// must appear as a whole word or as its plural.
+pub(super) fn mentions(text: &str, words: &str) -> bool {
+    words.split('|').any(|word| {
+        if !word.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+            return text.contains(word);
+        }
+        let mut own = text.split(|c: char| !c.is_ascii_alphabetic());
+        own.any(|own| own == word || own.strip_suffix('s') == Some(word))
+    })
+}
+
+/// Whether the cell says "none" or "no limit".
 pub(super) fn is_none(cell: &str) -> bool {
-    is_among(
-        &plain(cell),
+    is_one_of(
+        &normalized(cell),
         "-|--|—|/|无|不限|不限购|不限制|无限制|none|unlimited|no limit",
     )
 }
 
-/// Whether it begins a row of sums.
+/// Whether the cell is exactly the label of a total row.
 pub(super) fn is_total(cell: &str) -> bool {
-    let words = "合计|总计|小计|汇总|total|totals|subtotal|grand total|sum";
-    is_among(plain(cell).trim_end_matches(':'), words)
+    let label = normalized(cell).replace([' ', '-'], "");
+    is_one_of(label.trim_end_matches(':'), TOTALS)
 }
 
-/// Whether a spreadsheet shows this in the place of a value.
+/// Whether the cell contains the label of a total row: `手机 汇总` or `Total units`, but not the id
+/// `total-care`.
+pub(super) fn mentions_total(cell: &str) -> bool {
+    let text = normalized(cell);
+    let mut chinese = TOTALS.split('|').filter(|word| !word.is_ascii());
+    let mut words = text.split([' ', ':', '(']);
+    is_total(cell) || chinese.any(|word| text.contains(word)) || words.any(is_total)
+}
+
+/// Whether the cell holds an error that a spreadsheet shows instead of a value.
 pub(super) fn is_error(cell: &str) -> bool {
     let errors = "#N/A|#REF!|#VALUE!|#DIV/0!|#NAME?|#NUM!|#NULL!|#SPILL!|#CALC!|#FORMULA!";
-    is_among(trimmed(cell), errors)
+    is_one_of(trimmed(cell), errors)
 }
 
 fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Whether it is like `1.00012E+11`.
+/// Whether the text is in scientific notation, such as `1.00012E+11`.
 fn is_mangled(text: &str) -> bool {
     text.split_once(['E', 'e']).is_some_and(|(number, power)| {
         let is_marked = power.starts_with('+') || number.contains(['.', ',']);
@@ -105,51 +133,66 @@ fn is_mangled(text: &str) -> bool {
     })
 }
 
-/// Whether a spreadsheet, or this reader, would take a text for something else.
+/// Whether a spreadsheet would convert the text to a number, date, time or boolean, and save it
+/// differently: `007`, `1111.10`, `1E5`, `3/4`, `MAR1`, `5%`, `true`.
+fn is_converted(text: &str) -> bool {
+    if is_digits(text) {
+        return text.len() >= MANGLED_DIGITS || text.len() > 1 && text.starts_with('0');
+    }
+    let text = normalized(text);
+    let is_mark = |c: char| c.is_ascii_digit() || " .,:/+-%()$¥€£年月日时分秒".contains(c);
+    let follows_number =
+        |word| text.starts_with(|c: char| c.is_ascii_digit()) && is_one_of(word, "e|t|z|am|pm");
+    let mut words = text.split(is_mark).filter(|word| !word.is_empty());
+    is_one_of(&text, "true|false")
+        || text.contains(|c: char| c.is_ascii_digit())
+            && words.all(|word| follows_number(word) || time::month_named(word).is_some())
+            && text.parse::<IpAddr>().is_err()
+}
+
+/// Whether a spreadsheet or this importer would take the text for something other than text.
 fn needs_guard(text: &str) -> bool {
     let text = text.trim_start_matches('\'');
-    let loses_digits = text.len() >= MANGLED_DIGITS || text.len() > 1 && text.starts_with('0');
     text.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
         || trimmed(text) != text
-        || is_digits(text) && loses_digits
-        || [is_mangled, is_error, is_total, is_none]
+        || [is_converted, is_error, mentions_total, is_none]
             .iter()
             .any(|is| is(text))
 }
 
-/// A text as a cell that stays text: with an apostrophe before it where it needs one.
+/// Prepares a text for export. An apostrophe is put in front where it is needed to keep it text.
 pub(super) fn guarded(text: &str) -> String {
     let guard = if needs_guard(text) { "'" } else { "" };
     [guard, text].concat()
 }
 
-/// The text of a cell that is marked as one: `'007`, or `="007"` as other programs write it.
-fn unguarded(cell: &str) -> Option<&str> {
+/// The text of a cell that is marked as text: `'007`, or `="007"` as other programs write it.
+pub(super) fn unguarded(cell: &str) -> Option<&str> {
     let marked = cell.strip_prefix('\'').filter(|text| needs_guard(text));
     marked.or_else(|| cell.strip_prefix("=\"")?.strip_suffix('"'))
 }
 
-pub(super) fn title(cell: &str) -> Result<String, Fault> {
+pub(super) fn title(cell: &str) -> Result<String, CellError> {
     let title = unguarded(cell).unwrap_or(trimmed(cell));
     if title.len() > TITLE_BYTES_MAX {
-        let what = format!("is longer than the {TITLE_BYTES_MAX} bytes that a title may have");
-        return Err(Fault::new("too_long", what));
+        let reason = format!("is longer than {TITLE_BYTES_MAX} bytes, the limit for a title");
+        return Err(CellError::new("too_long", reason));
     }
     Ok(title.to_owned())
 }
 
-fn mangled() -> Fault {
-    let what = "was turned into a number by the spreadsheet, and may have lost digits: format the \
+fn mangled() -> CellError {
+    let reason = "was turned into a number by the spreadsheet, and may have lost digits: format the \
                 column as text, and enter it again";
-    Fault::new("mangled_number", what)
+    CellError::new("mangled_number", reason)
 }
 
-fn checked_id(id: &str) -> Result<String, Fault> {
-    check_id(id).map_err(|error| Fault::new("not_an_id", error.to_string()))?;
+fn checked_id(id: &str) -> Result<String, CellError> {
+    check_id(id).map_err(|error| CellError::new("not_an_id", error.to_string()))?;
     Ok(id.to_owned())
 }
 
-pub(super) fn id(cell: &str) -> Result<String, Fault> {
+pub(super) fn id(cell: &str) -> Result<String, CellError> {
     match unguarded(cell) {
         Some(id) => checked_id(id),
         None if is_mangled(trimmed(cell)) => Err(mangled()),
@@ -157,10 +200,11 @@ pub(super) fn id(cell: &str) -> Result<String, Fault> {
     }
 }
 
-/// Ids with any kind of comma between them, or an array of JSON for those that have commas.
-pub(crate) fn sku_ids(cell: &str) -> Result<Vec<String>, Fault> {
+/// Parses a list of SKU ids: separated by any of the [`COMMAS`], or a JSON array if an id contains
+/// a comma.
+pub(crate) fn sku_ids(cell: &str) -> Result<Vec<String>, CellError> {
     let list = unguarded(cell).unwrap_or(trimmed(cell));
-    // 100,012,043,978 is one number with its thousands marked.
+    // 100,012,043,978 is one number with thousands separators, not four ids.
     if is_mangled(list) || number::is_grouped(list, ',') && list.contains(",0") {
         return Err(mangled());
     }
@@ -168,12 +212,12 @@ pub(crate) fn sku_ids(cell: &str) -> Result<Vec<String>, Fault> {
         .split(COMMAS)
         .map(trimmed)
         .filter(|item| !item.is_empty());
-    let ids: Result<Vec<String>, Fault> = match serde_json::from_str::<Vec<String>>(list) {
+    let ids: Result<Vec<String>, CellError> = match serde_json::from_str::<Vec<String>>(list) {
         Ok(ids) => ids.iter().map(|id| checked_id(id)).collect(),
         Err(_) => items.take(SKUS_MAX + 1).map(id).collect(),
     };
     if ids.as_ref().is_ok_and(|ids| ids.len() > SKUS_MAX) {
-        return Err(Fault::new(
+        return Err(CellError::new(
             "too_long",
             format!("has more than {SKUS_MAX} SKUs"),
         ));
@@ -181,16 +225,16 @@ pub(crate) fn sku_ids(cell: &str) -> Result<Vec<String>, Fault> {
     ids
 }
 
-/// The names of channels, as the API has them.
-pub(super) fn channels(cell: &str) -> Result<Vec<&'static str>, Fault> {
+/// Parses a list of channels into their API names.
+pub(super) fn channels(cell: &str) -> Result<Vec<&'static str>, CellError> {
     let unknown = || {
-        Fault::new(
+        CellError::new(
             "unknown_channel",
-            "is not among app, wechat, qq, web and all",
+            "is not one of app, wechat, qq, web or all",
         )
     };
     let mut channels = Vec::new();
-    for word in plain(cell).split([',', '、', ';', '/', '|', '+', ' ']) {
+    for word in normalized(cell).split([',', '、', ';', '/', '|', '+', ' ']) {
         match word {
             "" => {}
             "all" | "全部" | "全渠道" | "所有" => channels.extend(Channel::ALL),

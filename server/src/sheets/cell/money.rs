@@ -1,46 +1,58 @@
-//! Money as people write it, `¥4,999.00`, and as the API has it, 499900 minor units of CNY.
+//! Converts between money as people write it (`¥4,999.00`) and the API's minor units (499900 CNY).
 //!
-//! Invariant: an amount is never rounded, nor taken for one of another currency than it names.
+//! Invariant: an amount is never rounded, and never read in a currency other than the one it names.
 
-use super::number::{check_clear, factor_of, split_factor, split_unit, times};
-use super::{Fault, is_among, plain};
+use super::number::{check_unambiguous, factor_in_column, multiply, split_factor, split_unit};
+use super::unit::Unit;
+use super::{CellError, is_one_of, normalized};
 
-/// The currency of prices for which nobody names one.
+/// The currency of prices that do not name one.
 pub(crate) const CURRENCY_DEFAULT: &str = "CNY";
 
-/// Most minor units of a price: what every JSON reader holds exactly, 2⁵³ − 1.
+/// The highest price in minor units: 2⁵³ − 1, which every JSON parser represents exactly.
 pub(crate) const CENTS_MAX: u64 = (1 << 53) - 1;
 
-/// Signs and words for currencies, and which they may stand for: the first unless another is named.
-/// `$` alone says none.
-const SIGNS: [(&str, &str); 10] = [
+/// Currency signs and names, each with the codes that it can stand for. The first code is the
+/// default. `$` has no default.
+const SIGNS: [(&str, &str); 20] = [
     ("¥", "CNY|JPY"),
     ("元", "CNY|HKD|TWD|MOP"),
-    ("rmb|yuan|人民币", "CNY"),
+    ("rmb|yuan|人民币|人民币元", "CNY"),
     ("€|欧元", "EUR"),
     ("£|英镑", "GBP"),
     ("円|日元", "JPY"),
     ("hk$|港币|港元", "HKD"),
     ("nt$|台币|新台币", "TWD"),
     ("us$|美元|美金", "USD"),
+    ("rm", "MYR"),
+    ("s$", "SGD"),
+    ("a$", "AUD"),
+    ("r$", "BRL"),
+    ("rp", "IDR"),
+    ("฿|泰铢", "THB"),
+    ("₩", "KRW"),
+    ("₹", "INR"),
+    ("₫", "VND"),
+    ("₱", "PHP"),
     ("$", "|USD|AUD|CAD|HKD|MXN|NZD|SGD|TWD"),
 ];
 
-/// Codes that are known as such beside an amount or in a heading, where `net` and `VAT` stand too.
+/// The codes that are recognised next to an amount or in a heading. Not every three-letter word can
+/// count as a code there, because `net` and `VAT` appear in the same places.
 const CODES: &str = "AED|AUD|BRL|CAD|CHF|CNY|CZK|DKK|EUR|GBP|HKD|IDR|INR|JPY|KRW|KWD|MOP|MXN|MYR|\
                      NOK|NZD|PHP|PLN|RUB|SAR|SEK|SGD|THB|TRY|TWD|USD|VND|ZAR";
 
-/// Digits behind the point, by ISO 4217.
+/// The number of decimals of a currency, as in ISO 4217.
 fn decimals(currency: &str) -> u32 {
     let without = "BIF|CLP|DJF|GNF|ISK|JPY|KMF|KRW|PYG|RWF|UGX|VND|VUV|XAF|XOF|XPF";
     match currency {
         "BHD" | "IQD" | "JOD" | "KWD" | "LYD" | "OMR" | "TND" => 3,
-        _ if is_among(currency, without) => 0,
+        _ if is_one_of(currency, without) => 0,
         _ => 2,
     }
 }
 
-/// `4999.00` of 499900 minor units.
+/// Formats minor units as an amount: 499900 becomes `4999.00`.
 pub(crate) fn amount(cents: u64, currency: &str) -> String {
     let one = 10_u64.pow(decimals(currency));
     match decimals(currency) as usize {
@@ -49,9 +61,9 @@ pub(crate) fn amount(cents: u64, currency: &str) -> String {
     }
 }
 
-/// The currencies that a sign or a code may stand for, with `|` between them.
-fn meanings(sign: &str) -> Option<&'static str> {
-    let known = SIGNS.iter().find(|(signs, _)| is_among(sign, signs));
+/// The codes that a sign or code can stand for, separated by `|`.
+pub(super) fn codes_of(sign: &str) -> Option<&'static str> {
+    let known = SIGNS.iter().find(|(signs, _)| is_one_of(sign, signs));
     let known = known.map(|(_, currencies)| *currencies);
     known.or_else(|| {
         CODES
@@ -60,21 +72,22 @@ fn meanings(sign: &str) -> Option<&'static str> {
     })
 }
 
-/// The currency that a sign stands for by itself.
-fn meaning(sign: &str) -> Option<String> {
-    let first = meanings(sign)?.split('|').next()?;
+/// The default among `codes`, if there is one.
+fn default_code(codes: &str) -> Option<String> {
+    let first = codes.split('|').next()?;
     (!first.is_empty()).then(|| first.to_owned())
 }
 
-/// The code of a currency, from that or its name.
-pub(crate) fn currency(cell: &str) -> Result<String, Fault> {
-    let text = plain(cell);
+/// Parses the code, sign or name of a currency into its code.
+pub(crate) fn currency(cell: &str) -> Result<String, CellError> {
+    let text = normalized(cell);
     let is_code = text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_lowercase());
-    let code = meaning(&text).or_else(|| is_code.then(|| text.to_ascii_uppercase()));
-    code.ok_or_else(|| Fault::new("unclear_currency", "is no code of a currency, such as CNY"))
+    let code = codes_of(&text).and_then(default_code);
+    let code = code.or_else(|| is_code.then(|| text.to_ascii_uppercase()));
+    code.ok_or_else(|| CellError::new("unclear_currency", "is not a currency code such as CNY"))
 }
 
-/// What stands before the number, the number, and what follows it.
+/// Splits an amount into its prefix, its number and its suffix.
 fn parts(text: &str) -> (&str, &str, &str) {
     let start = text
         .find(|c: char| c.is_ascii_digit() || c == '-')
@@ -83,66 +96,66 @@ fn parts(text: &str) -> (&str, &str, &str) {
     (text[..start].trim(), number, after)
 }
 
-/// The currency that an amount names, or the `note` of its heading.
-pub(crate) fn currency_in(cell: &str, note: &str) -> Option<String> {
-    let text = plain(cell);
+/// The currency that the column's heading or the amount itself names.
+pub(in crate::sheets) fn currency_in(cell: &str, column: &Unit) -> Option<String> {
+    let text = normalized(cell);
     let (before, number, after) = parts(&text);
-    let signs = signs_of(note).chain([after, before]);
-    signs.filter(|_| !number.is_empty()).find_map(meaning)
+    let own = [split_factor(after).1, before]
+        .into_iter()
+        .filter_map(codes_of);
+    let named = column.currencies.iter().copied().chain(own);
+    named.filter(|_| !number.is_empty()).find_map(default_code)
 }
 
-/// The words of a heading's note as they may be signs: `元` of `万元`, `人民币` of `人民币分`.
-fn signs_of(note: &str) -> impl Iterator<Item = &str> {
-    let words = note.split(' ');
-    words.map(|word| factor_of(word).1.trim_end_matches('分'))
+/// Whether the cell is a number with a currency sign.
+pub(in crate::sheets) fn is_amount(cell: &str) -> bool {
+    let text = normalized(cell);
+    let (before, number, after) = parts(&text);
+    let has_sign = [before, split_factor(after).1]
+        .into_iter()
+        .find_map(codes_of);
+    !number.is_empty() && has_sign.is_some()
 }
 
-/// Whether a heading says that amounts are in minor units.
-fn says_cents(note: &str) -> bool {
-    note.split(' ').any(|word| {
-        let of_currency = word.strip_suffix('分').and_then(meanings);
-        is_among(word, "分|cent|cents") || of_currency.is_some()
-    })
+/// Parses an amount into minor units of `currency`.
+pub(crate) fn cents(text: &str, currency: &str) -> Result<u64, CellError> {
+    cents_in_column(text, &Unit::default(), currency)
 }
 
-/// Minor units of `currency`, in a column whose heading has this `note`.
-pub(crate) fn cents(cell: &str, note: &str, currency: &str) -> Result<u64, Fault> {
-    let wrong = || {
+/// Parses an amount into minor units of `currency`. A bare number has the unit of its column.
+pub(in crate::sheets) fn cents_in_column(
+    cell: &str,
+    column: &Unit,
+    currency: &str,
+) -> Result<u64, CellError> {
+    let invalid = || {
         let example = amount(499_900, currency);
-        Fault::new(
-            "not_money",
-            format!("is no amount of {currency}, such as {example}"),
-        )
+        let reason = format!("is not an amount in {currency}, such as {example}");
+        CellError::new("not_money", reason)
     };
-    let text = plain(cell);
+    let text = normalized(cell);
     let (before, number, after) = parts(&text);
-    let (factor, after) = split_factor(after, note, |unit| {
-        unit.is_empty() || meanings(unit).is_some()
-    });
+    let (factor, after) = factor_in_column(after, column);
     let signs = [before, after].into_iter().filter(|sign| !sign.is_empty());
     let named: Vec<&str> = signs
-        .map(meanings)
+        .map(codes_of)
         .collect::<Option<_>>()
-        .ok_or_else(wrong)?;
-    let in_cents = named.is_empty() && says_cents(note);
-    let decimals = if in_cents { 0 } else { decimals(currency) };
-    check_clear(number, if decimals == 3 { ',' } else { '.' })?;
-    let cents = times(number, factor * 10_u64.pow(decimals)).ok_or_else(wrong)?;
-    let is_unknown = |sign: &&str| sign.ends_with(['元', '币', '角']) && meanings(sign).is_none();
-    if let Some(sign) = signs_of(note).find(is_unknown) {
-        let what = format!("stands under {sign}, which is not known: write a code, such as USD");
-        return Err(Fault::new("unclear_currency", what));
+        .ok_or_else(invalid)?;
+    let is_minor = named.is_empty() && column.is_minor;
+    let decimals = if is_minor { 0 } else { decimals(currency) };
+    check_unambiguous(number, if decimals == 3 { ',' } else { '.' })?;
+    let cents = multiply(number, factor * 10_u64.pow(decimals)).ok_or_else(invalid)?;
+    if let Some(name) = &column.unknown_name {
+        let reason = format!("is in the unknown currency {name}: write a code such as USD");
+        return Err(CellError::new("unclear_currency", reason));
     }
-    if !named
-        .into_iter()
-        .chain(signs_of(note).filter_map(meanings))
-        .all(|meant| is_among(currency, meant))
-    {
-        let what = format!("is not in {currency}: say which currency it is in, such as USD");
-        return Err(Fault::new("unclear_currency", what));
+    let mut stated = named.iter().chain(&column.currencies);
+    if !stated.all(|codes| is_one_of(currency, codes)) {
+        let reason = format!("is not in {currency}: state its currency, such as USD");
+        return Err(CellError::new("unclear_currency", reason));
     }
     let cents = u64::try_from(cents)
         .ok()
         .filter(|cents| *cents <= CENTS_MAX);
-    cents.ok_or_else(|| Fault::new("out_of_range", "is below zero, or more than any price"))
+    cents.ok_or_else(|| CellError::new("out_of_range", "is negative, or too large for a price"))
 }

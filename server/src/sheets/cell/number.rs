@@ -1,15 +1,20 @@
-//! Numbers as people write them: `1,200`, `1 200`, `12,5`, `１２`, `1.2万`, `500件`, `15分钟`.
+//! Parses numbers as people write them: `1,200`, `1 200`, `12,5`, `１２`, `1.2万`, `1w`, `500件`,
+//! `15分钟`.
 //!
 //! Invariant: nothing is rounded.
 
 use std::ops::RangeInclusive;
 
-use super::{Fault, is_among, is_digits, plain};
+use super::unit::Unit;
+use super::{CellError, is_digits, is_one_of, normalized};
 
-/// What is counted, as it may follow a count.
-const PIECES: &str = "|件|个|台|份|张|套|盒|箱|瓶|部|双|次|单|pc|pcs|piece|pieces|unit|units";
+/// Measure words that may follow a count. Words that multiply it, such as 打 (dozen), are absent.
+pub(super) const PIECES: &str = "|件|个|台|份|张|套|盒|箱|瓶|部|双|次|单|包|条|袋|支|本|只|罐|桶|\
+    片|卷|把|枚|颗|粒|组|对|副|块|提|听|杯|册|辆|顶|根|串|扎|束|盆|款|名|位|個|張|雙|條|隻|組|\
+    pc|pcs|piece|pieces|unit|units|item|items|pack|packs|box|boxes|bottle|bottles|set|sets|\
+    pair|pairs|ea";
 
-/// Units of time, with their milliseconds.
+/// Units of time, each with its length in milliseconds.
 const DURATIONS: [(&str, u64); 5] = [
     ("ms|毫秒", 1),
     ("s|sec|second|seconds|秒", 1000),
@@ -18,43 +23,55 @@ const DURATIONS: [(&str, u64); 5] = [
     ("d|day|days|天", 86_400_000),
 ];
 
-/// A count, in a column whose heading has this `note`.
+/// Multipliers that may follow a number.
+const FACTORS: [(&str, u64); 7] = [
+    ("百万", 1_000_000),
+    ("万", 10_000),
+    ("萬", 10_000),
+    ("w", 10_000),
+    ("千", 1000),
+    ("k", 1000),
+    ("百", 100),
+];
+
+/// Parses a count. A cell without a unit of its own has the unit of its column.
 pub(in crate::sheets) fn count(
     cell: &str,
-    note: &str,
+    column: &Unit,
     range: RangeInclusive<u64>,
-) -> Result<u64, Fault> {
-    let wrong = || Fault::new("not_a_number", "is not a whole number");
-    let text = plain(cell);
-    let (number, unit) = split_unit(&text);
-    let (factor, unit) = split_factor(unit, note, |unit| is_among(unit, PIECES));
-    if !is_among(unit, PIECES) {
-        return Err(wrong());
+) -> Result<u64, CellError> {
+    let invalid = || CellError::new("not_a_number", "is not a whole number");
+    let text = normalized(cell);
+    let (number, suffix) = split_unit(&text);
+    let (factor, suffix) = factor_in_column(suffix, column);
+    if !is_one_of(suffix, PIECES) {
+        return Err(invalid());
     }
-    check_clear(number, '.')?;
-    within(times(number, factor).ok_or_else(wrong)?, range, "")
+    check_unambiguous(number, '.')?;
+    within(multiply(number, factor).ok_or_else(invalid)?, range, "")
 }
 
-/// A limit, which may say once more `whose` it is: `每人限购2件`, `2件/人`.
+/// Parses a purchase limit. The cell may repeat one of the column's `scopes`: `每人限购2件`,
+/// `2件/人`.
 pub(in crate::sheets) fn limit(
     cell: &str,
-    note: &str,
-    whose: &str,
-    most: u64,
-) -> Result<u64, Fault> {
-    let text = plain(cell);
-    let bare = |whose: &str| {
-        let rest = text.strip_prefix(&format!("每{whose}"));
-        rest.or_else(|| text.strip_suffix(&format!("/{whose}")))
+    column: &Unit,
+    scopes: &str,
+    max: u64,
+) -> Result<u64, CellError> {
+    let text = normalized(cell);
+    let without_scope = |scope: &str| {
+        let rest = text.strip_prefix(&format!("每{scope}"));
+        rest.or_else(|| text.strip_suffix(&format!("/{scope}")))
     };
-    let text = whose.split('|').find_map(bare).unwrap_or(&text);
+    let text = scopes.split('|').find_map(without_scope).unwrap_or(&text);
     if text.starts_with('每') || split_unit(text).1.contains('/') && text.contains(char::is_numeric)
     {
-        let what = "is another kind of limit than its column has";
-        return Err(Fault::new("other_limit", what));
+        let reason = "is a different kind of limit than its column";
+        return Err(CellError::new("other_limit", reason));
     }
-    match count(text.trim_start_matches(['限', '购']), note, 0..=most)? {
-        0 => Err(Fault::new(
+    match count(text.trim_start_matches(['限', '购']), column, 0..=max)? {
+        0 => Err(CellError::new(
             "zero_limit",
             "would let nobody buy: leave it empty for no limit",
         )),
@@ -62,68 +79,88 @@ pub(in crate::sheets) fn limit(
     }
 }
 
-/// Milliseconds. The unit stands in the cell, or is the `note` of its heading.
-pub(in crate::sheets) fn duration(cell: &str, note: &str, most_ms: u64) -> Result<u64, Fault> {
-    let wrong = || {
-        Fault::new(
-            "not_a_duration",
-            "is no length of time with a unit, such as 15 min",
-        )
-    };
-    let text = plain(cell);
-    let (number, unit) = split_unit(&text);
-    let known = |word| DURATIONS.iter().find(|(names, _)| is_among(word, names));
-    let (_, ms) = match unit {
-        "" => note.split(' ').find_map(known),
-        _ => known(unit),
-    }
-    .ok_or_else(wrong)?;
-    check_clear(number, '.')?;
-    within(times(number, *ms).ok_or_else(wrong)?, 1..=most_ms, " ms")
+/// The length of a unit of time in milliseconds.
+pub(super) fn duration_unit(word: &str) -> Option<u64> {
+    let found = DURATIONS.iter().find(|(names, _)| is_one_of(word, names));
+    found.map(|(_, ms)| *ms)
 }
 
-fn within(number: i128, range: RangeInclusive<u64>, unit: &str) -> Result<u64, Fault> {
+/// Parses a duration into milliseconds. The cell or its column must state the unit.
+pub(in crate::sheets) fn duration(
+    cell: &str,
+    column: &Unit,
+    max_ms: u64,
+) -> Result<u64, CellError> {
+    let invalid = || {
+        CellError::new(
+            "not_a_duration",
+            "is not a duration with a unit, such as 15 min",
+        )
+    };
+    let text = normalized(cell);
+    let (number, unit_ms) = match split_unit(&text) {
+        (number, "") => (number, column.duration_ms),
+        (number, suffix) => (number, duration_unit(suffix)),
+    };
+    let unit_ms = unit_ms.ok_or_else(invalid)?;
+    check_unambiguous(number, '.')?;
+    within(
+        multiply(number, unit_ms).ok_or_else(invalid)?,
+        1..=max_ms,
+        " ms",
+    )
+}
+
+/// Whether the cell is a count, a fraction, a percentage or a discount such as `8折`.
+pub(in crate::sheets) fn is_numeric(cell: &str) -> bool {
+    let text = normalized(cell);
+    let (number, suffix) = split_unit(&text);
+    let suffix = split_factor(suffix).1;
+    let is_digit_or_mark = |c: char| c.is_ascii_digit() || ",. '".contains(c);
+    !number.is_empty()
+        && number.chars().all(is_digit_or_mark)
+        && (is_one_of(suffix, PIECES) || is_one_of(suffix, "%|% off|折"))
+}
+
+fn within(number: i128, range: RangeInclusive<u64>, unit: &str) -> Result<u64, CellError> {
     let number = u64::try_from(number)
         .ok()
         .filter(|number| range.contains(number));
-    let (least, most) = range.into_inner();
+    let (min, max) = range.into_inner();
     number.ok_or_else(|| {
-        Fault::new(
+        CellError::new(
             "out_of_range",
-            format!("is not from {least} to {most}{unit}"),
+            format!("is not between {min} and {max}{unit}"),
         )
     })
 }
 
-/// What goes up to the last digit, and what follows it.
+/// Splits a text after its last digit.
 pub(super) fn split_unit(text: &str) -> (&str, &str) {
     let number = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     (number, text[number.len()..].trim())
 }
 
-/// 10,000 and `件` of `万件`. Without a unit of its own a cell has the factor of its heading, if that
-/// stands before what `is_unit` knows: `千克` are no thousands.
-pub(super) fn split_factor<'a>(
-    unit: &'a str,
-    note: &str,
-    is_unit: impl Fn(&str) -> bool,
-) -> (u64, &'a str) {
-    if !unit.is_empty() {
-        return factor_of(unit);
+/// Like [`split_factor`], but a number without any suffix takes the factor of its column.
+pub(super) fn factor_in_column<'a>(suffix: &'a str, column: &Unit) -> (u64, &'a str) {
+    match suffix {
+        "" => (column.factor.unwrap_or(1), ""),
+        _ => split_factor(suffix),
     }
-    let mut of_heading = note.split(' ').map(factor_of);
-    let of_heading = of_heading.find(|(factor, unit)| *factor > 1 && is_unit(unit));
-    (of_heading.map_or(1, |(factor, _)| factor), unit)
 }
 
-/// The factor that a word begins with, and the rest of it.
-pub(super) fn factor_of(word: &str) -> (u64, &str) {
-    let mut factors = [('万', 10_000), ('千', 1000)].into_iter();
-    let split = factors.find_map(|(sign, factor)| Some((factor, word.strip_prefix(sign)?)));
-    split.unwrap_or((1, word))
+/// Splits `万件` into 10,000 and `件`. The factor is 1 if the word does not start with one.
+pub(in crate::sheets) fn split_factor(word: &str) -> (u64, &str) {
+    let split = |(sign, factor): (&str, u64)| {
+        let rest = word.strip_prefix(sign)?;
+        // The k of KWD is not a factor.
+        let is_in_word = sign.is_ascii() && rest.starts_with(|c: char| c.is_ascii_alphabetic());
+        (!is_in_word).then_some((factor, rest.trim_start()))
+    };
+    FACTORS.into_iter().find_map(split).unwrap_or((1, word))
 }
 
-/// Whether `mark` stands between its thousands.
+/// Whether `mark` is used as a thousands separator in `number`.
 pub(super) fn is_grouped(number: &str, mark: char) -> bool {
     number.split_once(mark).is_some_and(|(first, others)| {
         let is_group = |group: &str| group.len() == 3 && is_digits(group);
@@ -134,17 +171,26 @@ pub(super) fn is_grouped(number: &str, mark: char) -> bool {
     })
 }
 
-/// Refuses a number whose one `mark` may stand before decimals as well as between thousands.
-pub(super) fn check_clear(number: &str, mark: char) -> Result<(), Fault> {
-    if is_grouped(number, mark) && number.matches(mark).count() == 1 {
-        let what = "may have thousands or three decimals: leave the mark out, or round it";
-        return Err(Fault::new("unclear_number", what));
+/// Refuses a number whose separator could mark decimals as well as groups of digits. `mark` is the
+/// separator that is ambiguous before exactly three digits.
+pub(super) fn check_unambiguous(number: &str, mark: char) -> Result<(), CellError> {
+    // 10,0000 groups digits in fours, as Chinese does. 1000,000 is grouped incompletely.
+    let is_long_group = number.rsplit_once(',').is_some_and(|(whole, last)| {
+        let decimals_max = if mark == ',' { 3 } else { 2 };
+        let could_be_group = is_digits(last) && last.len() > decimals_max;
+        could_be_group && is_digits(whole) && whole != "0" && !is_grouped(number, ',')
+    });
+    if is_long_group || is_grouped(number, mark) && number.matches(mark).count() == 1 {
+        let reason = "has a separator that could mark thousands or decimals: remove the \
+                      separator, or round the number";
+        return Err(CellError::new("unclear_number", reason));
     }
     Ok(())
 }
 
-/// `factor` times a number, if it is one and that is whole. A single point stands before decimals.
-pub(super) fn times(number: &str, factor: u64) -> Option<i128> {
+/// Parses a number and multiplies it by `factor`. Returns `None` unless the result is a whole
+/// number. A single point is a decimal point.
+pub(super) fn multiply(number: &str, factor: u64) -> Option<i128> {
     let (sign, number) = match number.strip_prefix(['-', '−']) {
         Some(number) => (-1, number),
         None => (1, number),

@@ -1,23 +1,23 @@
-//! From the bytes of a file to cells of text, or to lines of JSON. Its name plays no part.
+//! Turns the bytes of a file into cells or into JSON lines. The file name is not used.
 //!
-//! Invariant: whatever a file says of its own size, no more of it is kept than its [`Bounds`].
+//! Invariant: memory use stays within the [`Bounds`], whatever sizes the file declares.
 
 mod delimited;
+mod grid;
 mod json;
 mod text;
 mod workbook;
 
-use std::collections::BTreeMap;
-
+pub(super) use grid::{
+    Cells, Grid, Oddity, Shown, Strike, cell_name, column_letters, parse_cell_name,
+};
 pub(crate) use json::has_lines as has_json_lines;
 pub(crate) use text::{BYTE_ORDER_MARK, decode};
+pub(super) use text::{Confidence, OTHER_ENCODING};
 
 use super::error::Error;
 
-/// Bytes that a cell takes beside its text, roughly.
-const CELL_BYTES: usize = 48;
-
-/// What files begin with that people take for a spreadsheet, or pick by mistake.
+/// The first bytes of file types that people mistake for a spreadsheet or pick by accident.
 const OTHER_KINDS: [(&[u8], &str); 10] = [
     (
         b"\xD0\xCF\x11\xE0",
@@ -34,17 +34,17 @@ const OTHER_KINDS: [(&[u8], &str); 10] = [
     (b"\x7FELF", "a program"),
 ];
 
-/// How large a file may turn out to be.
+/// Size limits for one file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
-    /// Promotions.
+    /// The maximum number of promotions.
     pub(crate) rows: usize,
-    /// Bytes of a workbook when it is unpacked, and of all cells.
+    /// The maximum size of an unpacked workbook, and of all cells together.
     pub(crate) bytes: usize,
 }
 
 impl Bounds {
-    /// Checks that there may be so many promotions.
+    /// Fails if `rows` promotions are too many.
     pub(crate) fn check_rows(self, rows: usize) -> Result<(), Error> {
         if rows > self.rows {
             return Err(Error::TooLarge(format!("more than {} rows", self.rows)));
@@ -53,80 +53,26 @@ impl Bounds {
     }
 }
 
-/// What is in a file.
+/// The content of a file.
 pub(super) enum Opened {
     Lines(Vec<u8>),
     Table(Grid),
-    Workbook(Vec<Grid>),
+    Workbook {
+        visible: Vec<Grid>,
+        /// The names of the hidden sheets, which are not read.
+        hidden: Vec<String>,
+    },
 }
 
-/// A table: the rows that have something in them, by their numbers from 1.
-#[derive(Debug, Default)]
-pub(super) struct Grid {
-    pub(super) name: Option<String>,
-    pub(super) rows: BTreeMap<u32, Cells>,
-}
-
-/// One row.
-#[derive(Debug, Default)]
-pub(super) struct Cells {
-    /// Those that are not empty, in the order of their columns, which count from 0.
-    pub(super) filled: Vec<(u32, String)>,
-    /// Fields of a line of CSV, blank ones too; 0 in a workbook, whose cells cannot slip.
-    pub(super) fields: usize,
-}
-
-impl Cells {
-    /// The text in a column; empty where there is none.
-    pub(super) fn at(&self, column: u32) -> &str {
-        let found = self.filled.binary_search_by_key(&column, |(at, _)| *at);
-        found.map_or("", |at| &self.filled[at].1)
-    }
-}
-
-/// Counts the bytes of cells: one long text may stand in any number of them.
-struct Room {
-    taken: usize,
-    bytes: usize,
-}
-
-impl Room {
-    fn new(Bounds { bytes, .. }: Bounds) -> Self {
-        Room { taken: 0, bytes }
-    }
-
-    fn put(&mut self, cells: &mut Cells, column: u32, text: &str) -> Result<(), Error> {
-        self.taken += CELL_BYTES + text.len();
-        if self.taken > self.bytes {
-            let most = self.bytes >> 20;
-            return Err(Error::TooLarge(format!(
-                "more than {most} MiB in its cells"
-            )));
-        }
-        cells.filled.push((column, text.to_owned()));
-        Ok(())
-    }
-}
-
-/// `C7` of column 2 in row 7.
-pub(super) fn cell_name(column: u32, row: u32) -> String {
-    let mut name = row.to_string();
-    let mut left = u64::from(column) + 1;
-    while left > 0 {
-        name.insert(0, char::from(b'A' + ((left - 1) % 26) as u8));
-        left = (left - 1) / 26;
-    }
-    name
-}
-
-/// Opens a file. A text is split at that separator with which it `has_headings`.
-pub(super) fn open(
+/// Opens a file. CSV is split at the separator with the best `score`. The first part of a score
+/// says whether the required headings were found.
+pub(super) fn open<Score: Ord>(
     bytes: &[u8],
     bounds: Bounds,
-    has_headings: fn(&Grid) -> bool,
+    score: impl Fn(&Grid) -> (bool, Score),
 ) -> Result<Opened, Error> {
     if bytes.starts_with(b"PK\x03\x04") {
-        return workbook::read(bytes, bounds).map(Opened::Workbook);
+        return workbook::read(bytes, bounds);
     }
     if let Some((_, kind)) = OTHER_KINDS
         .iter()
@@ -134,32 +80,40 @@ pub(super) fn open(
     {
         return Err(Error::OtherKind(kind));
     }
-    let text = match decode(bytes) {
-        Ok(text) => text.replace("\r\n", "\n").replace('\r', "\n"),
-        // A line with wrong bytes fails alone.
+    let (text, encoding) = match text::decode_with_confidence(bytes) {
+        Ok((text, encoding)) => (text.replace("\r\n", "\n").replace('\r', "\n"), encoding),
+        // Only the lines with invalid bytes fail.
         Err(_) if json::has_lines(bytes) => return Ok(Opened::Lines(bytes.to_vec())),
         Err(error) => return Err(error),
     };
-    let no_json = match json::to_lines(&text) {
+    let json_error = match json::to_lines(&text) {
         Ok(lines) if lines.is_empty() => return Err(Error::Empty),
+        Ok(_) if encoding == Confidence::Unlikely => return Err(OTHER_ENCODING),
         Ok(lines) => return Ok(Opened::Lines(lines)),
         Err(error) => error,
     };
     if json::has_lines(text.as_bytes()) {
         return Ok(Opened::Lines(text.into_bytes()));
     }
-    let mut refusal = None;
+    let (mut best, mut first_error) = (None, None);
     for separator in delimited::SEPARATORS {
         match delimited::read(&text, separator, bounds) {
-            Ok(grid) if has_headings(&grid) => return Ok(Opened::Table(grid)),
-            Ok(_) => {}
-            Err(error) => refusal = refusal.or(Some(error)),
+            Ok(grid) => {
+                let score = score(&grid);
+                if best.as_ref().is_none_or(|(best, _)| score > *best) {
+                    best = Some((score, Grid { encoding, ..grid }));
+                }
+            }
+            Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    match (text.trim_start().chars().next(), refusal) {
-        (Some('{' | '['), _) => Err(Error::Damaged(format!("not JSON: {no_json}"))),
-        (Some('<'), _) => Err(Error::OtherKind("a web page (HTML) or XML")),
-        (_, Some(error)) => Err(error),
-        (_, None) => delimited::read(&text, b',', bounds).map(Opened::Table),
+    match (best, text.trim_start().chars().next(), first_error) {
+        (Some(((true, _), grid)), ..) => Ok(Opened::Table(grid)),
+        (_, Some('{' | '['), _) => Err(Error::Damaged(format!("not JSON: {json_error}"))),
+        (_, Some('<'), _) => Err(Error::OtherKind("a web page (HTML) or XML")),
+        (_, _, Some(error)) => Err(error),
+        (best, ..) => best
+            .map(|(_, grid)| Opened::Table(grid))
+            .ok_or(Error::Empty),
     }
 }

@@ -1,52 +1,72 @@
-//! When a row's sale starts and ends: in one column, in two, or with the days apart.
+//! Reads the start and end of a row. They can be in one column or two, and their dates can be in
+//! separate columns.
 //!
-//! Invariant: a time is read in the zone that its cell, its row, its heading or the caller names,
-//! and in no other.
+//! Invariant: a time is read only in a zone that its cell, its row, its heading or the user names.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::Reader;
-use crate::sheets::cell::{self, Fault, time, trimmed};
+use crate::sheets::cell::time::shape;
+use crate::sheets::cell::unit::Unit;
+use crate::sheets::cell::{self, CellError, time, trimmed};
 use crate::sheets::error::Error;
 use crate::sheets::file::cell_name;
 use crate::sheets::headings::Field;
 use crate::sheets::warnings::Warning;
 
-/// A time as one text, and the column to blame for it.
-type Typed = (Field, String);
+/// A time as one text, with the field under which its errors are reported.
+type TimeText = (Field, String);
 
 impl Reader<'_> {
-    /// Sets both times. Returns what is doubtful about the way they are written.
-    pub(super) fn times(&mut self) -> Result<Option<Warning>, Error> {
+    /// Sets `starts_at` and `ends_at`.
+    pub(super) fn times(&mut self) -> Result<(), Error> {
         let zone = self.read(Field::Zone, |cell, _| {
-            let unknown = |_| Fault::new("unknown_zone", "is no time zone, such as Asia/Shanghai");
+            let unknown =
+                |_| CellError::new("unknown_zone", "is not a time zone such as Asia/Shanghai");
             time::zone(trimmed(cell)).map_err(unknown)
         });
         let (start, end) = self.start_and_end();
-        // In a workbook a day cannot be told from its 0:00, but by the heading.
-        let is_day = |(field, text): &Typed| {
-            time::is_day_alone(text) && (*field != Field::End || self.cells.fields > 0)
+        // A workbook stores a date and its 0:00 alike, so only the heading tells them apart.
+        let is_day = |(field, text): &TimeText| {
+            shape::is_date_only(text) && (*field != Field::End || self.cells.fields > 0)
         };
-        let ends_early = end.as_ref().is_some_and(is_day);
+        if end.as_ref().is_some_and(is_day) {
+            self.warn(Warning::EndsAsDayBegins);
+        }
+        if let (Some(start), None) = (&start, &end) {
+            self.check_offset(start);
+        }
         let starts_at = self.moment(start.as_ref(), zone.as_ref())?;
         let ends_at = self.moment(end.as_ref(), zone.as_ref())?;
         if let (Some(starts_at), Some(ends_at), Some((field, _))) = (starts_at, ends_at, end)
             && ends_at <= starts_at
         {
-            let fault = Fault::new("ends_before_start", "does not end later than the start");
-            self.refuse(field, &fault);
+            let error = CellError::new("ends_before_start", "does not end later than the start");
+            self.refuse(field, &error);
         }
         self.set("starts_at", starts_at.map(|at| format!("{at:.3}")));
         self.set("ends_at", ends_at.map(|at| format!("{at:.3}")));
-        Ok(ends_early.then_some(Warning::EndsAsDayBegins))
+        Ok(())
     }
 
-    fn start_and_end(&mut self) -> (Option<Typed>, Option<Typed>) {
-        let mut start = self.typed(Field::StartDay, Field::Start);
-        let mut end = self.typed(Field::EndDay, Field::End);
+    /// Refuses `10:00:00-12:00` if the last part could be the missing end instead of an offset.
+    fn check_offset(&mut self, (field, text): &TimeText) {
+        let column = self.table.column(*field);
+        let may_be_period = column.is_some_and(|column| column.meaning.may_be_period());
+        // Nobody lives in a zone that is 12 or more hours behind UTC.
+        if shape::end_or_offset(text).is_some_and(|hour| may_be_period || hour >= 12) {
+            let reason = "could be a period or a time with an offset: write 10:00-12:00 for a \
+                          period, or 2027-11-11T10:00:00-05:00 for an offset";
+            self.refuse(*field, &CellError::new("unclear_time", reason));
+        }
+    }
+
+    fn start_and_end(&mut self) -> (Option<TimeText>, Option<TimeText>) {
+        let mut start = self.time_text(Field::StartDay, Field::Start);
+        let mut end = self.time_text(Field::EndDay, Field::End);
         if let (Some((field, text)), None) = (&mut start, &end)
-            && let Some((from, until)) = time::period(text)
+            && let Some((from, until)) = shape::period(text)
         {
             *text = from;
             end = Some((*field, until));
@@ -54,48 +74,48 @@ impl Reader<'_> {
         let start = start.and_then(|start| self.on_day(Field::StartDay, start));
         let mut end = end.and_then(|end| self.on_day(Field::EndDay, end));
         if let (Some((_, start)), Some((_, end))) = (&start, &mut end) {
-            *end = time::after(start, end);
+            *end = shape::complete_end(start, end);
         }
         (start, end)
     }
 
-    /// The cell for the time, or else that for the day.
-    fn typed(&self, day: Field, clock: Field) -> Option<Typed> {
-        let typed = |field| Some((field, self.given(field)?.0.to_owned()));
-        typed(clock).or_else(|| typed(day))
+    /// The cell of the time column, or else the cell of the date column.
+    fn time_text(&self, day: Field, clock: Field) -> Option<TimeText> {
+        let text = |field| Some((field, self.given(field)?.0.to_owned()));
+        text(clock).or_else(|| text(day))
     }
 
-    fn on_day(&mut self, day: Field, (field, text): Typed) -> Option<Typed> {
+    fn on_day(&mut self, day: Field, (field, text): TimeText) -> Option<TimeText> {
         let Some((day, _)) = self.given(day).filter(|_| field != day) else {
             return Some((field, text));
         };
-        let whole = self.read(field, |_, _| time::on_day(day, &text))?;
+        let whole = self.read(field, |_, _| shape::on_day(day, &text))?;
         Some((field, whole))
     }
 
     fn moment(
         &mut self,
-        typed: Option<&Typed>,
-        of_row: Option<&TimeZone>,
+        time: Option<&TimeText>,
+        row_zone: Option<&TimeZone>,
     ) -> Result<Option<Timestamp>, Error> {
-        let Some((field, text)) = typed else {
+        let Some((field, text)) = time else {
             return Ok(None);
         };
-        let of_caller = self.options.time_zone.as_ref();
+        let default_zone = self.options.time_zone.as_ref();
         let day = if matches!(field, Field::Start | Field::StartDay) {
             Field::StartDay
         } else {
             Field::EndDay
         };
-        let note_of_day = self.given(day).map_or("", |(_, note)| note);
-        let read = self.read(*field, |_, note| {
-            if let Some(at) = time::moment(text, of_row)? {
+        let day_unit = self.given(day).map(|(_, unit)| unit);
+        let read = self.read(*field, |_, unit| {
+            if let Some(at) = time::moment(text, row_zone)? {
                 return Ok(Some(at));
             }
-            let named = zone_of_heading(note)?.or(zone_of_heading(note_of_day)?);
-            time::moment(text, named.as_ref().or(of_caller))
+            let named = zone_of(Some(unit))?.or(zone_of(day_unit)?);
+            time::moment(text, named.or(default_zone))
         });
-        match (read, self.headings.column(*field)) {
+        match (read, self.table.column(*field)) {
             (Some(None), Some(column)) => Err(Error::ZoneNeeded {
                 cell: cell_name(column.at, self.row),
                 text: cell::shortened(self.cells.at(column.at)),
@@ -105,26 +125,14 @@ impl Reader<'_> {
     }
 }
 
-/// The zone that the note of a heading names. One such as `PST` or `美东时间` is not passed over.
-fn zone_of_heading(note: &str) -> Result<Option<TimeZone>, Fault> {
-    let joined = note.replace(" +", "+").replace(" -", "-");
-    let mut words = [note].into_iter().chain(joined.split(' '));
-    if let Some(zone) = words.clone().find_map(|word| time::zone(word).ok()) {
-        return Ok(Some(zone));
+/// The zone that a heading names. An unknown one, such as `PST` or `美东时间`, is an error.
+fn zone_of(unit: Option<&Unit>) -> Result<Option<&TimeZone>, CellError> {
+    match unit.map(|unit| (&unit.zone, &unit.unknown_name)) {
+        Some((None, Some(_))) => {
+            let reason =
+                "is in an unknown time zone: write a heading such as Start (Asia/Shanghai)";
+            Err(CellError::new("unknown_zone", reason))
+        }
+        other => Ok(other.and_then(|(zone, _)| zone.as_ref())),
     }
-    let is_zone = |word: &str| {
-        let is_short = word.len() <= 4
-            && ["st", "dt", "pt", "et"]
-                .iter()
-                .any(|end| word.ends_with(end));
-        let is_local = ["本地时间", "当地时间", "local time"]
-            .iter()
-            .any(|own| word.ends_with(own));
-        !is_local && (is_short || word.ends_with("时间") || word.ends_with(" time"))
-    };
-    if words.any(is_zone) {
-        let what = "is in a zone that is not known: name it as in Start (Asia/Shanghai)";
-        return Err(Fault::new("unknown_zone", what));
-    }
-    Ok(None)
 }

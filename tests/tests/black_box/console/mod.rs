@@ -2,6 +2,7 @@
 
 mod files;
 mod forms;
+mod mapping;
 mod outages;
 mod sale;
 mod translations;

@@ -4,6 +4,8 @@ mod cells;
 mod command;
 mod downloads;
 mod files;
+mod formatting;
+mod mapping;
 mod workbooks;
 
 use qiang_tests::{Node, Response};

@@ -1,8 +1,8 @@
-//! `POST /v1/promotions/import`: many promotions, a line of JSON each, and a line
-//! of JSON for what became of each.
+//! `POST /v1/promotions/import`: creates many promotions. The request has one JSON line per
+//! promotion, and the response has one JSON line per result.
 //!
-//! Invariant: every line that is not blank has one result, in the order of the lines and with its
-//! number; a wrong line fails alone.
+//! Invariant: every non-blank line gets one result, in order and with its line number. An invalid
+//! line does not affect the others.
 
 use qiang_engine::PromotionId;
 use serde::de::IgnoredAny;
@@ -14,17 +14,17 @@ use crate::api::{Problem, ServerContext};
 use crate::service::import::{Imported, Offer};
 use crate::sheets::file::BYTE_ORDER_MARK;
 
-/// Most lines of one import (the public contract): as many as a batch has grabs. A result is
-/// longer than the shortest line.
+/// The maximum number of lines in one import, which is part of the public API. It matches the limit
+/// for a batch of grabs, and bounds the response, because a result is longer than the shortest line.
 pub(crate) const LINES_MAX: usize = 8192;
 
-/// Most bytes of one import (the public contract).
+/// The maximum size of one import, which is part of the public API.
 pub(crate) use crate::api::request::body::BODY_BYTES_MAX as BYTES_MAX;
 
-/// Bytes of a result, roughly: what the buffer starts with.
+/// The approximate size of one result, used to preallocate the response.
 const RESULT_BYTES: usize = 96;
 
-/// Creates the promotions, or, with `dry_run=true`, only says what would become of them.
+/// Creates the promotions. With `dry_run=true`, it only predicts the results.
 pub(crate) async fn import(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     let ImportQuery {
         dry_run,
@@ -33,7 +33,7 @@ pub(crate) async fn import(context: &ServerContext, query: Option<&str>, body: &
     let lines = parse_lines(body)?;
     let service = &context.service;
     let outcomes = if dry_run {
-        service.foresee_import(&lines.offers).await
+        service.import_dry_run(&lines.offers).await
     } else {
         service.import(&lines.offers).await
     };
@@ -51,7 +51,7 @@ pub(crate) async fn import(context: &ServerContext, query: Option<&str>, body: &
     Ok(Reply::new(200, Media::Ndjson, out))
 }
 
-/// How an import is asked for.
+/// The query parameters of an import.
 #[derive(Debug, PartialEq, Eq)]
 struct ImportQuery {
     dry_run: bool,
@@ -70,19 +70,19 @@ fn parse_query(query: Option<&str>) -> Result<ImportQuery, Problem> {
     })
 }
 
-/// The lines of an import: promotions, and what is none.
+/// The parsed lines of an import.
 #[derive(Debug)]
 struct ImportLines {
-    /// In their order.
+    /// The promotions of the valid lines, in order.
     offers: Vec<Offer>,
-    /// Of every line that is not blank its place, from 0, and whether it is one of them.
+    /// For each non-blank line, its index from 0 and whether it is valid.
     parsed: Vec<(u64, Result<(), Problem>)>,
 }
 
-/// The lines that are not blank, each with its place from 0.
+/// The non-blank lines, each with its index from 0.
 pub(super) fn numbered_lines(body: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     let lines = body.split(|byte| *byte == b'\n');
-    // Files that were joined have a mark where each began.
+    // Concatenated files have a byte-order mark at the start of each part.
     let lines = lines.map(|line| line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line));
     (0..)
         .zip(lines)
@@ -96,8 +96,9 @@ fn parse_lines(body: &[u8]) -> Result<ImportLines, Problem> {
         parsed.push((at, parse_offer(line).map(|offer| offers.push(offer))));
     }
     if lines.next().is_some() {
-        let what = format!("an import may have {LINES_MAX} lines: send several; nothing was done");
-        return Err(Problem::invalid("", &what));
+        let reason =
+            format!("an import can have at most {LINES_MAX} lines: split it; nothing was created");
+        return Err(Problem::invalid("", &reason));
     }
     Ok(ImportLines { offers, parsed })
 }
@@ -105,7 +106,7 @@ fn parse_lines(body: &[u8]) -> Result<ImportLines, Problem> {
 pub(super) fn parse_offer(line: &[u8]) -> Result<Offer, Problem> {
     parse_create(line).map_err(|problem| match serde_json::from_slice::<IgnoredAny>(line) {
         Ok(_) => problem,
-        // It would tell a line of its own, which is always the first.
+        // serde_json reports its own line number, which is always 1, so only the column is kept.
         Err(error) => {
             let message = error.to_string();
             let message = message.split(" at line ").next().unwrap_or_default();
@@ -144,7 +145,7 @@ mod tests {
     use serde_json::Value;
 
     #[test]
-    fn lines_keep_their_numbers_past_blank_and_wrong_ones() {
+    fn lines_keep_their_numbers_after_blank_and_invalid_lines() {
         let body = b"{\"promotion_id\":\"A\",\"quantity\":1}\r\n\n{\"promotion_id\":\"B\"}\n  \n{\"promotion_id\":\"C\",\"quantity\":1}";
         let lines = parse_lines(body).unwrap();
         let ids: Vec<&str> = lines
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_json_is_told_by_its_column() {
+    fn invalid_json_is_reported_with_its_column() {
         let wrong = parse_offer(b"{\"promotion_id\": oops}").unwrap_err();
         assert_eq!((wrong.status(), wrong.field()), (400, ""));
         let message = wrong.detail();
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn one_line_more_than_there_may_be_refuses_all() {
+    fn one_line_over_the_limit_refuses_the_whole_import() {
         let most = "{}\n".repeat(LINES_MAX);
         assert_eq!(
             parse_lines(most.as_bytes()).unwrap().parsed.len(),
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn an_import_is_real_and_counts_from_1_unless_it_is_asked_otherwise() {
+    fn by_default_an_import_is_not_a_dry_run_and_starts_at_line_1() {
         let query = |dry_run, first_line| ImportQuery {
             dry_run,
             first_line,

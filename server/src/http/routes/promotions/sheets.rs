@@ -1,7 +1,7 @@
-//! `POST /v1/sheets/preview`: what would become of each row of a spreadsheet.
+//! `POST /v1/sheets/preview`: reports what importing each row of a spreadsheet would do.
 //!
-//! Invariant: nothing is changed; and one file is read at a time, within its bounds, on a thread
-//! that serves no connection.
+//! Invariant: nothing is changed. One file is read at a time, within its bounds, on a thread that
+//! serves no connection.
 
 use std::time::Duration;
 
@@ -17,20 +17,23 @@ use crate::api::{Problem, ServerContext};
 use crate::service::import::{Imported, Offer};
 use crate::sheets::cell::{money, time};
 use crate::sheets::file::Bounds;
-use crate::sheets::{self, Content, Error, Options, Row, RowProblem, Sheet};
+use crate::sheets::{self, Assignment, Content, Error, Mapping, Options, Row, RowProblem, Sheet};
 
-/// As many rows as one import takes, with 2 KiB for each.
+/// As many rows as one import accepts, with 2 KiB for each.
 const BOUNDS: Bounds = Bounds {
     rows: LINES_MAX,
     bytes: 16 << 20,
 };
 
-/// How long a file waits for those before it.
+/// How long a request waits while other files are being read.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The maximum number of `column`, `ignore_column` and `ignore_note` parameters together.
+const MAPPING_PARAMETERS_MAX: usize = 512;
 
 static PREVIEW_PERMITS: Semaphore = Semaphore::const_new(1);
 
-/// Reads a file, and says of each row what an import would.
+/// Reads a file, and checks each row with a dry run of the import.
 pub(crate) async fn preview(
     context: &ServerContext,
     query: Option<&str>,
@@ -41,20 +44,20 @@ pub(crate) async fn preview(
     let permit =
         permit.map_err(|_| Problem::overloaded("other files are being read; try again"))?;
     let file = body.to_vec();
-    // The thread has the turn, for it goes on when the caller leaves.
+    // The thread holds the permit, because it keeps running if the client disconnects.
     let read = tokio::task::spawn_blocking(move || (read(&file, &options), permit)).await;
     let (read, _permit) =
         read.map_err(|error| Problem::internal(format!("cannot read the file: {error}")))?;
     let (mut sheet, offers) = read?;
-    let foreseen = context.service.foresee_import(&offers).await;
+    let outcomes = context.service.import_dry_run(&offers).await;
     let now = Timestamp::from_millisecond(context.service.now().0.cast_signed())
         .unwrap_or(Timestamp::MAX);
     let offered = sheet.rows.iter_mut().filter(|row| row.problems.is_empty());
-    for (row, foreseen) in offered.zip(foreseen) {
-        match foreseen.map_err(Problem::from) {
+    for (row, outcome) in offered.zip(outcomes) {
+        match outcome.map_err(Problem::from) {
             Ok(Imported::Exists) => row.outcome = sheets::Outcome::Exists,
             Ok(_) => row.warn(now),
-            // That says nothing against the row, and nobody is to skip it as a bad one.
+            // The node failed, not the row. Reporting it as refused would let the user skip it.
             Err(problem) if problem.status() >= 429 => return Err(problem),
             Err(problem) => row.refuse(problem.code(), problem.detail()),
         }
@@ -63,31 +66,61 @@ pub(crate) async fn preview(
 }
 
 fn parse_query(query: Option<&str>) -> Result<Options, Problem> {
-    let mut query = Query::parse(query)?;
+    let (mapping, others) = take_mapping(query.unwrap_or_default())?;
+    let mut query = Query::parse(Some(&others))?;
     let currency = query.take("currency");
     let currency = currency.map(|text| money::currency(&text)).transpose();
     let options = Options {
         time_zone: take_zone(&mut query)?,
-        currency: currency.map_err(|fault| Problem::invalid("currency", &fault.to_string()))?,
+        currency: currency.map_err(|error| Problem::invalid("currency", &error.to_string()))?,
         sheet: query.take("sheet"),
+        mapping,
         bounds: BOUNDS,
     };
     query.finish()?;
     Ok(options)
 }
 
-/// Takes `time_zone`. No zone has a blank: one in a query was written as a `+`.
+/// Separates the mapping parameters from the rest of a query. Unlike all other parameters, they can
+/// be repeated.
+fn take_mapping(query: &str) -> Result<(Mapping, String), Problem> {
+    let (mut mapping, mut others, mut count) = (Mapping::default(), Vec::new(), 0);
+    for pair in query.split('&') {
+        let name = pair.split('=').next().unwrap_or_default();
+        let value = || Query::parse(Some(pair)).map(|mut one| one.take(name).unwrap_or_default());
+        match name {
+            "column" => {
+                let assignment = Assignment::parse(&value()?);
+                let assignment = assignment.map_err(|reason| Problem::invalid(name, &reason))?;
+                mapping.columns.push(assignment);
+            }
+            "ignore_column" => mapping.ignored_columns.push(value()?),
+            "ignore_note" => mapping.ignored_notes.push(value()?),
+            _ => {
+                others.push(pair);
+                continue;
+            }
+        }
+        count += 1;
+        if count > MAPPING_PARAMETERS_MAX {
+            return Err(Problem::invalid(name, "is given too many times"));
+        }
+    }
+    Ok((mapping, others.join("&")))
+}
+
+/// Takes `time_zone`. No zone contains a space, so a space is a `+` that was not escaped.
 pub(crate) fn take_zone(query: &mut Query) -> Result<Option<jiff::tz::TimeZone>, Problem> {
     let zone = query.take("time_zone");
     let zone = zone.map(|text| time::zone(&text.replace(' ', "+")));
     zone.transpose()
-        .map_err(|what| Problem::invalid("time_zone", &what))
+        .map_err(|reason| Problem::invalid("time_zone", &reason))
 }
 
-/// The rows, and an offer for each that has no problem.
+/// Reads the rows, and builds the promotion to create for each row that has no problem.
 fn read(file: &[u8], options: &Options) -> Result<(Sheet, Vec<Offer>), Error> {
     let mut sheet = match sheets::read(file, options)? {
-        Content::Sheet(sheet) => sheet,
+        Content::Sheet(sheet) => *sheet,
         Content::Lines(lines) => {
             BOUNDS.check_rows(numbered_lines(&lines).count())?;
             Sheet {
@@ -118,17 +151,20 @@ impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let title = "The file cannot be read";
         let detail = format!("the file cannot be imported: {error}");
-        match error {
+        let problem = match &error {
             Error::Empty => Problem::new(400, "file_empty", title, detail),
             Error::OtherKind(_) => Problem::new(400, "file_of_other_kind", title, detail),
             Error::Damaged(_) => Problem::new(400, "file_damaged", title, detail),
             Error::TooLarge(_) => Problem::new(400, "file_too_large", title, detail),
             Error::HeadingsMissing { .. } => Problem::new(400, "headings_missing", title, detail),
             Error::HeadingTwice { .. } => Problem::new(400, "heading_twice", title, detail),
+            Error::MappingNeeded(_) => Problem::new(400, "mapping_needed", title, detail),
+            Error::InvalidMapping { parameter, reason } => Problem::invalid(parameter, reason),
             Error::ZoneNeeded { .. } => Problem::new(400, "time_zone_needed", title, detail),
             Error::SeveralSheets(names) | Error::NoSuchSheet(_, names) => {
-                Problem::new(400, "sheet_needed", title, detail).with_sheets(names)
+                Problem::new(400, "sheet_needed", title, detail).with_sheets(names.clone())
             }
-        }
+        };
+        problem.with_layout(error.layout().cloned())
     }
 }

@@ -1,6 +1,8 @@
-//! Times as people write them: `2027/11/11 0:00`, `2027年11月11日 20点`, `11 Nov 2027 8:00 PM`.
+//! Parses times as people write them: `2027/11/11 0:00`, `2027年11月11日 20点`, `11 Nov 2027 8:00 PM`.
 //!
-//! Invariant: neither a zone, nor a century, nor the order of day and month is guessed.
+//! Invariant: the time zone, the century and the order of day and month are never guessed.
+
+pub(in crate::sheets) mod shape;
 
 use std::ops::Range;
 
@@ -10,7 +12,7 @@ use jiff::tz::{Offset, TimeZone};
 use qiang_engine::limits::TIME_MS_MAX;
 use serde_json::Value;
 
-use super::{Fault, is_among, is_digits, plain};
+use super::{CellError, is_digits, is_one_of, normalized};
 
 const MONTHS: [&str; 12] = [
     "january",
@@ -37,7 +39,7 @@ const WEEKDAYS: [&str; 7] = [
     "sunday|sun|星期日|星期天|周日",
 ];
 
-/// Words for a part of the day, and the hours that it has.
+/// Words for a part of the day, each with the hours that it covers.
 const PARTS_OF_DAY: [(&str, Range<i8>); 6] = [
     ("am|上午", 0..12),
     ("pm|下午", 12..24),
@@ -47,18 +49,15 @@ const PARTS_OF_DAY: [(&str, Range<i8>); 6] = [
     ("晚上|傍晚|晚", 17..25),
 ];
 
-/// What stands between a start and its end.
-const UNTIL: [&str; 9] = ["~", "〜", "至", "到", "——", "—", "–", " to ", "-"];
-
-/// Bytes of the longest way to write a time, and some more.
+/// Longer than any valid way to write a time, in bytes.
 const TIME_BYTES_MAX: usize = 80;
 
-/// A zone by its name, such as `Asia/Shanghai`, or by its offset, such as `+08:00` or `UTC+8`.
+/// Parses a time zone name such as `Asia/Shanghai`, or an offset such as `+08:00` or `UTC+8`.
 pub(crate) fn zone(text: &str) -> Result<TimeZone, String> {
-    let fixed = offset(&plain(text)).map(TimeZone::fixed);
+    let fixed = offset(&normalized(text)).map(TimeZone::fixed);
     fixed.or_else(|| TimeZone::get(text).ok()).ok_or_else(|| {
         format!(
-            "{text:?} is no time zone that this machine knows: write a name such as \
+            "{text:?} is not a time zone that this machine knows: write a name such as \
              Asia/Shanghai, or an offset such as +08:00"
         )
     })
@@ -67,7 +66,7 @@ pub(crate) fn zone(text: &str) -> Result<TimeZone, String> {
 fn offset(text: &str) -> Option<Offset> {
     let text = match text {
         "z" | "utc" | "gmt" => "+0",
-        "北京时间" | "中国时间" | "东八区" | "beijing time" => "+8",
+        "北京时间" | "北京" | "中国时间" | "东八区" | "beijing time" => "+8",
         _ => text.trim_start_matches("utc").trim_start_matches("gmt"),
     };
     let digits = text.strip_prefix(['+', '-'])?;
@@ -82,26 +81,26 @@ fn offset(text: &str) -> Option<Offset> {
     Offset::from_seconds(sign * (i32::from(hours) * 60 + i32::from(minutes))).ok()
 }
 
-/// A time as the API writes it; `None` of null.
+/// Parses a time from the API. Returns `None` for null.
 pub(crate) fn time_of(value: &Value) -> Option<Timestamp> {
     value.as_str()?.parse().ok()
 }
 
-/// RFC 3339 with the offset of a zone: `2027-11-11T00:00:00+08:00`.
+/// Formats a time as RFC 3339 with the offset of `zone`: `2027-11-11T00:00:00+08:00`.
 pub(crate) fn written(at: Timestamp, zone: &TimeZone) -> String {
     at.display_with_offset(zone.to_offset(at)).to_string()
 }
 
-/// The moment in a cell; `None` where it names no zone and there is no `zone` for it.
-pub(crate) fn moment(cell: &str, zone: Option<&TimeZone>) -> Result<Option<Timestamp>, Fault> {
+/// Parses the instant in a cell. Returns `None` if neither the cell nor `zone` gives a time zone.
+pub(crate) fn moment(cell: &str, zone: Option<&TimeZone>) -> Result<Option<Timestamp>, CellError> {
     let (civil, own) = as_written(cell)?;
     let Some(zone) = own.map(TimeZone::fixed).or_else(|| zone.cloned()) else {
         return Ok(None);
     };
     let at = zone.to_ambiguous_timestamp(civil);
     if at.is_ambiguous() {
-        let what = "is skipped or repeated when the clocks change: write it with its offset";
-        return Err(Fault::new("unclear_time", what));
+        let reason = "is skipped or repeated when the clocks change: write it with its offset";
+        return Err(CellError::new("unclear_time", reason));
     }
     let range = 0..=TIME_MS_MAX.cast_signed();
     let at = at
@@ -109,78 +108,42 @@ pub(crate) fn moment(cell: &str, zone: Option<&TimeZone>) -> Result<Option<Times
         .ok()
         .filter(|at| range.contains(&at.as_millisecond()));
     at.map(Some)
-        .ok_or_else(|| Fault::new("out_of_range", "is not from 1970 to 2499"))
+        .ok_or_else(|| CellError::new("out_of_range", "is not between 1970 and 2499"))
 }
 
-/// A day and a time of day, with the offset if the cell names one.
-fn as_written(cell: &str) -> Result<(DateTime, Option<Offset>), Fault> {
-    let text = plain(cell);
+/// Parses a date and time of day, and the offset if the cell has one.
+fn as_written(cell: &str) -> Result<(DateTime, Option<Offset>), CellError> {
+    let text = normalized(cell);
     if text.len() > TIME_BYTES_MAX {
-        return Err(no_time());
+        return Err(not_a_time());
     }
     let (text, own) = split_offset(&text);
     Ok((civil(text)?, own))
 }
 
-/// The same of a time of day alone, on any day.
+/// Parses a time of day without a date. The result has an arbitrary date.
 fn as_clock(cell: &str) -> Option<(DateTime, Option<Offset>)> {
     let written = as_written(&format!("2000-1-1 {cell}")).ok();
     written.filter(|_| cell.contains(char::is_numeric))
 }
 
-/// Start and end of `2027/11/11 20:00~22:00`; `None` where the cell is not of that form.
-pub(in crate::sheets) fn period(cell: &str) -> Option<(String, String)> {
-    let offset_of = |text: &str| Some(as_written(text).ok().or_else(|| as_clock(text))?.1);
-    let text = plain(cell);
-    if text.len() > 2 * TIME_BYTES_MAX || offset_of(&text).is_some() {
-        return None;
-    }
-    let mut marks = UNTIL.iter().flat_map(|mark| text.match_indices(mark));
-    marks.find_map(|(at, mark)| {
-        let (start, end) = (&text[..at], &text[at + mark.len()..]);
-        // What is said once at the end, as in 8:00-10:00 PM, may be said of both.
-        let is_pm_once = end.contains("pm") && !start.contains('m');
-        let is_clear = offset_of(start)? == offset_of(end)? && !is_pm_once;
-        is_clear.then(|| (start.to_owned(), end.to_owned()))
-    })
+/// The number of the month whose English name starts with `word`, which needs three letters.
+pub(super) fn month_named(word: &str) -> Option<usize> {
+    let found = MONTHS.iter().position(|month| month.starts_with(word));
+    found.filter(|_| word.len() >= 3).map(|index| index + 1)
 }
 
-/// A time together with the `day` that stands in a column of its own.
-pub(in crate::sheets) fn on_day(day: &str, cell: &str) -> Result<String, Fault> {
-    match [day, cell].map(|text| as_written(text).map(|(at, _)| at.date())) {
-        [Ok(day), Ok(own)] if day != own => {
-            let what = format!("is not on {day}, the day that stands beside it");
-            Err(Fault::new("other_day", what))
-        }
-        [_, Ok(_)] => Ok(cell.to_owned()),
-        _ => Ok(format!("{day} {cell}")),
-    }
-}
-
-/// An `end` that is only a time of day is on the day of its `start`, if both are in one zone.
-pub(in crate::sheets) fn after(start: &str, end: &str) -> String {
-    match (as_written(start), as_clock(end)) {
-        (Ok((start, offset)), Some((_, own))) if offset == own => format!("{} {end}", start.date()),
-        _ => end.to_owned(),
-    }
-}
-
-/// Whether it is a day without a time of day.
-pub(in crate::sheets) fn is_day_alone(cell: &str) -> bool {
-    as_written(&format!("{cell} 0:00:00.0")).is_ok()
-}
-
-fn no_time() -> Fault {
-    Fault::new(
+fn not_a_time() -> CellError {
+    CellError::new(
         "not_a_time",
-        "is no date with a time, such as 2027-11-11 20:00",
+        "is not a date and time such as 2027-11-11 20:00",
     )
 }
 
 fn split_offset(text: &str) -> (&str, Option<Offset>) {
     let split = |(at, _)| {
         let (before, after) = text.split_at(at);
-        // 10:00-12:00 is from ten to twelve.
+        // 10:00-12:00 is a period, not a time with the offset -12:00.
         let is_iso = |pair: &[u8]| pair[0].is_ascii_digit() && pair[1] == b't';
         let may_be_until = after.starts_with('-') && !before.as_bytes().windows(2).any(is_iso);
         let colons = if may_be_until { 2 } else { 1 };
@@ -190,7 +153,7 @@ fn split_offset(text: &str) -> (&str, Option<Offset>) {
     text.char_indices().find_map(split).unwrap_or((text, None))
 }
 
-/// A number, and what stands between it and the next.
+/// A number and the text between it and the next number.
 type Part<'a> = (&'a str, &'a str);
 
 fn parts(mut text: &str) -> Vec<Part<'_>> {
@@ -207,7 +170,7 @@ fn parts(mut text: &str) -> Vec<Part<'_>> {
     parts
 }
 
-/// Takes the first of `words` out of a text that has one.
+/// Removes the first of `words` that occurs in `text`. Returns whether there was one.
 fn take_word(text: &mut String, words: &str) -> bool {
     let found = words.split('|').find(|word| text.contains(word));
     if let Some(word) = found {
@@ -216,11 +179,11 @@ fn take_word(text: &mut String, words: &str) -> bool {
     found.is_some()
 }
 
-/// A day and a time of day, which is 0:00 where there is none.
-fn civil(text: &str) -> Result<DateTime, Fault> {
+/// Parses a date and an optional time of day, which defaults to 0:00.
+fn civil(text: &str) -> Result<DateTime, CellError> {
     if text.replace(' ', "").contains("上午12") {
-        let what = "may be noon or midnight: write 12:00 or 0:00";
-        return Err(Fault::new("unclear_time", what));
+        let reason = "may be noon or midnight: write 12:00 or 0:00";
+        return Err(CellError::new("unclear_time", reason));
     }
     // 8点半, 20点整, 20点场
     let mut text = text.trim_end_matches(['整', '场']).replace("点半", "点30");
@@ -233,17 +196,17 @@ fn civil(text: &str) -> Result<DateTime, Fault> {
     let text = text.trim_matches([',', ' ']);
     let text = with_year_first(text).unwrap_or(text.to_owned());
     let parts = parts(&text);
-    let (day, clock) = parts.split_first_chunk().ok_or_else(no_time)?;
+    let (day, clock) = parts.split_first_chunk().ok_or_else(not_a_time)?;
     let day = date(day)?;
     if weekday.is_some_and(|named| i8::try_from(named) != Ok(day.weekday().to_monday_zero_offset()))
     {
-        let what = format!("is a {:?}, not the day that it names", day.weekday());
-        return Err(Fault::new("other_day", what));
+        let reason = format!("is a {:?}, not the weekday that it names", day.weekday());
+        return Err(CellError::new("other_day", reason));
     }
-    at_clock(day, clock, part.map(|(_, hours)| hours)).ok_or_else(no_time)
+    at_clock(day, clock, part.map(|(_, hours)| hours)).ok_or_else(not_a_time)
 }
 
-/// `2027-11-30 …` of `30 nov 2027 …`, `november 30, 2027 …` and `20271130 …`.
+/// Rewrites `30 nov 2027 …`, `november 30, 2027 …` and `20271130 …` as `2027-11-30 …`.
 fn with_year_first(text: &str) -> Option<String> {
     if let Some((day, rest)) = text.split_at_checked(8).filter(|(day, _)| is_digits(day)) {
         return Some(format!("{}-{}-{}{rest}", &day[..4], &day[4..6], &day[6..]));
@@ -251,7 +214,7 @@ fn with_year_first(text: &str) -> Option<String> {
     let name = text
         .split(|c: char| !c.is_ascii_alphabetic())
         .find(|word| word.len() >= 3)?;
-    let month = MONTHS.iter().position(|month| month.starts_with(name))? + 1;
+    let month = month_named(name)?;
     let text = text.replacen(name, " ", 1);
     let marks = [' ', '-', ',', '.'];
     let (day, rest) = text.trim_start_matches(marks).split_once(marks)?;
@@ -259,30 +222,30 @@ fn with_year_first(text: &str) -> Option<String> {
     is_digits(year).then(|| format!("{year}-{month}-{day}{rest}"))
 }
 
-fn date(parts: &[Part<'_>; 3]) -> Result<Date, Fault> {
+fn date(parts: &[Part<'_>; 3]) -> Result<Date, CellError> {
     let marks = ["-|/|.|年", "-|/|.|月", "|t|,|日|号"];
     let is_marked = parts
         .iter()
         .zip(marks)
-        .all(|((_, mark), marks)| is_among(mark, marks));
+        .all(|((_, mark), marks)| is_one_of(mark, marks));
     let numbers = parts.map(|(number, _)| number.parse::<i16>().ok());
     let (true, [Some(first), Some(second), Some(third)]) = (is_marked, numbers) else {
-        return Err(no_time());
+        return Err(not_a_time());
     };
     let (year, month, day) = match (first, second, third) {
         (1000.., _, _) => (first, second, third),
         (_, 13.., 1000..) => (third, first, second),
         (_, _, 1000..) if first > 12 || first == second => (third, second, first),
         _ => {
-            let what = "may be more than one day: write the whole year first, as in 2027-11-30";
-            return Err(Fault::new("unclear_time", what));
+            let reason = "is an ambiguous date: write the four-digit year first, as in 2027-11-30";
+            return Err(CellError::new("unclear_time", reason));
         }
     };
-    let small = |number| i8::try_from(number).map_err(|_| no_time());
-    Date::new(year, small(month)?, small(day)?).map_err(|_| no_time())
+    let small = |number| i8::try_from(number).map_err(|_| not_a_time());
+    Date::new(year, small(month)?, small(day)?).map_err(|_| not_a_time())
 }
 
-/// `hours` are those of the part of the day, where one is named.
+/// Adds a time of day to `day`. If the text names a part of the day, `hours` is its range.
 fn at_clock(day: Date, clock: &[Part<'_>], hours: Option<Range<i8>>) -> Option<DateTime> {
     let between = [":|时|点", ":|分", "."];
     let at_end = [
@@ -301,7 +264,7 @@ fn at_clock(day: Date, clock: &[Part<'_>], hours: Option<Range<i8>>) -> Option<D
         } else {
             between.get(at)
         };
-        is_among(mark, marks?).then_some(())?;
+        is_one_of(mark, marks?).then_some(())?;
     }
     let digits = |at: usize| clock.get(at).map_or("0", |(digits, _)| digits);
     let number = |at| digits(at).parse::<i8>().ok();

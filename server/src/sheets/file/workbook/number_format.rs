@@ -1,0 +1,203 @@
+//! Works out what a number format adds to a number: a currency sign, a unit or a percent sign.
+//!
+//! The result is parsed like a CSV cell, so a workbook and its CSV export mean the same.
+
+use std::str::Chars;
+
+use super::number_text;
+use crate::sheets::file::Shown;
+
+/// Excel allows 255 characters in a format.
+const CODE_BYTES_MAX: usize = 1024;
+
+/// Suffixes that undo a format's division by a power of ten, as in `#,##0,"k"`.
+const SCALES: [(usize, [&str; 2]); 3] = [(3, ["k", "千"]), (4, ["w", "万"]), (6, ["m", "百万"])];
+
+/// The built-in formats that round a number or add something to it.
+pub(super) fn built_in(id: u32) -> Option<&'static str> {
+    match id {
+        1 | 3 | 37 | 38 => Some("0"),
+        2 | 4 | 39 | 40 => Some("0.00"),
+        9 | 10 => Some("0%"),
+        _ => None,
+    }
+}
+
+/// How the format `code` shows the number `value`, and whether it hides some decimals.
+pub(super) fn show(code: &str, value: &str) -> (Shown, bool) {
+    // Dates are not numbers here. Zero and negative numbers have their own checks and warnings.
+    let Some(number) = value.parse::<f64>().ok().filter(|number| *number > 0.0) else {
+        return (Shown::Value, false);
+    };
+    if code.len() > CODE_BYTES_MAX {
+        return (Shown::Other, false);
+    }
+    let code = code.to_lowercase().replace("general", "@");
+    let code = code.replace("g/通用格式", "@");
+    if code.is_empty() || code.contains("0e+") || code.contains("?/") {
+        return (Shown::Value, false);
+    }
+    let mut chars = code.chars();
+    loop {
+        let section = Section::parse(&mut chars);
+        if section.applies_to(number) {
+            return section.show(value, number);
+        }
+        if chars.as_str().is_empty() {
+            return (Shown::Value, false);
+        }
+    }
+}
+
+/// One of the parts of a format that semicolons separate.
+#[derive(Debug, Default)]
+struct Section {
+    /// A comparison such as `>=10000`.
+    condition: Option<String>,
+    prefix: String,
+    suffix: String,
+    digits: Digits,
+    /// The number of decimals shown.
+    decimals: usize,
+    /// The number of digits after a literal point. The format `0\.00` shows 4900 as 49.00.
+    shifted: usize,
+    /// Commas after the last digit. Each divides the number by 1,000.
+    trailing_commas: usize,
+    is_percent: bool,
+}
+
+/// Which part of the number a digit placeholder belongs to.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Digits {
+    #[default]
+    None,
+    Whole,
+    Decimals,
+    AfterLiteralPoint,
+    /// Other text stands between the digits.
+    Interrupted,
+}
+
+impl Section {
+    fn parse(chars: &mut Chars<'_>) -> Self {
+        let mut section = Section::default();
+        while let Some(c) = chars.next() {
+            match c {
+                ';' => break,
+                '"' => section.literal().extend(chars.take_while(|c| *c != '"')),
+                '\\' | '!' => section.literal().extend(chars.next()),
+                // Padding.
+                '_' | '*' => drop(chars.next()),
+                '[' => section.bracket(chars.take_while(|c| *c != ']').collect()),
+                '0' | '#' | '?' => section.digit(),
+                '@' => (section.digits, section.decimals) = (Digits::Whole, usize::MAX),
+                '.' => section.digits = Digits::Decimals,
+                ',' => section.trailing_commas += 1,
+                c => {
+                    section.is_percent |= c == '%';
+                    section.literal().push(c);
+                }
+            }
+        }
+        section
+    }
+
+    fn literal(&mut self) -> &mut String {
+        match self.digits {
+            Digits::None => &mut self.prefix,
+            _ => &mut self.suffix,
+        }
+    }
+
+    /// Handles a currency such as `[$€-407]` or a condition. Colours are ignored.
+    fn bracket(&mut self, content: String) {
+        if let Some(currency) = content.strip_prefix('$') {
+            self.literal().extend(currency.split('-').next());
+        } else if content.starts_with(['<', '>', '=']) {
+            self.condition = Some(content);
+        }
+    }
+
+    fn digit(&mut self) {
+        self.trailing_commas = 0;
+        self.digits = match (self.digits, std::mem::take(&mut self.suffix).trim()) {
+            (Digits::None, _) => Digits::Whole,
+            (digits, "" | "," | "'") => digits,
+            (Digits::Whole, ".") => Digits::AfterLiteralPoint,
+            _ => Digits::Interrupted,
+        };
+        match self.digits {
+            Digits::Decimals => self.decimals = self.decimals.saturating_add(1),
+            Digits::AfterLiteralPoint => self.shifted += 1,
+            _ => {}
+        }
+    }
+
+    fn applies_to(&self, number: f64) -> bool {
+        let Some(condition) = &self.condition else {
+            return true;
+        };
+        let bound = condition.trim_start_matches(['<', '>', '=']);
+        let operator = &condition[..condition.len() - bound.len()];
+        bound.trim().parse().is_ok_and(|bound: f64| {
+            operator.contains(match number.total_cmp(&bound) {
+                std::cmp::Ordering::Less => '<',
+                std::cmp::Ordering::Equal => '=',
+                std::cmp::Ordering::Greater => '>',
+            })
+        })
+    }
+
+    fn show(&self, value: &str, number: f64) -> (Shown, bool) {
+        let (prefix, suffix) = (self.prefix.trim(), self.suffix.trim());
+        let power = self.shifted + 3 * self.trailing_commas;
+        let unscaled = || {
+            let (_, names) = SCALES.iter().find(|(scale, _)| *scale == power)?;
+            names.iter().find_map(|name| suffix.strip_prefix(name))
+        };
+        let suffix = if power == 0 { Some(suffix) } else { unscaled() };
+        let shown = match (self.digits, suffix) {
+            (Digits::None | Digits::Interrupted, _) | (_, None) => Shown::Other,
+            _ if self.is_percent => Shown::Text(format!("{}%", number_text(number * 100.0))),
+            (_, Some("")) if prefix.is_empty() => Shown::Value,
+            (_, Some(suffix)) => Shown::Text(format!("{prefix}{value}{suffix}")),
+        };
+        let decimals = value.split_once('.').map_or(0, |(_, digits)| digits.len());
+        (shown, decimals > self.decimals)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_format_adds_its_signs_and_units_to_the_number() {
+        let text = |text: &str| Shown::Text(text.to_owned());
+        for (code, value, expected) in [
+            ("General", "49", Shown::Value),
+            ("#,##0.00_);[Red]\\(#,##0.00\\)", "49", Shown::Value),
+            ("#\\ ##0", "4900", Shown::Value),
+            ("0.00E+00", "49", Shown::Value),
+            ("\"$\"#,##0.00", "49", text("$49")),
+            (
+                "_ \"¥\"* #,##0.00_ ;_ \"¥\"* \\-#,##0.00_ ",
+                "49",
+                text("¥49"),
+            ),
+            ("#,##0.00\\ [$€-407]", "49.5", text("49.5€")),
+            ("0.0%", "0.85", text("85%")),
+            ("G/通用格式\"万\"", "2", text("2万")),
+            ("0\\.0,\"万\"", "20000", Shown::Value),
+            ("#,##0,\"K\"", "20000", Shown::Value),
+            ("[>=10000]0\\.0,\"万件\";0\"件\"", "20000", text("20000件")),
+            ("[>=10000]0\"万\";0", "5", Shown::Value),
+            ("#,##0,", "20000", Shown::Other),
+            ("0\\.00", "4900", Shown::Other),
+            ("0\"箱\"00", "120", Shown::Other),
+            (";;;", "5", Shown::Other),
+        ] {
+            assert_eq!(show(code, value).0, expected, "{code}");
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Checks the text around a table, such as its title and footnotes, against how the table is read.
+//!
+//! A note is free text, so it is never applied. If it states a unit, a currency, a time zone, a
+//! start or a limit that the columns do not have, it stops the import.
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use super::field::{Field, Topic};
+use super::{Column, Table};
+use crate::sheets::Options;
+use crate::sheets::cell::time::shape;
+use crate::sheets::cell::unit::{Measure, Unit, without_introduction};
+use crate::sheets::cell::{is_one_of, mentions, money, normalized};
+
+/// Only the start of a very long note is checked, to limit the time that one file can take.
+const NOTE_BYTES_MAX: usize = 4096;
+
+/// Words after which a note declares a unit.
+const DECLARATIONS: [&str; 8] = [
+    "单位", "币种", "货币", "时区", "unit", "units", "currency", "zone",
+];
+
+/// Before 单位 or "unit", these words make it an organisation.
+const ORGANISATIONS: [&str; 7] = ["填报", "制表", "编制", "申报", "报送", "主办", "business "];
+
+/// Units that are recognised inside a longer run of Chinese text.
+const EMBEDDED: &str = "万元|万件|千元|千件|美元|美金|美分|港币|港元|欧元|日元|韩元|英镑|台币|泰铢|\
+    北京时间|美东|美西|太平洋时间|日本时间|东京时间|伦敦时间";
+
+/// Abbreviations and names of time zones that do not identify one zone.
+const VAGUE_ZONES: &str = "pst|pdt|est|edt|cdt|mst|cet|cest|bst|jst|kst|ist|aest|pacific|eastern";
+
+/// Words that make a date in a note an example, or the date of the document.
+const DOCUMENT_DATES: &str = "制表|填表|填报|导出|更新|创建|生成|打印|修改|版本|格式|示例|format|example|exported|export|created|\
+    generated|updated|printed|prepared|saved|version|as of|report";
+
+/// Whether the note states something that the table is not read with.
+pub(super) fn conflicts(note: &str, table: &Table<'_>, options: &Options) -> bool {
+    let note = &note[..note.floor_char_boundary(NOTE_BYTES_MAX)];
+    let text = normalized(note).replace(" +", "+").replace(" -", "-");
+    let has = |field| table.column(field).is_some();
+    let states_limit = mentions(&text, "限购|限購|limit") && text.contains(char::is_numeric);
+    let states_start = !has(Field::Start)
+        && !mentions(&text, DOCUMENT_DATES)
+        && (shape::mentions_clock(&text) || !has(Field::StartDay) && shape::mentions_date(&text));
+    let agrees = |word: &str| agrees(word, table, options);
+    states_start
+        || states_limit && table.about(Topic::Limit).next().is_none()
+        || declared(&text).any(|word| agrees(word) != Some(true))
+        || words(&text, note).any(|word| agrees(word) == Some(false))
+}
+
+/// Whether the whole cell is a unit, currency or time zone that the table is not read with.
+pub(super) fn is_other_unit(cell: &str, table: &Table<'_>, options: &Options) -> bool {
+    let text = normalized(cell);
+    words(&text, cell).next() == Some(&text) && agrees(&text, table, options) == Some(false)
+}
+
+fn is_separator(c: char) -> bool {
+    " ()[]【】,;、。!?|\"“”".contains(c)
+}
+
+/// The words that are certainly units: those after `单位：`, and the [`EMBEDDED`] ones.
+fn declared(text: &str) -> impl Iterator<Item = &str> {
+    let markers = DECLARATIONS
+        .iter()
+        .flat_map(|word| text.match_indices(word));
+    let after_marker = markers.filter_map(|(at, marker)| {
+        let is_organisation = ORGANISATIONS.iter().any(|word| text[..at].ends_with(word));
+        let rest = text[at + marker.len()..].trim_start();
+        let rest = rest
+            .strip_prefix([':', '为', '是'])
+            .filter(|_| !is_organisation)?;
+        rest.split(is_separator).find(|word| !word.is_empty())
+    });
+    let embedded = EMBEDDED
+        .split('|')
+        .flat_map(|word| text.match_indices(word));
+    // 100万元 is an amount, not a unit.
+    let embedded = embedded.filter(|(at, _)| !text[..*at].trim_end().ends_with(char::is_numeric));
+    after_marker.chain(embedded.map(|(_, word)| word))
+}
+
+/// The words that are units if they are understood as such.
+fn words<'a>(text: &'a str, original: &'a str) -> impl Iterator<Item = &'a str> {
+    let words = text.split(|c| is_separator(c) || c == ':');
+    let words = words.map(|word| {
+        // 所有价格以分为单位
+        let word = without_introduction(word.trim_end_matches('.'));
+        word.rsplit(['为', '以', '按']).next().unwrap_or(word)
+    });
+    // "try" and "k" are ordinary text, but TRY is a currency.
+    words.filter(|word| {
+        !word.bytes().all(|byte| byte.is_ascii_alphanumeric())
+            || is_one_of(word, "cents|thousands|000s|pacific|eastern")
+            || word.len() == 3 && original.contains(&word.to_ascii_uppercase())
+            || is_one_of(word, "cest|aest")
+    })
+}
+
+/// Whether the table is read with the unit that `word` names. `None` if the word is not a unit.
+fn agrees(word: &str, table: &Table<'_>, options: &Options) -> Option<bool> {
+    let read = |measure| {
+        let mut unit = Unit::default();
+        let is_understood = unit.add_phrase(measure, word) && unit.unknown_name.is_none();
+        is_understood.then_some(unit)
+    };
+    if is_one_of(word, VAGUE_ZONES) {
+        return Some(zone_agrees(None, table, options));
+    }
+    let (count, money) = (read(Measure::Count), read(Measure::Money));
+    if count.is_none() && money.is_none() {
+        let zone = read(Measure::Time)?.zone;
+        return Some(zone.is_none() || zone_agrees(zone.as_ref(), table, options));
+    }
+    let quantity = table.about(Topic::Stock).filter(|_| count.is_some());
+    let prices = || table.about(Topic::Money).filter(|_| money.is_some());
+    let stated = money.as_ref().or(count.as_ref())?;
+    let mut factors = quantity
+        .chain(prices())
+        .map(|column| column.unit().factor)
+        .peekable();
+    let has_factor = stated.factor.is_none()
+        || factors.peek().is_none()
+        || factors.any(|factor| factor == stated.factor);
+    Some(has_factor && prices().all(|column| price_agrees(stated, column, table, options)))
+}
+
+fn price_agrees(stated: &Unit, column: &Column, table: &Table<'_>, options: &Options) -> bool {
+    let first = table.values(column.at).next().unwrap_or("0");
+    let currency = options.currency.clone();
+    let currency = currency.or_else(|| money::currency_in(first, column.unit()));
+    let currency = currency.as_deref().unwrap_or(money::CURRENCY_DEFAULT);
+    let has_currency = table.column(Field::Currency).is_some()
+        || stated
+            .currencies
+            .iter()
+            .all(|codes| is_one_of(currency, codes));
+    has_currency && (!stated.is_minor || column.unit().is_minor)
+}
+
+/// Whether times are read in the `stated` zone, or in a zone that the table itself names.
+fn zone_agrees(stated: Option<&TimeZone>, table: &Table<'_>, options: &Options) -> bool {
+    let Some(given) = &options.time_zone else {
+        // Without a default zone, every time must name its own.
+        return true;
+    };
+    // One instant in January and one in July, so that daylight saving time is compared too.
+    let instants = [1_800_000_000, 1_815_000_000].map(Timestamp::from_second);
+    let is_same = |zone: &TimeZone| {
+        let mut instants = instants.iter().flatten();
+        instants.all(|at| zone.to_offset(*at) == given.to_offset(*at))
+    };
+    stated.is_some_and(is_same)
+        || table.column(Field::Zone).is_some()
+        || table
+            .about(Topic::Time)
+            .all(|column| column.unit().zone.is_some())
+}
