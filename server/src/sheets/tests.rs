@@ -14,9 +14,9 @@ const TEN: &str = "2127-11-11T14:00:00.000Z";
 fn sheet(file: impl AsRef<[u8]>, flags: &[&str]) -> Result<Sheet, Error> {
     let mut mapping = Mapping::default();
     for flag in flags {
-        match flag.split_at(1) {
-            ("-", column) => mapping.ignored_columns.push(column.to_owned()),
-            ("!", cell) => mapping.ignored_notes.push(cell.to_owned()),
+        match flag.split_at_checked(1) {
+            Some(("-", column)) => mapping.ignored_columns.push(column.to_owned()),
+            Some(("!", cell)) => mapping.ignored_notes.push(cell.to_owned()),
             _ => mapping.columns.push(Assignment::parse(flag).unwrap()),
         }
     }
