@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use foldhash::fast::FixedState;
-use qiang_engine::batch::{Batch, Part, Tag};
+use qiang_engine::batch::{Batch, BatchPart, Tag};
 use qiang_engine::command::{CallerLimits, Grab};
 use qiang_engine::order::Item;
 use qiang_engine::promotion::{Channel, Limits, Terms};
@@ -165,7 +165,7 @@ fn grab(number: usize, promotion: &PromotionId, orders_per_ip: usize) -> Grab {
         }]
         .into_iter()
         .collect(),
-        within: CallerLimits::default(),
+        caller_limits: CallerLimits::default(),
     }
 }
 
@@ -248,15 +248,15 @@ impl Full {
         );
         let mut tail = Tag::default();
         let batches = records.chunks(BATCH).map(|records| {
-            let me = Tag {
+            let tag = Tag {
                 period: 1,
                 seq: tail.seq + 1,
             };
             let batch = Batch {
-                me,
-                prev: std::mem::replace(&mut tail, me),
-                parts: vec![Part {
-                    place: ShardIndex(0),
+                tag,
+                prev_tag: std::mem::replace(&mut tail, tag),
+                parts: vec![BatchPart {
+                    shard_index: ShardIndex(0),
                     records: records.to_vec(),
                 }],
             };
@@ -408,7 +408,7 @@ impl Full {
         let command = |number: usize| match &self.grabs[number] {
             Command::Grab(grab) => Command::Confirm {
                 order_id: grab.order_id.clone(),
-                lead: None,
+                promotion_hint: None,
             },
             other => panic!("not a grab: {other:?}"),
         };
@@ -423,7 +423,7 @@ impl Full {
         let took = clock(|| {
             while let Some(slot) = shard.first_due(later) {
                 let all = ShardSet::new(std::slice::from_ref(&shard));
-                for (_, record) in all.end_due(ShardIndex(0), slot, later) {
+                for (_, record) in all.expiry_records(ShardIndex(0), slot, later) {
                     shard.apply(&record).expect("it was decided here");
                 }
                 expired += 1;

@@ -75,7 +75,7 @@ const ROWS: [Row; 7] = [
         let order_id = order_id(number / 10 * 5);
         Command::Confirm {
             order_id,
-            lead: None,
+            promotion_hint: None,
         }
     }),
 ];
@@ -192,7 +192,7 @@ impl Row {
             ip: IpAddr::V4(Ipv4Addr::from_bits((number / 8) as u32)),
             channel: Channel::App,
             items: (0..items).map(item).collect(),
-            within: CallerLimits::default(),
+            caller_limits: CallerLimits::default(),
         })
     }
 
@@ -204,9 +204,9 @@ impl Row {
             .expect("nothing is pending");
         for number in 0..self.promotions {
             let promotion_id = self.promotion_id(number);
-            let shard = shard_of(&promotion_id).place();
+            let shard = shard_of(&promotion_id).shard_index();
             let slices = CommandSlice::split(Arc::new([create(promotion_id)]), Some(shard));
-            follower.follow(leader.lead(slices.collect()));
+            follower.follow(leader.promotion_hint(slices.collect()));
         }
         // A cart costs about as much as a grab of each of its items.
         let Command::Grab(sample) = (self.command)(self, 1) else {
@@ -225,7 +225,10 @@ impl Row {
         let node = if self.is_follower { &follower } else { &leader };
         let executor = node.executor.clone();
         // The clone keeps the commands alive. In a node, the thread that parsed them frees them.
-        let entries = turns.clone().into_iter().map(|slices| leader.lead(slices));
+        let entries = turns
+            .clone()
+            .into_iter()
+            .map(|slices| leader.promotion_hint(slices));
         let (took, parallel) = if self.is_follower {
             let log: Vec<Bytes> = entries.collect();
             executor.measured(|| log.into_iter().for_each(|entry| follower.follow(entry)))
@@ -282,7 +285,7 @@ impl Node {
     }
 
     /// Decides and commits one turn, and returns its log entry.
-    fn lead(&mut self, slices: Vec<CommandSlice>) -> Bytes {
+    fn promotion_hint(&mut self, slices: Vec<CommandSlice>) -> Bytes {
         self.sequencer
             .begin_turn(DecisionContext::at(UnixMs(1_750_000_000_000)));
         for slice in slices {

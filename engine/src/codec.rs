@@ -20,7 +20,7 @@ use crate::protocol;
 pub const VERSION: u8 = 1;
 
 /// The first protocol that may add fields.
-const ADDS_FROM: u16 = 13;
+const ADDED_FIELDS_PROTOCOL_MIN: u16 = 13;
 
 /// Memory limit for decoding one value. It is far above the largest value that qiang writes, and
 /// small enough for any machine to allocate.
@@ -60,7 +60,7 @@ pub struct Since<const PROTOCOL: u8, T>(pub Option<T>);
 thread_local! {
     /// The encoding version that this thread is writing or reading. It is a thread-local because
     /// serde cannot pass context to a field. A field that needs a newer version raises it.
-    static UNDER_WAY: Cell<Option<u8>> = const { Cell::new(None) };
+    static CURRENT_VERSION: Cell<Option<u8>> = const { Cell::new(None) };
 }
 
 const NO_VERSION: &str = "a `Since` field needs an encoding with a version byte";
@@ -74,12 +74,12 @@ impl<const PROTOCOL: u8, T> Default for Since<PROTOCOL, T> {
 impl<const PROTOCOL: u8, T: Serialize> Serialize for Since<PROTOCOL, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         const { assert!(PROTOCOL != VERSION && is_known(PROTOCOL)) };
-        match UNDER_WAY.get() {
+        match CURRENT_VERSION.get() {
             None => Err(serde::ser::Error::custom(NO_VERSION)),
             Some(version) if version >= PROTOCOL => self.0.serialize(serializer),
             Some(_) => {
                 if self.0.is_some() {
-                    UNDER_WAY.set(Some(PROTOCOL));
+                    CURRENT_VERSION.set(Some(PROTOCOL));
                 }
                 serializer.serialize_unit()
             }
@@ -89,7 +89,7 @@ impl<const PROTOCOL: u8, T: Serialize> Serialize for Since<PROTOCOL, T> {
 
 impl<'de, const PROTOCOL: u8, T: Deserialize<'de>> Deserialize<'de> for Since<PROTOCOL, T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match UNDER_WAY.get() {
+        match CURRENT_VERSION.get() {
             None => Err(serde::de::Error::custom(NO_VERSION)),
             Some(version) if version >= PROTOCOL => Option::deserialize(deserializer).map(Since),
             Some(_) => Ok(Since(None)),
@@ -99,14 +99,14 @@ impl<'de, const PROTOCOL: u8, T: Deserialize<'de>> Deserialize<'de> for Since<PR
 
 const fn is_known(version: u8) -> bool {
     let protocol = version as u16;
-    version == VERSION || ADDS_FROM <= protocol && protocol <= protocol::NEWEST
+    version == VERSION || ADDED_FIELDS_PROTOCOL_MIN <= protocol && protocol <= protocol::NEWEST
 }
 
 /// Runs `work` under this encoding version. Returns its result and the version that it needs.
-fn within<T>(version: u8, work: impl FnOnce() -> T) -> (T, u8) {
-    let outer = UNDER_WAY.replace(Some(version));
+fn with_version<T>(version: u8, work: impl FnOnce() -> T) -> (T, u8) {
+    let outer = CURRENT_VERSION.replace(Some(version));
     let done = work();
-    (done, UNDER_WAY.replace(outer).unwrap_or(version))
+    (done, CURRENT_VERSION.replace(outer).unwrap_or(version))
 }
 
 fn config() -> impl bincode::config::Config {
@@ -114,9 +114,9 @@ fn config() -> impl bincode::config::Config {
 }
 
 /// Appends encoded bytes to a vector.
-struct Out<'a>(&'a mut Vec<u8>);
+struct VecWriter<'a>(&'a mut Vec<u8>);
 
-impl Writer for Out<'_> {
+impl Writer for VecWriter<'_> {
     #[inline]
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
         self.0.extend_from_slice(bytes);
@@ -126,7 +126,7 @@ impl Writer for Out<'_> {
 
 /// Appends `value` to `out` without a version byte. Use it inside an encoding that has one.
 pub fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) {
-    bincode::serde::encode_into_writer(value, Out(out), config()).expect(
+    bincode::serde::encode_into_writer(value, VecWriter(out), config()).expect(
         "writing to memory cannot fail, all lengths are known, and `Since` fields are versioned",
     );
 }
@@ -143,7 +143,7 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut version = VERSION;
     loop {
         let mut out = vec![version];
-        let ((), needed) = within(version, || put(value, &mut out));
+        let ((), needed) = with_version(version, || put(value, &mut out));
         if needed == version {
             return out;
         }
@@ -176,7 +176,7 @@ pub fn decode_front<const BYTES_MAX: usize, T: DeserializeOwned>(
         return Err(DecodeError::Newer { found: version });
     }
     let limited = bincode::config::standard().with_limit::<BYTES_MAX>();
-    let (decoded, _) = within(version, || {
+    let (decoded, _) = with_version(version, || {
         bincode::serde::decode_from_slice(bytes, limited)
     });
     let (value, used) = decoded?;
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_is_set_anywhere_is_named_at_the_head() {
+    fn a_nested_field_that_is_set_raises_the_version_byte() {
         let value = later([None, Some(5)]);
         let bytes = encode(&value);
         assert_eq!(bytes, [13, 7, 2, 1, b'a', 0, 1, b'a', 1, 5, 9]);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_a_later_protocol_are_not_guessed_at() {
+    fn an_unknown_version_is_rejected() {
         let next = u8::try_from(protocol::NEWEST + 1).unwrap();
         let error = decode::<u8>(&[next, 7]).unwrap_err();
         assert!(matches!(error, DecodeError::Newer { found } if found == next));

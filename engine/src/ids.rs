@@ -26,7 +26,7 @@ pub enum IdError {
     },
     /// The string starts or ends with whitespace.
     #[error("starts or ends with whitespace, which is not allowed in an id")]
-    BlankAtEnd,
+    SurroundingWhitespace,
     /// The string contains a control character or a line break.
     #[error(
         "has a control character or a line break at byte {offset}, which is not allowed in an id"
@@ -61,7 +61,7 @@ pub fn check_id(text: &str) -> Result<(), IdError> {
         return Ok(());
     }
     if text.starts_with(char::is_whitespace) || text.ends_with(char::is_whitespace) {
-        return Err(IdError::BlankAtEnd);
+        return Err(IdError::SurroundingWhitespace);
     }
     let ends_line = |c| matches!(c, '\u{2028}' | '\u{2029}');
     match text.find(|c: char| c.is_control() || ends_line(c)) {
@@ -72,8 +72,8 @@ pub fn check_id(text: &str) -> Result<(), IdError> {
 
 /// The number of plain bytes at the start of `text`.
 fn plain_bytes(text: &str) -> usize {
-    let odd = |byte| !PLAIN[usize::from(byte)];
-    text.bytes().position(odd).unwrap_or(text.len())
+    let is_special = |byte| !PLAIN[usize::from(byte)];
+    text.bytes().position(is_special).unwrap_or(text.len())
 }
 
 /// A string is not a valid name for a node or a data centre.
@@ -204,7 +204,7 @@ pub struct ShardId(pub u16);
 
 impl ShardId {
     /// The shard's index in the log that all shards share.
-    pub fn place(self) -> ShardIndex {
+    pub fn shard_index(self) -> ShardIndex {
         ShardIndex(u8::try_from(self.0).expect("there are few shards"))
     }
 }

@@ -49,14 +49,14 @@ pub const DEADLINE_BUCKET_MS_LOG2: u32 = 6;
 
 /// The most expiry records in a turn that also serves commands. If the commands produced more
 /// records, that number is the limit. A million deadlines in one second must not delay grabs.
-pub const EXPIRE_BITE: usize = 1024;
+pub const EXPIRY_BUDGET: usize = 1024;
 
 /// The most expiry records in any turn, reached when there are no commands. Such a turn takes a few
 /// milliseconds, which is the longest that a new command waits for it.
-pub const EXPIRE_BITE_IDLE: usize = 6144;
+pub const EXPIRY_BUDGET_IDLE: usize = 6144;
 
 /// Order slots that the purge scans in one tick.
-pub const FORGET_SCAN_BITE: usize = 2048;
+pub const PURGE_SCAN_BUDGET: usize = 2048;
 
 /// The most IP addresses on a shard for which a change of the IPv6 prefix is allowed. The recount
 /// takes about ten milliseconds and stalls every replica.
@@ -64,27 +64,27 @@ pub const IPS_RECOUNTED_MAX: usize = 100_000;
 
 /// Order slots that one `FindHolders` command scans. This delays other commands by a few hundred
 /// microseconds.
-pub const HOLDERS_SCAN_BITE: u32 = 16_384;
+pub const HOLDERS_SCAN_BUDGET: u32 = 16_384;
 
 /// The most orders that one `FindHolders` command returns.
 pub const HOLDERS_MAX: usize = 1_024;
 
 /// Orders that one search command scans. This delays grabs by about a hundred microseconds.
-pub const ORDERS_LOOKED_AT: usize = 1_024;
+pub const SEARCH_SCAN_BUDGET: usize = 1_024;
 
 /// The most orders that one search command returns.
 pub const ORDERS_FOUND_MAX: usize = 256;
 
 /// The most promotions of one shard that end in one turn.
-pub const END_BITE: usize = 256;
+pub const PROMOTION_END_BUDGET: usize = 256;
 
 /// The most orders purged in one turn. An order counts once for each of its shards. With the
 /// longest ids, the records take about 4 MB, which delays the grabs in the same log entry.
-pub const FORGET_BITE: usize = 1024;
+pub const PURGE_BUDGET: usize = 1024;
 
 /// The minimum retention of a returned order while one of its promotions can sell, in milliseconds.
 /// A shop's queue may redeliver the grab, and that retry must not reserve units again.
-pub const REPEATED_WITHIN_MS: u64 = 24 * 3_600_000;
+pub const GRAB_RETRY_WINDOW_MS: u64 = 24 * 3_600_000;
 
 /// Records between two checkpoints of the digest.
 pub const CHECKPOINT_RECORDS: u64 = 10_000;
@@ -133,13 +133,13 @@ pub const BATCH_TERMS_BYTES: usize = 256 << 10;
 /// The most bytes of promotion terms in one record. A record holds two copies: the original or
 /// previous terms, and the current ones.
 pub const TERMS_BYTES_MAX: usize =
-    2 * (SKUS_MAX * (ID_BYTES_MAX + SKU_BYTES_MORE) + TITLE_BYTES_MAX + TERMS_BYTES_MORE);
+    2 * (SKUS_MAX * (ID_BYTES_MAX + SKU_OVERHEAD_BYTES) + TITLE_BYTES_MAX + TERMS_OVERHEAD_BYTES);
 
 /// The encoding overhead of a SKU id in a record, in bytes.
-pub const SKU_BYTES_MORE: usize = 2;
+pub const SKU_OVERHEAD_BYTES: usize = 2;
 
 /// The bytes that promotion terms take in a record, not counting their strings.
-pub const TERMS_BYTES_MORE: usize = 256;
+pub const TERMS_OVERHEAD_BYTES: usize = 256;
 
 /// The most bytes of one item in a record: an id, numbers and a unit price.
 const ITEM_BYTES_MAX: usize = ID_BYTES_MAX + 32;
@@ -150,28 +150,28 @@ const RECORD_BYTES_MAX: usize = 3 * ID_BYTES_MAX + 128;
 /// The most items in the purge records of one log entry. An item appears up to three times: in its
 /// shard's list, in the primary shard's list of the whole order, and in the original grant. The
 /// last order may have a part on every shard.
-const FORGOTTEN_ITEMS_MAX: usize = 3 * (FORGET_BITE + SHARDS as usize) * ITEMS_MAX;
+const PURGED_ITEMS_MAX: usize = 3 * (PURGE_BUDGET + SHARDS as usize) * ITEMS_MAX;
 
 /// The largest log entry in bytes. It must fit into one message between nodes. The record on an
 /// order's primary shard lists the order's items twice.
 pub const ENTRY_BYTES_MAX: usize = BATCH_TERMS_BYTES
     + TERMS_BYTES_MAX
-    + 2 * (BATCH_ITEMS_MAX + EXPIRE_BITE_IDLE + 2 * SHARDS as usize * ITEMS_MAX) * ITEM_BYTES_MAX
+    + 2 * (BATCH_ITEMS_MAX + EXPIRY_BUDGET_IDLE + 2 * SHARDS as usize * ITEMS_MAX) * ITEM_BYTES_MAX
     + 2 * SLICE_COMMANDS_MAX * COMMAND_ITEMS_MAX * ITEM_BYTES_MAX
-    + FORGOTTEN_ITEMS_MAX * ITEM_BYTES_MAX
-    + (ENTRY_RECORDS_MAX + FORGET_BITE) * RECORD_BYTES_MAX;
+    + PURGED_ITEMS_MAX * ITEM_BYTES_MAX
+    + (ENTRY_RECORDS_MAX + PURGE_BUDGET) * RECORD_BYTES_MAX;
 
 /// The most records in one log entry. They come from a full turn, the slice that overfilled it,
 /// and expiry. Each shard adds ended promotions, purges, the last expired order and a checkpoint.
 pub const ENTRY_RECORDS_MAX: usize = BATCH_RECORDS_MAX
     + SLICE_COMMANDS_MAX * COMMAND_RECORDS_MAX
-    + EXPIRE_BITE_IDLE
-    + SHARDS as usize * (END_BITE + SHARDS as usize + 5);
+    + EXPIRY_BUDGET_IDLE
+    + SHARDS as usize * (PROMOTION_END_BUDGET + SHARDS as usize + 5);
 
 /// If the leader's clock goes back by at most this many milliseconds, engine time pauses until the
 /// clock catches up. After a larger step, the clock is assumed to have been ahead, and engine time
 /// follows it.
-pub const CLOCK_STANDS_MS: u64 = 5_000;
+pub const CLOCK_PAUSE_MS_MAX: u64 = 5_000;
 
 const _: () = assert!(PAYMENT_TIMEOUT_MS_MAX < u32::MAX as u64);
 const _: () = assert!(QUANTITY_MAX * ITEMS_MAX as u64 <= u64::MAX / 4);

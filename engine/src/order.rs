@@ -136,7 +136,7 @@ impl OrderState {
     }
 
     /// Legacy two-phase commit: what the secondary shards must acknowledge in this state.
-    pub fn to_tell(self) -> Told {
+    pub fn expected_ack(self) -> Told {
         match self {
             OrderState::Tentative => Told::Nothing,
             OrderState::Held => Told::Sealed,
@@ -152,7 +152,7 @@ impl OrderState {
 }
 
 /// The attempt id of an order that was decided on all its shards at once, without two-phase commit.
-pub const DECIDED_WHOLE: TryId = TryId(0);
+pub const ATOMIC_TRY: TryId = TryId(0);
 
 /// This shard's part of a *cart*: an order that spans several shards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -184,16 +184,16 @@ pub enum Told {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CartRole {
     /// The shard of the order's first item.
-    Home {
+    Primary {
         /// The items of all shards, in request order, with their current quantities.
         items: GrantedItems,
         /// What all secondary shards have acknowledged.
         told: Told,
     },
     /// Any other shard.
-    Guest {
+    Secondary {
         /// The order's first promotion, which identifies the primary shard.
-        home: PromotionId,
+        primary: PromotionId,
     },
 }
 
@@ -209,7 +209,7 @@ pub struct AsGranted {
 
 /// Everything a shard knows about one order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Stored", into = "Stored")]
+#[serde(from = "EncodedOrder", into = "EncodedOrder")]
 pub struct Order {
     /// Its id.
     pub order_id: OrderId,
@@ -235,20 +235,20 @@ pub struct Order {
 
 /// An order as it is stored.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct EncodedOrder {
     order_id: OrderId,
     buyer: Option<Buyer>,
     items: GrantedItems,
     granted_at: UnixMs,
     pay_by: UnixMs,
     state: OrderState,
-    more: More,
+    more: OrderExtras,
 }
 
 /// Fields that few orders have. Old data has an `Option<CartPart>` at this position, and the first
 /// two variants have the same encoding.
 #[derive(Serialize, Deserialize)]
-enum More {
+enum OrderExtras {
     Nothing,
     Cart(Box<CartPart>),
     Changed(Option<Box<CartPart>>, Box<AsGranted>),
@@ -259,9 +259,9 @@ enum More {
     },
 }
 
-impl From<Order> for Stored {
+impl From<Order> for EncodedOrder {
     fn from(order: Order) -> Self {
-        Stored {
+        EncodedOrder {
             order_id: order.order_id,
             buyer: order.buyer,
             items: order.items,
@@ -269,26 +269,26 @@ impl From<Order> for Stored {
             pay_by: order.pay_by,
             state: order.state,
             more: match (order.cart, order.as_granted) {
-                (cart, as_granted) if !order.prices.is_empty() => More::Priced {
+                (cart, as_granted) if !order.prices.is_empty() => OrderExtras::Priced {
                     cart,
                     as_granted,
                     prices: order.prices,
                 },
-                (None, None) => More::Nothing,
-                (Some(cart), None) => More::Cart(cart),
-                (cart, Some(as_granted)) => More::Changed(cart, as_granted),
+                (None, None) => OrderExtras::Nothing,
+                (Some(cart), None) => OrderExtras::Cart(cart),
+                (cart, Some(as_granted)) => OrderExtras::Changed(cart, as_granted),
             },
         }
     }
 }
 
-impl From<Stored> for Order {
-    fn from(stored: Stored) -> Self {
+impl From<EncodedOrder> for Order {
+    fn from(stored: EncodedOrder) -> Self {
         let (cart, as_granted, prices) = match stored.more {
-            More::Nothing => (None, None, Prices::new()),
-            More::Cart(cart) => (Some(cart), None, Prices::new()),
-            More::Changed(cart, as_granted) => (cart, Some(as_granted), Prices::new()),
-            More::Priced {
+            OrderExtras::Nothing => (None, None, Prices::new()),
+            OrderExtras::Cart(cart) => (Some(cart), None, Prices::new()),
+            OrderExtras::Changed(cart, as_granted) => (cart, Some(as_granted), Prices::new()),
+            OrderExtras::Priced {
                 cart,
                 as_granted,
                 prices,
@@ -325,7 +325,7 @@ impl Order {
     pub fn all_items(&self) -> &GrantedItems {
         match self.cart.as_deref() {
             Some(CartPart {
-                role: CartRole::Home { items, .. },
+                role: CartRole::Primary { items, .. },
                 ..
             }) => items,
             _ => &self.items,

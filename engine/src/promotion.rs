@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::{
-    PAYMENT_TIMEOUT_MS_DEFAULT, SKU_BYTES_MORE, TERMS_BYTES_MORE, WINDOW_MS_DEFAULT,
+    PAYMENT_TIMEOUT_MS_DEFAULT, SKU_OVERHEAD_BYTES, TERMS_OVERHEAD_BYTES, WINDOW_MS_DEFAULT,
 };
 
 /// The sales channel of a grab.
@@ -105,7 +105,7 @@ enum MoreLimits {
         per_ip: Option<u32>,
         unpaid_per_pin: u32,
     },
-    Households {
+    WithIpv6Prefix {
         per_ip: Option<u32>,
         unpaid_per_pin: Option<u32>,
         ipv6_prefix: u8,
@@ -124,7 +124,7 @@ impl From<Limits> for StoredLimits {
                     per_ip,
                     unpaid_per_pin,
                 },
-                (per_ip, unpaid_per_pin, Some(ipv6_prefix)) => MoreLimits::Households {
+                (per_ip, unpaid_per_pin, Some(ipv6_prefix)) => MoreLimits::WithIpv6Prefix {
                     per_ip,
                     unpaid_per_pin,
                     ipv6_prefix,
@@ -143,7 +143,7 @@ impl From<StoredLimits> for Limits {
                 per_ip,
                 unpaid_per_pin,
             } => (per_ip, Some(unpaid_per_pin), None),
-            MoreLimits::Households {
+            MoreLimits::WithIpv6Prefix {
                 per_ip,
                 unpaid_per_pin,
                 ipv6_prefix,
@@ -207,8 +207,8 @@ pub struct Terms {
 impl Terms {
     /// An upper bound on the encoded size of the terms, in bytes.
     pub fn bytes(&self) -> usize {
-        let skus = self.sku_ids.iter().map(|id| id.len() + SKU_BYTES_MORE);
-        skus.sum::<usize>() + self.title.len() + TERMS_BYTES_MORE
+        let skus = self.sku_ids.iter().map(|id| id.len() + SKU_OVERHEAD_BYTES);
+        skus.sum::<usize>() + self.title.len() + TERMS_OVERHEAD_BYTES
     }
 
     /// The length of the rate window: from the promotion's rate, else from the default rate, else

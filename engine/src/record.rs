@@ -38,7 +38,7 @@ pub enum Record {
         at: UnixMs,
     },
     /// Units were granted on one shard. With a cart part, it is a legacy tentative grant.
-    Granted(Granted),
+    Granted(GrantRecord),
     /// Legacy two-phase commit: a shard committed its tentative part of an order.
     Sealed {
         /// The order.
@@ -117,7 +117,7 @@ pub enum Record {
     },
     /// Units were granted to a multi-shard order. Each of its shards has such a record in the same
     /// log entry.
-    GrantedTogether(Granted),
+    GrantedTogether(GrantRecord),
     /// A held or paid order was changed.
     OrderChanged(Box<OrderChanged>),
     /// An ended promotion was reopened.
@@ -178,7 +178,7 @@ pub struct PromotionChanged {
 
 /// Units granted on this shard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Granted {
+pub struct GrantRecord {
     /// The order.
     pub order_id: OrderId,
     /// The buyer.
@@ -217,17 +217,17 @@ pub enum ReturnedFrom {
     },
 }
 
-impl Granted {
+impl GrantRecord {
     /// The two flows that represent a multi-shard grant: `granted`, then `sealed`. Consumers may
     /// group the parts of an order by attempt id. So all parts get the same id, and other orders
     /// get different ids.
-    fn set_aside_and_sealed(mut self) -> [Record; 2] {
+    fn granted_and_sealed(mut self) -> [Record; 2] {
         if let Some(cart) = &mut self.cart {
             cart.try_id = TryId(murmur_hash_64a(self.order_id.as_bytes(), self.at.0));
         }
         let pay_by = self.at.plus_ms(u64::from(self.pay_within_ms));
         let items = match self.cart.as_deref().map(|cart| &cart.role) {
-            Some(CartRole::Home { items, .. }) => items.clone(),
+            Some(CartRole::Primary { items, .. }) => items.clone(),
             _ => GrantedItems::new(),
         };
         let sealed = Record::Sealed {
@@ -244,11 +244,9 @@ impl Granted {
 
 impl Record {
     /// The flows that consumers see for this record. In most cases that is the record itself.
-    pub fn told(self) -> SmallVec<[Record; 1]> {
+    pub fn into_flows(self) -> SmallVec<[Record; 1]> {
         match self {
-            Record::GrantedTogether(granted) => {
-                granted.set_aside_and_sealed().into_iter().collect()
-            }
+            Record::GrantedTogether(granted) => granted.granted_and_sealed().into_iter().collect(),
             record => smallvec![record],
         }
     }
@@ -358,8 +356,8 @@ impl Record {
                 changed.promotion_id == *id
             }
             Record::PromotionClosed { promotion_id, .. } => promotion_id == id,
-            Record::Granted(Granted { items: lines, .. })
-            | Record::GrantedTogether(Granted { items: lines, .. })
+            Record::Granted(GrantRecord { items: lines, .. })
+            | Record::GrantedTogether(GrantRecord { items: lines, .. })
             | Record::Sealed { lines, .. }
             | Record::Confirmed { lines, .. }
             | Record::Returned { lines, .. } => lines.iter().any(|line| line.promotion_id == *id),

@@ -17,15 +17,15 @@ pub fn shard_of(promotion_id: &PromotionId) -> ShardId {
 /// How shards were assigned to logs when a cluster could have several logs: by shard number modulo
 /// the number of logs. It is used to read legacy data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sharing {
+pub struct LogLayout {
     logs: u16,
 }
 
-impl Sharing {
+impl LogLayout {
     /// The assignment for `logs` logs. `None` if the shards cannot be divided evenly.
     pub const fn over(logs: u16) -> Option<Self> {
         if logs > 0 && SHARDS.is_multiple_of(logs) {
-            Some(Sharing { logs })
+            Some(LogLayout { logs })
         } else {
             None
         }
@@ -47,13 +47,13 @@ impl Sharing {
     }
 
     /// A shard's index in its log.
-    pub fn place_of(self, shard: ShardId) -> ShardIndex {
+    pub fn shard_index_of(self, shard: ShardId) -> ShardIndex {
         ShardIndex(u8::try_from(shard.0 / self.logs).expect("there are few shards"))
     }
 
     /// The shard with this index in `log`.
-    pub fn shard_at(self, log: u16, place: ShardIndex) -> ShardId {
-        ShardId(log + self.logs * u16::from(place.0))
+    pub fn shard_at(self, log: u16, shard_index: ShardIndex) -> ShardId {
+        ShardId(log + self.logs * u16::from(shard_index.0))
     }
 
     /// The shards of `log`, in index order.

@@ -255,7 +255,7 @@ fn grab(order: &str, id: &str) -> Command {
         ip: [203, 0, 113, 9].into(),
         channel: Channel::App,
         items: Items::from_iter([item]),
-        within: CallerLimits::default(),
+        caller_limits: CallerLimits::default(),
     })
 }
 

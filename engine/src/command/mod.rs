@@ -31,7 +31,7 @@ pub struct Grab {
     /// 1 to 32 items, each promotion once (see [`sum_items`]).
     pub items: Items,
     /// Stricter limits that the caller sets for this grab.
-    pub within: CallerLimits,
+    pub caller_limits: CallerLimits,
 }
 
 /// Limits that a caller sends with a grab, for clients that manage their own limits. Each applies
@@ -48,8 +48,8 @@ pub struct CallerLimits {
 }
 
 /// The effective limit: the lower of the promotion's and the caller's.
-pub(crate) fn lower_of(own: Option<u32>, callers: Option<u32>) -> Option<u32> {
-    own.into_iter().chain(callers).min()
+pub(crate) fn lower_of(own: Option<u32>, caller_limit: Option<u32>) -> Option<u32> {
+    own.into_iter().chain(caller_limit).min()
 }
 
 /// Merges items that name the same promotion, at the position of the first one.
@@ -108,7 +108,7 @@ pub struct OrderChange {
     /// The order.
     pub order_id: OrderId,
     /// One of the order's promotions, to tell apart orders with the same id.
-    pub lead: Option<PromotionId>,
+    pub promotion_hint: Option<PromotionId>,
     /// The quantities to keep of some items, at most what the order has. The rest is returned.
     pub items: Items,
     /// The return reason, used if the order keeps no units.
@@ -133,7 +133,7 @@ pub enum Command {
         /// The order.
         order_id: OrderId,
         /// One of the order's promotions, to tell apart orders with the same id.
-        lead: Option<PromotionId>,
+        promotion_hint: Option<PromotionId>,
     },
     /// Cancel an order and return its units.
     Cancel {
@@ -147,14 +147,14 @@ pub enum Command {
         /// cancelled in advance.
         promotion_ids: Vec<PromotionId>,
         /// One of the order's promotions, to tell apart orders with the same id.
-        lead: Option<PromotionId>,
+        promotion_hint: Option<PromotionId>,
     },
     /// Read an order.
     GetOrder {
         /// The order.
         order_id: OrderId,
         /// One of the order's promotions, to tell apart orders with the same id.
-        lead: Option<PromotionId>,
+        promotion_hint: Option<PromotionId>,
     },
     /// Create a promotion.
     CreatePromotion {
@@ -232,12 +232,12 @@ impl Command {
     }
 
     /// The promotion by which the command identifies its order, if it names one.
-    pub(crate) fn lead(&self) -> Option<&PromotionId> {
+    pub(crate) fn promotion_hint(&self) -> Option<&PromotionId> {
         match self {
-            Command::Confirm { lead, .. }
-            | Command::Cancel { lead, .. }
-            | Command::GetOrder { lead, .. } => lead.as_ref(),
-            Command::ChangeOrder(change) => change.lead.as_ref(),
+            Command::Confirm { promotion_hint, .. }
+            | Command::Cancel { promotion_hint, .. }
+            | Command::GetOrder { promotion_hint, .. } => promotion_hint.as_ref(),
+            Command::ChangeOrder(change) => change.promotion_hint.as_ref(),
             _ => None,
         }
     }
@@ -274,7 +274,7 @@ impl Command {
     /// - A retried stop would stop a promotion that was resumed since.
     /// - A retried end would end a promotion that was reopened since.
     /// - A retried change of an order would undo a later change of its owner.
-    pub fn may_repeat(&self) -> bool {
+    pub fn is_idempotent(&self) -> bool {
         !matches!(
             self,
             Command::ChangePromotion { .. }

@@ -62,14 +62,14 @@ pub enum Position {
         /// Numbers grow with the time.
         bucket: u64,
         /// The shard.
-        place: ShardIndex,
+        shard_index: ShardIndex,
         /// The order; absent at the beginning of a shard's.
         slot: Option<u32>,
     },
     /// Among all orders.
     Slot {
         /// The shard.
-        place: ShardIndex,
+        shard_index: ShardIndex,
         /// The order.
         slot: u32,
     },

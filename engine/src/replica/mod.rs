@@ -201,9 +201,9 @@ impl Replica {
     /// Applies one committed batch on the calling thread. This is for tools that have decoded the
     /// batch because they also inspect its records.
     pub fn apply_batch(&mut self, index: u64, batch: &Batch) -> Result<Applied, ApplyError> {
-        let applied = self.advance(index, batch.me, batch.prev);
+        let applied = self.advance(index, batch.tag, batch.prev_tag);
         for part in batch.parts.iter().filter(|_| applied == Applied::Effective) {
-            if let Some(actor) = self.actor_for(part.place)? {
+            if let Some(actor) = self.actor_for(part.shard_index)? {
                 actor.apply(&part.records)?;
             }
         }
@@ -214,7 +214,7 @@ impl Replica {
     pub(crate) fn revert(&mut self, bytes: &[u8]) -> Result<(), Fatal> {
         let batch = Batch::decode(bytes).map_err(|source| Fatal::Decode { index: 0, source })?;
         for part in &batch.parts {
-            let shard = self.shard_mut(part.place);
+            let shard = self.shard_mut(part.shard_index);
             for record in part.records.iter().rev() {
                 shard.revert(record).map_err(Fatal::undecided)?;
             }
@@ -290,9 +290,9 @@ impl Replica {
     }
 
     /// Forgets which promotions have changed. For a replica that publishes nothing to readers.
-    pub fn forget_touched(&mut self) {
+    pub fn clear_touched(&mut self) {
         for actor in &mut self.actors {
-            actor.shard.forget_touched();
+            actor.shard.clear_touched();
         }
     }
 }

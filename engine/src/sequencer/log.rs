@@ -52,10 +52,11 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Handles a committed no-op entry. The log is in term order, so no pending batch can follow it.
+    /// Handles a committed no-op entry. The log is in term order, so no pending batch can follow
+    /// it.
     ///
-    /// If this node proposed the entry as leader, `period` is a fresh random id, and a leader period
-    /// starts.
+    /// If this node proposed the entry as leader, `period` is a fresh random id, and a leader
+    /// period starts.
     pub fn handle_blank(&mut self, index: u64, period: Option<u64>) -> Result<(), Fatal> {
         self.applied_index = index;
         self.abort_pending()?;
@@ -139,7 +140,7 @@ impl<R> Sequencer<R> {
             self.refuse_all(pending.replies, refusal);
         }
         // Readers never saw the reverted changes.
-        self.replica.forget_touched();
+        self.replica.clear_touched();
         Ok(())
     }
 

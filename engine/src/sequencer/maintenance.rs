@@ -8,7 +8,7 @@ use smallvec::smallvec;
 
 use super::{Fatal, Sequencer};
 use crate::ids::{ShardIndex, UnixMs};
-use crate::limits::{END_BITE, EXPIRE_BITE, EXPIRE_BITE_IDLE, FORGET_BITE};
+use crate::limits::{EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE, PROMOTION_END_BUDGET, PURGE_BUDGET};
 use crate::record::Record;
 use crate::shard::{Records, Retention, ShardSet};
 
@@ -16,7 +16,7 @@ use crate::shard::{Records, Retention, ShardSet};
 const FEW_RECORDS: usize = 64;
 
 /// If a turn purges this many orders and promotions, more are likely to be due.
-const MANY_PURGED: usize = FORGET_BITE / 8;
+const MANY_PURGED: usize = PURGE_BUDGET / 8;
 
 impl<R> Sequencer<R> {
     /// Settles the orders that the former two-phase commit left in doubt. Returns whether all are
@@ -43,8 +43,8 @@ impl<R> Sequencer<R> {
         }
         // Units come back as fast as they are sold: expiry gets as many records as commands did.
         let mut budget = match self.turn.size.records {
-            ..FEW_RECORDS => EXPIRE_BITE_IDLE,
-            records => records.clamp(EXPIRE_BITE, EXPIRE_BITE_IDLE),
+            ..FEW_RECORDS => EXPIRY_BUDGET_IDLE,
+            records => records.clamp(EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE),
         };
         let now = self.turn.context.now;
         let due_by = UnixMs(now.0.saturating_sub(clock_error_ms));
@@ -52,7 +52,7 @@ impl<R> Sequencer<R> {
             while budget > 0
                 && let Some(slot) = self.replica.shard(shard).first_due(due_by)
             {
-                let records = self.shard_set().end_due(shard, slot, now);
+                let records = self.shard_set().expiry_records(shard, slot, now);
                 let items = records.iter().map(|(_, record)| record.item_count());
                 budget = budget.saturating_sub(items.sum::<usize>().max(1));
                 self.accept(&records)?;
@@ -71,10 +71,10 @@ impl<R> Sequencer<R> {
         let now = self.turn.context.now;
         let (mut orders, mut promotions) = (0, 0);
         for shard in self.shards_round_robin() {
-            for record in self.replica.shard(shard).ended(now, END_BITE) {
+            for record in self.replica.shard(shard).ended(now, PROMOTION_END_BUDGET) {
                 self.accept(&smallvec![(shard, record)])?;
             }
-            orders += self.purge_orders(shard, retention, FORGET_BITE.saturating_sub(orders))?;
+            orders += self.purge_orders(shard, retention, PURGE_BUDGET.saturating_sub(orders))?;
             promotions += self.purge_promotions(shard, retention)?;
         }
         Ok(orders + promotions >= MANY_PURGED)
@@ -116,7 +116,7 @@ impl<R> Sequencer<R> {
         );
         let (records, next) = self
             .shard_set()
-            .forgettable(shard, cursor, now, retention, orders_max);
+            .purge_records(shard, cursor, now, retention, orders_max);
         self.replica.actors[shard.index()].purge_cursor = next;
         self.accept(&records)?;
         let orders = records.iter().map(|(_, record)| match record {
@@ -138,7 +138,7 @@ impl<R> Sequencer<R> {
             && let Some(record) = self
                 .replica
                 .shard(shard)
-                .forgettable_promotion(now, retention)
+                .promotion_purge_record(now, retention)
         {
             let records: Records = smallvec![(shard, record)];
             if !self.turn.context.allows(&records) {

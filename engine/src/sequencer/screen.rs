@@ -31,12 +31,12 @@ pub(super) struct ScreenJob {
     /// The threads read all shards. The sequencer takes the actors back when the job is done.
     actors: RwLock<Actors>,
     order_filter: Arc<KeyFilter>,
-    chunks: Vec<Chunk>,
+    chunks: Vec<SliceChunk>,
     started: AtomicUsize,
     finished: AtomicUsize,
 }
 
-struct Chunk {
+struct SliceChunk {
     slices: Range<usize>,
     screened: OnceLock<Vec<Screened>>,
 }
@@ -102,16 +102,16 @@ impl ScreenJob {
         let known = known.filter_map(|(Screened { task, .. }, _)| {
             let slice = &self.slices[task.slice as usize];
             let command = &slice.commands()[usize::from(task.command)];
-            Some((task, command.order_id()?, command.lead()))
+            Some((task, command.order_id()?, command.promotion_hint()))
         });
         for known in known.collect::<Vec<_>>().chunks_mut(PREFETCH_MAX) {
             let mut prefetcher = Prefetcher::default();
-            for (_, order_id, lead) in &*known {
-                shards.prefetch_order(order_id, *lead, &mut prefetcher);
+            for (_, order_id, promotion_hint) in &*known {
+                shards.prefetch_order(order_id, *promotion_hint, &mut prefetcher);
             }
             prefetcher.fetch();
-            for (task, order_id, lead) in known {
-                task.order_shards = shards.shards_of_order(order_id, *lead);
+            for (task, order_id, promotion_hint) in known {
+                task.order_shards = shards.shards_of_order(order_id, *promotion_hint);
             }
         }
     }
@@ -127,20 +127,20 @@ impl Job for ScreenJob {
             let is_done = self.finished.load(Ordering::Acquire) == self.chunks.len();
             return if is_done { Step::Done } else { Step::Idle };
         };
-        let Chunk { slices, screened } = &self.chunks[number];
+        let SliceChunk { slices, screened } = &self.chunks[number];
         screened.get_or_init(|| self.screen(slices.clone()));
         self.finished.fetch_add(1, Ordering::Release);
         Step::Ran(None)
     }
 }
 
-fn chunks_of(slices: &[CommandSlice]) -> Vec<Chunk> {
+fn chunks_of(slices: &[CommandSlice]) -> Vec<SliceChunk> {
     let mut chunks = Vec::new();
     let (mut first, mut commands) = (0, 0);
     for (end, slice) in (1..).zip(slices) {
         commands += slice.positions().len();
         if commands >= CHUNK_COMMANDS || end == slices.len() {
-            chunks.push(Chunk {
+            chunks.push(SliceChunk {
                 slices: first..end,
                 screened: OnceLock::new(),
             });

@@ -8,7 +8,7 @@ use crate::actor::{ShardActor, for_each};
 use crate::batch::{Batch, BatchSize, Tag};
 use crate::command::Refusal;
 use crate::limits::{
-    CLOCK_STANDS_MS, ENTRIES_IN_FLIGHT_MAX, PROMOTIONS_PER_THREAD_MIN, UNCOMMITTED_CHANGES_FEW,
+    CLOCK_PAUSE_MS_MAX, ENTRIES_IN_FLIGHT_MAX, PROMOTIONS_PER_THREAD_MIN, UNCOMMITTED_CHANGES_FEW,
 };
 use crate::shard::{DecisionContext, Records};
 
@@ -36,7 +36,7 @@ impl<R> Sequencer<R> {
     /// back a lot, it was wrong before and the new time is used, as another leader's would be.
     pub fn begin_turn(&mut self, context: DecisionContext) {
         let last = self.turn.context.now;
-        let was_corrected = context.now.plus_ms(CLOCK_STANDS_MS) < last;
+        let was_corrected = context.now.plus_ms(CLOCK_PAUSE_MS_MAX) < last;
         let now = if was_corrected {
             context.now
         } else {

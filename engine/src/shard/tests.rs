@@ -43,7 +43,7 @@ fn grab(number: usize) -> Command {
         ip: [10, 0, 0, u8::try_from(number / 4).unwrap()].into(),
         channel: Channel::App,
         items: sum_items(items).unwrap(),
-        within: CallerLimits::default(),
+        caller_limits: CallerLimits::default(),
     })
 }
 
@@ -56,7 +56,7 @@ fn assert_nothing_is_kept(shard: &Shard) {
 }
 
 #[test]
-fn a_grab_that_finds_no_room_has_tried_all_its_promotions() {
+fn a_grab_on_a_full_shard_counts_as_an_attempt_on_all_its_promotions() {
     let Command::Grab(grab) = grab(0) else {
         unreachable!("a grab")
     };
@@ -65,7 +65,7 @@ fn a_grab_that_finds_no_room_has_tried_all_its_promotions() {
 }
 
 #[test]
-fn nothing_is_kept_of_orders_that_were_reverted() {
+fn reverted_orders_leak_no_memory() {
     let mut shard = Shard::new(1);
     let mut records = vec![
         accept(&mut shard, &create("A")),
@@ -84,7 +84,7 @@ fn nothing_is_kept_of_orders_that_were_reverted() {
 }
 
 #[test]
-fn nothing_is_kept_of_orders_that_were_forgotten() {
+fn purged_orders_leak_no_memory() {
     let mut shard = Shard::new(1);
     accept(&mut shard, &create("A"));
     accept(&mut shard, &create("B"));
@@ -94,7 +94,7 @@ fn nothing_is_kept_of_orders_that_were_forgotten() {
         let close = if number % 2 == 0 {
             Command::Confirm {
                 order_id,
-                lead: None,
+                promotion_hint: None,
             }
         } else {
             let (reason, refund, promotion_ids) = (ReturnReason::User, false, Vec::new());
@@ -103,7 +103,7 @@ fn nothing_is_kept_of_orders_that_were_forgotten() {
                 reason,
                 refund,
                 promotion_ids,
-                lead: None,
+                promotion_hint: None,
             }
         };
         accept(&mut shard, &close);
@@ -113,7 +113,7 @@ fn nothing_is_kept_of_orders_that_were_forgotten() {
         reason: ReturnReason::Stock,
         refund: false,
         promotion_ids: vec![promotion_id("A")],
-        lead: None,
+        promotion_hint: None,
     };
     accept(&mut shard, &tombstone);
     for name in ["A", "B"] {
@@ -125,8 +125,8 @@ fn nothing_is_kept_of_orders_that_were_forgotten() {
         );
     }
     let all = ShardSet::new(std::slice::from_ref(&shard));
-    let (forgotten, _) =
-        all.forgettable(ShardIndex(0), 0, UnixMs(2_000), Retention::of(1_000), 1_000);
-    shard.apply(&forgotten[0].1).unwrap();
+    let (purged, _) =
+        all.purge_records(ShardIndex(0), 0, UnixMs(2_000), Retention::of(1_000), 1_000);
+    shard.apply(&purged[0].1).unwrap();
     assert_nothing_is_kept(&shard);
 }

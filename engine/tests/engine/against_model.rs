@@ -15,15 +15,15 @@ use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, Command, OrderId, PromotionId, Record, Rejection, Shard, UnixMs};
 
 use crate::model::Model;
-use crate::story::{self, Listener, RETENTION_MS};
+use crate::scenario::{self, Listener, RETENTION_MS};
 
 /// An order expires within one deadline bucket, 64 ms, of its deadline.
 const SLACK_MS: u64 = 64;
 
 #[derive(Default)]
-struct Checked(Model);
+struct ModelChecker(Model);
 
-impl Listener for Checked {
+impl Listener for ModelChecker {
     fn on_command(
         &mut self,
         command: &Command,
@@ -65,18 +65,18 @@ impl Listener for Checked {
 
     fn on_time(&mut self, now: UnixMs) {
         let late = self.0.late(now, SLACK_MS);
-        assert!(late.is_empty(), "not looked at by {now:?}: {late:?}");
+        assert!(late.is_empty(), "not expired by {now:?}: {late:?}");
         assert_eq!(self.0.overdue(now), 0, "promotions past their end");
     }
 
-    fn on_forgotten(&mut self, mut orders: Vec<Order>, now: UnixMs) {
+    fn on_orders_purged(&mut self, mut orders: Vec<Order>, now: UnixMs) {
         orders.sort_by(|a, b| a.order_id.cmp(&b.order_id));
-        assert_eq!(orders, self.0.forget(now, RETENTION_MS));
+        assert_eq!(orders, self.0.purge(now, RETENTION_MS));
     }
 
-    fn on_promotions_forgotten(&mut self, mut ids: Vec<PromotionId>, now: UnixMs) {
+    fn on_promotions_purged(&mut self, mut ids: Vec<PromotionId>, now: UnixMs) {
         ids.sort();
-        assert_eq!(ids, self.0.forget_promotions(now, RETENTION_MS));
+        assert_eq!(ids, self.0.purge_promotions(now, RETENTION_MS));
     }
 
     fn on_step(&mut self, shard: &Shard, context: &DecisionContext) {
@@ -158,19 +158,19 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_answer_and_counter_is_the_naive_models(
-        steps in story::steps(),
-        default_rate in story::default_rate(),
+    fn responses_and_counters_match_the_reference_model(
+        steps in scenario::steps(),
+        default_rate in scenario::default_rate(),
     ) {
-        story::tell(&steps, default_rate, &mut Checked::default());
+        scenario::run(&steps, default_rate, &mut ModelChecker::default());
     }
 }
 
 /// Counts the cases that scenarios cover, so that the test cannot pass without exercising them.
 #[derive(Default)]
-struct Reached(BTreeMap<String, u32>);
+struct Coverage(BTreeMap<String, u32>);
 
-impl Reached {
+impl Coverage {
     fn note(&mut self, what: &impl Debug) {
         let name = format!("{what:?}");
         let end = name.find(|c: char| !c.is_alphanumeric());
@@ -182,7 +182,7 @@ impl Reached {
     }
 }
 
-impl Listener for Reached {
+impl Listener for Coverage {
     fn on_command(
         &mut self,
         command: &Command,
@@ -206,12 +206,12 @@ impl Listener for Reached {
 }
 
 #[test]
-fn stories_reach_every_rule() {
+fn scenarios_cover_every_rule() {
     let mut runner = TestRunner::deterministic();
-    let mut reached = Reached::default();
+    let mut reached = Coverage::default();
     for _ in 0..4_000 {
-        let steps = story::steps().new_tree(&mut runner).unwrap().current();
-        story::tell(&steps, None, &mut reached);
+        let steps = scenario::steps().new_tree(&mut runner).unwrap().current();
+        scenario::run(&steps, None, &mut reached);
     }
     let all = "Grab Confirm Cancel GetOrder CreatePromotion ChangePromotion StopPromotion \
         DeletePromotion GetPromotion ListPromotions Replayed Due PromotionNotFound NotStarted Ended \

@@ -6,21 +6,21 @@
     reason = "a panic in a test is the report, also in what its tests share"
 )]
 
-mod actor_script;
 mod against_model;
-mod early;
-mod forgetting;
-mod found_orders;
+mod early_refusal;
+mod legacy_orders;
 mod model;
-mod old_orders;
+mod multi_shard_orders;
+mod order_search;
 mod records;
 mod replay;
+mod retention;
 mod routing;
+mod scenario;
 mod script;
+mod sequenced_shards;
+mod sequencer_script;
 mod shard_script;
-mod shared_log;
-mod story;
 mod support;
-mod together;
 mod transcripts;
 mod values;

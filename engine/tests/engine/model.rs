@@ -33,7 +33,7 @@ struct Sale {
     granted: u64,
     returned: u64,
     /// Units of paid orders that were purged.
-    forgotten: u64,
+    purged: u64,
     window: Option<(UnixMs, u64)>,
 }
 
@@ -236,7 +236,7 @@ impl Model {
             created_at: context.now,
             granted: 0,
             returned: 0,
-            forgotten: 0,
+            purged: 0,
             window: None,
         };
         self.sales.insert(promotion_id.clone(), sale);
@@ -345,7 +345,7 @@ impl Model {
     fn remaining(&self, promotion_id: &PromotionId) -> u64 {
         let sale = &self.sales[promotion_id];
         let offered = i128::from(sale.original) + i128::from(sale.added);
-        let out = self.units(promotion_id, live) + sale.forgotten;
+        let out = self.units(promotion_id, live) + sale.purged;
         u64::try_from(offered - i128::from(out)).expect("more was granted than was offered")
     }
 
@@ -379,7 +379,7 @@ impl Model {
                     added: sale.added,
                     remaining: self.remaining(promotion_id),
                     held: self.units(promotion_id, open),
-                    confirmed: self.units(promotion_id, paid) + sale.forgotten,
+                    confirmed: self.units(promotion_id, paid) + sale.purged,
                     granted: sale.granted,
                     returned: sale.returned,
                 },
@@ -432,7 +432,7 @@ impl Model {
     fn attempt(
         &mut self,
         promotion_id: &PromotionId,
-        callers: Option<u32>,
+        caller_limit: Option<u32>,
         context: &DecisionContext,
     ) -> Result<(), Rejection> {
         let window = self.window(promotion_id, context);
@@ -442,7 +442,9 @@ impl Model {
         let is_used_up = rate.is_some_and(|rate| {
             attempts >= (rate.attempts * u64::from(context.rate_percent)).div_ceil(100)
         });
-        if is_used_up || callers.is_some_and(|callers| attempts >= u64::from(callers)) {
+        if is_used_up
+            || caller_limit.is_some_and(|caller_limit| attempts >= u64::from(caller_limit))
+        {
             let window_ms = rate.map_or(60_000, |rate| rate.window_ms);
             let retry_after_ms = start.0 + window_ms - context.now.0;
             return refuse(Code::RateLimited { retry_after_ms }, Some(promotion_id));
@@ -478,7 +480,7 @@ impl Model {
             {
                 return refuse(Code::ChannelClosed, Some(promotion_id));
             }
-            self.attempt(promotion_id, grab.within.attempts, context)?;
+            self.attempt(promotion_id, grab.caller_limits.attempts, context)?;
             let limits = self.sales[promotion_id].terms.limits;
             let quantity = u64::from(item.quantity);
             let over = |limit: Option<u32>, used: u64| {
@@ -488,7 +490,7 @@ impl Model {
                 return refuse(Code::OrderLimit, Some(promotion_id));
             }
             let of_pin = self.pin_units(promotion_id, &grab.pin);
-            if over(limits.per_pin, of_pin) || over(grab.within.per_pin, of_pin) {
+            if over(limits.per_pin, of_pin) || over(grab.caller_limits.per_pin, of_pin) {
                 let holders = self.holders(promotion_id, |buyer| buyer.pin == grab.pin);
                 return Err(refused_for(holders, Code::PinLimit, promotion_id));
             }
@@ -498,7 +500,7 @@ impl Model {
                 return refuse(Code::UnpaidLimit, Some(promotion_id));
             }
             let from_ip = self.units_from(promotion_id, grab.ip);
-            if over(limits.per_ip, from_ip) || over(grab.within.per_ip, from_ip) {
+            if over(limits.per_ip, from_ip) || over(grab.caller_limits.per_ip, from_ip) {
                 let prefix = limits.ipv6_prefix;
                 let is_one = |buyer: &Buyer| counts_as_one(buyer.ip, grab.ip, prefix);
                 let holders = self.holders(promotion_id, is_one);
@@ -571,13 +573,13 @@ impl Model {
 
     /// Orders of a pin that were not paid in time.
     fn unpaid(&self, promotion_id: &PromotionId, pin: &Pin) -> u64 {
-        let ran_out = |order: &&Order| {
+        let timed_out_key = |order: &&Order| {
             let reason = ReturnReason::Expired;
             matches!(order.state, OrderState::Returned { reason: why, .. } if why == reason)
                 && order.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin)
                 && units_of(order, promotion_id) > 0
         };
-        self.orders.values().filter(ran_out).count() as u64
+        self.orders.values().filter(timed_out_key).count() as u64
     }
 
     pub fn ip_units(&self, promotion_id: &PromotionId, ip: IpAddr) -> u64 {
@@ -813,7 +815,7 @@ impl Model {
     }
 
     /// Purges the orders past their retention, and returns them sorted.
-    pub fn forget(&mut self, now: UnixMs, retention_ms: u64) -> Vec<Order> {
+    pub fn purge(&mut self, now: UnixMs, retention_ms: u64) -> Vec<Order> {
         let closed = |promotion_id: &PromotionId| {
             let closed = self.sales[promotion_id].closed;
             closed.is_some_and(|(_, at)| now.0 >= at.0 + retention_ms)
@@ -829,7 +831,7 @@ impl Model {
             if live(order) {
                 for item in &order.items {
                     let sale = self.sales.get_mut(&item.promotion_id).unwrap();
-                    sale.forgotten += u64::from(item.quantity);
+                    sale.purged += u64::from(item.quantity);
                 }
             }
         }
@@ -837,8 +839,8 @@ impl Model {
     }
 
     /// Purges the promotions that are past their retention and have no orders.
-    pub fn forget_promotions(&mut self, now: UnixMs, retention_ms: u64) -> Vec<PromotionId> {
-        let mut forgotten = Vec::new();
+    pub fn purge_promotions(&mut self, now: UnixMs, retention_ms: u64) -> Vec<PromotionId> {
+        let mut purged = Vec::new();
         self.sales.retain(|id, sale| {
             let mut items = self.orders.values().flat_map(|order| &order.items);
             let stays = sale
@@ -846,11 +848,11 @@ impl Model {
                 .is_none_or(|(_, at)| now.0 < at.0 + retention_ms)
                 || items.any(|item| item.promotion_id == *id);
             if !stays {
-                forgotten.push(id.clone());
+                purged.push(id.clone());
             }
             stays
         });
-        forgotten
+        purged
     }
 }
 

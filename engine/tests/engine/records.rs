@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use qiang_engine::batch::{Batch, Part, Tag};
+use qiang_engine::batch::{Batch, BatchPart, Tag};
 use qiang_engine::codec::{self, DecodeError};
 use qiang_engine::order::{
-    AsGranted, Buyer, CartPart, CartRole, DECIDED_WHOLE, GrantedItem, Item, Items, Order,
-    OrderState, Prices, ReturnReason, Told, UnitPrice,
+    ATOMIC_TRY, AsGranted, Buyer, CartPart, CartRole, GrantedItem, Item, Items, Order, OrderState,
+    Prices, ReturnReason, Told, UnitPrice,
 };
 use qiang_engine::promotion::{
     Channel, Channels, CloseReason, Counters, Limits, Price, Promotion, Rate, Terms,
 };
-use qiang_engine::record::{Granted, OrderChanged, PromotionChanged, ReturnedFrom};
+use qiang_engine::record::{GrantRecord, OrderChanged, PromotionChanged, ReturnedFrom};
 use qiang_engine::{Record, ShardIndex, TryId, UnixMs};
 
 use crate::support::{ip, order_id, pin, promotion_id};
@@ -68,11 +68,11 @@ fn granted_item(promotion: &str, quantity: u32, remaining: u64) -> GrantedItem {
     }
 }
 
-fn home() -> CartPart {
+fn primary() -> CartPart {
     CartPart {
         try_id: TryId(0x0123_4567_89ab_cdef),
         tentative_until: UnixMs(AT.0 + 3_000),
-        role: CartRole::Home {
+        role: CartRole::Primary {
             items: [granted_item("A", 1, 0), granted_item("B", 2, 0)]
                 .into_iter()
                 .collect(),
@@ -84,9 +84,9 @@ fn home() -> CartPart {
 /// The primary part of an order that was decided on all its shards at once.
 fn together() -> CartPart {
     CartPart {
-        try_id: DECIDED_WHOLE,
+        try_id: ATOMIC_TRY,
         tentative_until: AT,
-        role: CartRole::Home {
+        role: CartRole::Primary {
             items: [granted_item("A", 1, 99), granted_item("B", 2, 7)]
                 .into_iter()
                 .collect(),
@@ -107,7 +107,7 @@ fn order(state: OrderState) -> Order {
         granted_at: AT,
         pay_by: UnixMs(AT.0 + 1_200_000),
         state,
-        cart: Some(Box::new(home())),
+        cart: Some(Box::new(primary())),
         as_granted: None,
         prices: Prices::new(),
     }
@@ -152,7 +152,7 @@ pub fn examples() -> Vec<(&'static str, Record)> {
         at: AT,
     };
     let granted = |ip_text: &str, cart| {
-        Record::Granted(Granted {
+        Record::Granted(GrantRecord {
             order_id: order_id("order-0000000001"),
             pin: pin("alice"),
             ip: ip(ip_text),
@@ -163,11 +163,11 @@ pub fn examples() -> Vec<(&'static str, Record)> {
             cart,
         })
     };
-    let guest = CartPart {
-        role: CartRole::Guest {
-            home: promotion_id("Z"),
+    let secondary = CartPart {
+        role: CartRole::Secondary {
+            primary: promotion_id("Z"),
         },
-        ..home()
+        ..primary()
     };
     let returned = |reason, from| Record::Returned {
         order_id: order_id("o-1"),
@@ -219,11 +219,11 @@ pub fn examples() -> Vec<(&'static str, Record)> {
         ("granted", granted("203.0.113.9", None)),
         (
             "granted_at_home",
-            granted("2001:db8::7", Some(Box::new(home()))),
+            granted("2001:db8::7", Some(Box::new(primary()))),
         ),
         (
             "granted_at_guest",
-            granted("203.0.113.9", Some(Box::new(guest))),
+            granted("203.0.113.9", Some(Box::new(secondary))),
         ),
         (
             "granted_together",
@@ -346,7 +346,10 @@ fn later_examples() -> Vec<(&'static str, Record)> {
         (
             "forgotten_changed",
             Record::Forgotten {
-                orders: vec![changed_order(None), changed_order(Some(Box::new(home())))],
+                orders: vec![
+                    changed_order(None),
+                    changed_order(Some(Box::new(primary()))),
+                ],
                 tries: Vec::new(),
                 at: AT,
             },
@@ -446,14 +449,14 @@ fn a_batch_of_version_1_decodes_as_the_only_shards() {
     let bytes = golden("batch", &[]);
     assert_eq!(bytes[0], 1);
     let records = examples().into_iter().map(|(_, record)| record);
-    let parts = vec![Part {
-        place: ShardIndex(0),
+    let parts = vec![BatchPart {
+        shard_index: ShardIndex(0),
         records: records.take(6).collect(),
     }];
     let decoded = Batch::decode(&bytes).unwrap();
     assert_eq!(decoded.parts, parts);
     let peeked = Batch::peek(&bytes).unwrap();
-    assert_eq!(peeked, (decoded.me, decoded.prev));
+    assert_eq!(peeked, (decoded.tag, decoded.prev_tag));
     let records = Batch::records_of(ShardIndex(0), &bytes).unwrap();
     assert_eq!(records, parts[0].records);
     assert_eq!(Batch::records_of(ShardIndex(1), &bytes).unwrap(), []);
@@ -462,16 +465,16 @@ fn a_batch_of_version_1_decodes_as_the_only_shards() {
 #[test]
 fn a_batch_of_version_2_decodes_and_encodes_as_it_was_written() {
     let records: Vec<Record> = examples().into_iter().map(|(_, record)| record).collect();
-    let part = |place, records: &[Record]| Part {
-        place: ShardIndex(place),
+    let part = |shard_index, records: &[Record]| BatchPart {
+        shard_index: ShardIndex(shard_index),
         records: records.to_vec(),
     };
     let batch = Batch {
-        me: Tag {
+        tag: Tag {
             period: 0x0102_0304_0506_0708,
             seq: 2,
         },
-        prev: Tag {
+        prev_tag: Tag {
             period: 9,
             seq: u64::MAX,
         },
@@ -484,23 +487,23 @@ fn a_batch_of_version_2_decodes_and_encodes_as_it_was_written() {
     let bytes = golden("batch_of_shards", &batch.encode());
     assert_eq!(Batch::decode(&bytes).unwrap(), batch);
     assert_eq!(hex(&batch.encode()), hex(&bytes));
-    assert_eq!(Batch::peek(&bytes).unwrap(), (batch.me, batch.prev));
+    assert_eq!(Batch::peek(&bytes).unwrap(), (batch.tag, batch.prev_tag));
     for part in &batch.parts {
-        let records = Batch::records_of(part.place, &bytes).unwrap();
+        let records = Batch::records_of(part.shard_index, &bytes).unwrap();
         assert_eq!(records, part.records);
     }
     assert_eq!(Batch::records_of(ShardIndex(2), &bytes).unwrap(), []);
     let decided = batch.parts.iter().flat_map(|part| {
         let records = part.records.iter();
-        records.map(|record| (part.place, record.clone()))
+        records.map(|record| (part.shard_index, record.clone()))
     });
     let decided: Vec<_> = decided.collect();
-    let encoded = Batch::of(batch.me, batch.prev, &decided).encode();
+    let encoded = Batch::of(batch.tag, batch.prev_tag, &decided).encode();
     assert_eq!(hex(&encoded), hex(&bytes), "as an actor encodes it");
 }
 
 #[test]
-fn what_is_not_a_record_is_named() {
+fn an_invalid_record_gives_a_specific_error() {
     let (_, record) = examples().remove(4);
     let bytes = codec::encode(&record);
     assert!(matches!(
@@ -531,7 +534,7 @@ fn what_is_not_a_record_is_named() {
 }
 
 #[test]
-fn an_id_that_is_none_does_not_decode() {
+fn an_invalid_id_does_not_decode() {
     let told = Record::Told {
         order_id: order_id("o-1"),
         before: Told::Nothing,
@@ -548,12 +551,12 @@ fn an_id_that_is_none_does_not_decode() {
 }
 
 #[test]
-fn what_is_not_a_batch_is_named() {
+fn an_invalid_batch_gives_a_specific_error() {
     let batch = Batch {
-        me: Tag::default(),
-        prev: Tag::default(),
-        parts: vec![Part {
-            place: ShardIndex(0),
+        tag: Tag::default(),
+        prev_tag: Tag::default(),
+        parts: vec![BatchPart {
+            shard_index: ShardIndex(0),
             records: vec![examples().remove(4).1],
         }],
     };
@@ -584,17 +587,17 @@ fn what_is_not_a_batch_is_named() {
 }
 
 #[test]
-fn readers_of_flows_can_tell_carts_by_their_tries() {
-    let try_of = |order: &str, home: &str| {
-        let role = CartRole::Guest {
-            home: promotion_id(home),
+fn flow_consumers_can_group_cart_parts_by_attempt_id() {
+    let try_of = |order: &str, primary: &str| {
+        let role = CartRole::Secondary {
+            primary: promotion_id(primary),
         };
         let cart = CartPart {
-            try_id: DECIDED_WHOLE,
+            try_id: ATOMIC_TRY,
             tentative_until: AT,
             role,
         };
-        let granted = Granted {
+        let granted = GrantRecord {
             order_id: order_id(order),
             pin: pin("alice"),
             ip: ip("203.0.113.9"),
@@ -604,7 +607,11 @@ fn readers_of_flows_can_tell_carts_by_their_tries() {
             pay_within_ms: 60_000,
             cart: Some(Box::new(cart)),
         };
-        match Record::GrantedTogether(granted).told().into_iter().next() {
+        match Record::GrantedTogether(granted)
+            .into_flows()
+            .into_iter()
+            .next()
+        {
             Some(Record::Granted(granted)) => granted.cart.expect("its part").try_id,
             other => panic!("{other:?}"),
         }

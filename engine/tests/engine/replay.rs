@@ -4,21 +4,21 @@
 
 use proptest::prelude::*;
 
-use qiang_engine::batch::{Batch, Part, Tag};
+use qiang_engine::batch::{Batch, BatchPart, Tag};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::replica::Applied;
 use qiang_engine::shard::ApplyError;
 use qiang_engine::{Record, Replica, Shard, ShardIndex, UnixMs};
 
-use crate::story::{self, Listener};
-use crate::support::{Driven, create, grab};
+use crate::scenario::{self, Listener};
+use crate::support::{DrivenShard, create, grab};
 
 /// Reverts every record right after it was applied and expects the state before it.
-struct Reverting {
+struct RevertChecker {
     before: Shard,
 }
 
-impl Listener for Reverting {
+impl Listener for RevertChecker {
     fn on_record(&mut self, record: &Record, after: &Shard) {
         let mut reverted = after.clone();
         reverted
@@ -38,7 +38,7 @@ impl Listener for Reverting {
 }
 
 /// A follower that receives encoded batches of varying sizes and restarts occasionally.
-struct Following {
+struct Follower {
     replica: Replica,
     waiting: Vec<Record>,
     seq: u64,
@@ -46,15 +46,18 @@ struct Following {
 }
 
 /// A batch part for the only shard.
-fn of_one(records: Vec<Record>) -> Part {
-    let place = ShardIndex(0);
-    Part { place, records }
+fn of_one(records: Vec<Record>) -> BatchPart {
+    let shard_index = ShardIndex(0);
+    BatchPart {
+        shard_index,
+        records,
+    }
 }
 
-impl Following {
+impl Follower {
     fn new() -> Self {
         let (waiting, seq, restarts) = (Vec::new(), 0, 0);
-        Following {
+        Follower {
             replica: Replica::new(1, 99),
             waiting,
             seq,
@@ -64,17 +67,17 @@ impl Following {
 
     fn fold(&mut self) {
         self.seq += 1;
-        let me = Tag {
+        let tag = Tag {
             period: 5,
             seq: self.seq,
         };
         let batch = Batch {
-            me,
-            prev: self.replica.tail,
+            tag,
+            prev_tag: self.replica.tail,
             parts: vec![of_one(std::mem::take(&mut self.waiting))],
         };
         let bytes = batch.encode();
-        assert_eq!(Batch::peek(&bytes).unwrap(), (batch.me, batch.prev));
+        assert_eq!(Batch::peek(&bytes).unwrap(), (batch.tag, batch.prev_tag));
         let decoded = Batch::decode(&bytes).unwrap();
         assert_eq!(decoded, batch);
         assert_eq!(
@@ -100,7 +103,7 @@ impl Following {
     }
 }
 
-impl Listener for Following {
+impl Listener for Follower {
     fn on_record(&mut self, record: &Record, after: &Shard) {
         self.waiting.push(record.clone());
         // The digest serves as a pseudo-random batch size of one to three records.
@@ -126,50 +129,50 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_record_is_undone_exactly(steps in story::steps()) {
-        story::tell(&steps, None, &mut Reverting { before: Shard::new(3) });
+    fn every_record_is_undone_exactly(steps in scenario::steps()) {
+        scenario::run(&steps, None, &mut RevertChecker { before: Shard::new(3) });
     }
 
     #[test]
-    fn all_records_are_undone_newest_first(steps in story::steps(), every in 1..20usize) {
-        let Driven { mut shard, records } = story::tell(&steps, None, &mut ());
+    fn all_records_are_undone_newest_first(steps in scenario::steps(), every in 1..20usize) {
+        let DrivenShard { mut shard, records } = scenario::run(&steps, None, &mut ());
         // The states at some points of the scenario, oldest first.
         let mut anew = Shard::new(11);
         let mut marks = vec![(0, anew.clone())];
-        for (place, record) in records.iter().enumerate() {
+        for (position, record) in records.iter().enumerate() {
             anew.apply(record).unwrap();
-            if (place + 1) % every == 0 {
-                marks.push((place + 1, anew.clone()));
+            if (position + 1) % every == 0 {
+                marks.push((position + 1, anew.clone()));
             }
         }
         prop_assert!(anew == shard);
-        while let Some((place, expected)) = marks.pop() {
-            for record in records[place..].iter().take(every).rev() {
+        while let Some((position, expected)) = marks.pop() {
+            for record in records[position..].iter().take(every).rev() {
                 shard.revert(record).unwrap_or_else(|error| panic!("{error}: {record:?}"));
             }
-            prop_assert!(shard == expected, "the state after {} records", place);
+            prop_assert!(shard == expected, "the state after {} records", position);
         }
         prop_assert_eq!(shard.digest(), 0);
         prop_assert_eq!(shard.order_count(), 0);
     }
 
     #[test]
-    fn folding_the_flows_gives_the_live_state_at_every_prefix(steps in story::steps()) {
-        story::tell(&steps, None, &mut Following::new());
+    fn replaying_the_flows_gives_the_live_state_at_every_prefix(steps in scenario::steps()) {
+        scenario::run(&steps, None, &mut Follower::new());
     }
 }
 
-fn two_grabs(first: usize) -> Driven {
+fn two_grabs(first: usize) -> DrivenShard {
     let grabs = [
         grab("o-1", "alice", "1.2.3.4", &[("A", 1)]),
         grab("o-2", "bob", "1.2.3.4", &[("B", 2)]),
     ];
-    let mut driven = Driven::new(first as u64);
+    let mut driven = DrivenShard::new(first as u64);
     driven.at(1_000, &create("A", 5)).unwrap();
     driven.at(1_000, &create("B", 5)).unwrap();
-    for place in [first, 1 - first] {
+    for position in [first, 1 - first] {
         driven
-            .at(2_000, &qiang_engine::Command::Grab(grabs[place].clone()))
+            .at(2_000, &qiang_engine::Command::Grab(grabs[position].clone()))
             .unwrap();
     }
     driven
@@ -206,9 +209,9 @@ fn a_checkpoint_of_another_state_stops_the_replica() {
 #[test]
 fn a_batch_that_does_not_follow_the_tail_is_void() {
     let records = two_grabs(0).records;
-    let batch = |period, seq, prev, record: &Record| Batch {
-        me: Tag { period, seq },
-        prev,
+    let batch = |period, seq, prev_tag, record: &Record| Batch {
+        tag: Tag { period, seq },
+        prev_tag,
         parts: vec![of_one(vec![record.clone()])],
     };
     let mut replica = Replica::new(1, 0);
@@ -219,14 +222,14 @@ fn a_batch_that_does_not_follow_the_tail_is_void() {
     let before = replica.clone();
     assert_eq!(replica.apply_batch(2, &orphan).unwrap(), Applied::Void);
     assert!(replica.shards().eq(before.shards()));
-    let next = batch(9, 1, first.me, &records[1]);
+    let next = batch(9, 1, first.tag, &records[1]);
     assert_eq!(replica.apply_batch(3, &next).unwrap(), Applied::Effective);
-    assert_eq!((replica.tail, replica.voids), (next.me, vec![2]));
+    assert_eq!((replica.tail, replica.voids), (next.tag, vec![2]));
 }
 
 #[test]
 fn a_record_that_cannot_follow_the_state_is_an_error() {
-    let Driven { mut shard, records } = two_grabs(0);
+    let DrivenShard { mut shard, records } = two_grabs(0);
     for record in &records {
         assert!(shard.apply(record).is_err(), "twice: {record:?}");
     }
@@ -248,7 +251,7 @@ fn a_saved_state_that_was_cut_or_changed_does_not_load() {
             2_500,
             &qiang_engine::Command::Confirm {
                 order_id,
-                lead: None,
+                promotion_hint: None,
             },
         )
         .unwrap();
@@ -270,7 +273,7 @@ fn a_saved_state_that_was_cut_or_changed_does_not_load() {
 
 #[test]
 fn many_promotions_with_all_their_skus_are_saved_and_loaded() {
-    let mut driven = Driven::new(0);
+    let mut driven = DrivenShard::new(0);
     let sku_ids: Vec<String> = (0..1024).map(|sku| format!("{sku:064}")).collect();
     let terms = qiang_engine::promotion::Terms {
         sku_ids,

@@ -14,19 +14,19 @@ use crate::support::{ip, order_id, pin, promotion_id};
 pub const BEGINNING: UnixMs = UnixMs(1_750_000_000_000);
 
 /// One line, split: a verb, plain words and `key=value` pairs.
-pub struct Words<'l> {
+pub struct ScriptLine<'l> {
     pub verb: &'l str,
     plain: Vec<&'l str>,
     pairs: Vec<(&'l str, &'l str)>,
 }
 
-impl<'l> Words<'l> {
+impl<'l> ScriptLine<'l> {
     pub fn of(line: &'l str) -> Self {
         let mut words = line.split_whitespace();
         let verb = words.next().expect("a verb");
         let (pairs, plain): (Vec<_>, Vec<_>) = words.partition(|word| word.contains('='));
         let pairs = pairs.into_iter().filter_map(|pair| pair.split_once('='));
-        Words {
+        ScriptLine {
             verb,
             plain,
             pairs: pairs.collect(),
@@ -34,9 +34,9 @@ impl<'l> Words<'l> {
     }
 
     /// The plain word at this position.
-    pub fn word(&self, place: usize) -> &'l str {
+    pub fn word(&self, position: usize) -> &'l str {
         self.plain
-            .get(place)
+            .get(position)
             .unwrap_or_else(|| panic!("`{}` lacks a word", self.verb))
     }
 
@@ -153,7 +153,7 @@ impl<'l> Words<'l> {
             "grab" => Command::Grab(self.grab()),
             "confirm" => Command::Confirm {
                 order_id: order(),
-                lead: self.text("lead").map(promotion_id),
+                promotion_hint: self.text("lead").map(promotion_id),
             },
             "cancel" => Command::Cancel {
                 order_id: order(),
@@ -163,11 +163,11 @@ impl<'l> Words<'l> {
                     .text("of")
                     .map(|ids| ids.split(',').map(promotion_id).collect())
                     .unwrap_or_default(),
-                lead: self.text("lead").map(promotion_id),
+                promotion_hint: self.text("lead").map(promotion_id),
             },
             "order" => Command::GetOrder {
                 order_id: order(),
-                lead: self.text("lead").map(promotion_id),
+                promotion_hint: self.text("lead").map(promotion_id),
             },
             verb => panic!("no such verb: {verb}"),
         }
@@ -180,7 +180,7 @@ impl<'l> Words<'l> {
             ip: ip(self.word(2)),
             channel: self.text("channel").map_or(Channel::App, channel),
             items: items(self.plain[3..].iter().copied()),
-            within: CallerLimits::default(),
+            caller_limits: CallerLimits::default(),
         }
     }
 }
@@ -219,17 +219,20 @@ pub fn time(at: UnixMs) -> String {
 /// Formats a response for a transcript.
 pub fn answer(answer: &Answer, now: UnixMs) -> String {
     match answer {
-        Answer::Granted(granted) => say_granted(granted),
-        Answer::Order(order) => say_order(order),
+        Answer::Granted(granted) => format_granted(granted),
+        Answer::Order(order) => format_order(order),
         Answer::Promotion { view, created } => {
             format!(
                 "{}{}",
                 if *created { "created " } else { "" },
-                say_promotion(view, now)
+                format_promotion(view, now)
             )
         }
         Answer::Promotions(views) => {
-            let views: Vec<String> = views.iter().map(|view| say_promotion(view, now)).collect();
+            let views: Vec<String> = views
+                .iter()
+                .map(|view| format_promotion(view, now))
+                .collect();
             views.join("\n")
         }
         Answer::Done => "done".to_owned(),
@@ -253,7 +256,7 @@ pub fn refusal(refusal: &Refusal) -> String {
     }
 }
 
-fn say_items(items: &[GrantedItem]) -> String {
+fn format_items(items: &[GrantedItem]) -> String {
     let item = |item: &GrantedItem| {
         format!(
             "{}:{} ({} left)",
@@ -263,7 +266,7 @@ fn say_items(items: &[GrantedItem]) -> String {
     items.iter().map(item).collect::<Vec<_>>().join(", ")
 }
 
-fn say_granted(granted: &Granted) -> String {
+fn format_granted(granted: &Granted) -> String {
     let verb = if granted.replayed {
         "granted before"
     } else {
@@ -272,12 +275,12 @@ fn say_granted(granted: &Granted) -> String {
     format!(
         "{verb} {}: {}, pay by {}",
         granted.order_id,
-        say_items(&granted.items),
+        format_items(&granted.items),
         time(granted.pay_by)
     )
 }
 
-fn say_order(order: &Order) -> String {
+fn format_order(order: &Order) -> String {
     let state = match order.state {
         OrderState::Tentative | OrderState::Held => order.state.as_str().to_owned(),
         OrderState::Confirmed { at } => format!("confirmed at {}", time(at)),
@@ -292,11 +295,11 @@ fn say_order(order: &Order) -> String {
     format!(
         "order {} of {buyer}, {state}: {}",
         order.order_id,
-        say_items(order.all_items())
+        format_items(order.all_items())
     )
 }
 
-fn say_promotion(view: &PromotionView, now: UnixMs) -> String {
+fn format_promotion(view: &PromotionView, now: UnixMs) -> String {
     let (promotion, counters) = (&view.promotion, &view.promotion.counters);
     format!(
         "{} {}: {}{:+} offered = {} remaining + {} held + {} confirmed; {} granted, {} returned, {} attempts, version {}",

@@ -1,16 +1,16 @@
 //! Runs transcripts against one shard. The text after `|` is the flow that was written, if any.
 
 use qiang_engine::ShardIndex;
-use qiang_engine::limits::FORGET_BITE;
+use qiang_engine::limits::PURGE_BUDGET;
 use qiang_engine::record::{Record, ReturnedFrom};
 use qiang_engine::shard::{DecisionContext, Retention};
 
-use crate::script::{self, BEGINNING, Words};
-use crate::support::Driven;
+use crate::script::{self, BEGINNING, ScriptLine};
+use crate::support::DrivenShard;
 use crate::transcripts::Script;
 
 pub struct ShardScript {
-    driven: Driven,
+    driven: DrivenShard,
     context: DecisionContext,
     /// How long closed orders of closed promotions are kept, in milliseconds.
     retention_ms: u64,
@@ -19,7 +19,7 @@ pub struct ShardScript {
 impl ShardScript {
     pub fn new() -> Self {
         ShardScript {
-            driven: Driven::new(1),
+            driven: DrivenShard::new(1),
             context: DecisionContext::at(BEGINNING),
             retention_ms: 10_000,
         }
@@ -30,18 +30,18 @@ impl ShardScript {
         let now = self.context.now;
         let mut said = Vec::new();
         while let Some(slot) = self.driven.shard.first_due(now) {
-            let records = self.driven.alone().end_due(ShardIndex(0), slot, now);
-            said.extend(records.iter().map(|(_, record)| say_record(record)));
+            let records = self.driven.alone().expiry_records(ShardIndex(0), slot, now);
+            said.extend(records.iter().map(|(_, record)| format_record(record)));
             self.driven.apply_all(records);
         }
         for record in self.driven.shard.ended(now, usize::MAX) {
-            said.push(say_record(&record));
+            said.push(format_record(&record));
             self.driven.apply(record);
         }
         let all = self.driven.alone();
         let retention = Retention::of(self.retention_ms);
-        let (records, _) = all.forgettable(ShardIndex(0), 0, now, retention, FORGET_BITE);
-        said.extend(records.iter().map(|(_, record)| say_record(record)));
+        let (records, _) = all.purge_records(ShardIndex(0), 0, now, retention, PURGE_BUDGET);
+        said.extend(records.iter().map(|(_, record)| format_record(record)));
         self.driven.apply_all(records);
         said.sort();
         said
@@ -50,7 +50,7 @@ impl ShardScript {
 
 impl Script for ShardScript {
     fn play(&mut self, line: &str) -> Vec<String> {
-        let words = Words::of(line);
+        let words = ScriptLine::of(line);
         match words.verb {
             "wait" => {
                 let ms: u64 = words.word(0).parse().unwrap();
@@ -79,7 +79,7 @@ impl Script for ShardScript {
 }
 
 /// Formats a time-driven record.
-fn say_record(record: &Record) -> String {
+fn format_record(record: &Record) -> String {
     match record {
         Record::Returned {
             order_id,

@@ -41,7 +41,7 @@ pub fn grab(order: &str, buyer: &str, from: &str, items: &[(&str, u32)]) -> Grab
         ip: ip(from),
         channel: Channel::App,
         items: sum_items(items).unwrap(),
-        within: CallerLimits::default(),
+        caller_limits: CallerLimits::default(),
     }
 }
 
@@ -55,13 +55,13 @@ pub fn create(promotion: &str, quantity: u64) -> Command {
 }
 
 /// Gives a sequencer one command, or one committed batch, at a time.
-pub trait OneByOne<R> {
+pub trait SingleStep<R> {
     fn handle_command(&mut self, shard: ShardIndex, command: &Command, to: R) -> Result<(), Fatal>;
 
     fn handle_batch(&mut self, index: u64, bytes: &[u8]) -> Result<(), Fatal>;
 }
 
-impl<R> OneByOne<R> for Sequencer<R> {
+impl<R> SingleStep<R> for Sequencer<R> {
     fn handle_command(&mut self, shard: ShardIndex, command: &Command, to: R) -> Result<(), Fatal> {
         let mut slices = CommandSlice::split(Arc::new([command.clone()]), Some(shard));
         self.submit(slices.next().unwrap(), to);
@@ -74,14 +74,14 @@ impl<R> OneByOne<R> for Sequencer<R> {
 }
 
 /// A shard, driven as its actor drives it.
-pub struct Driven {
+pub struct DrivenShard {
     pub shard: Shard,
     pub records: Vec<Record>,
 }
 
-impl Driven {
+impl DrivenShard {
     pub fn new(hash_seed: u64) -> Self {
-        Driven {
+        DrivenShard {
             shard: Shard::new(hash_seed),
             records: Vec::new(),
         }
@@ -114,8 +114,8 @@ impl Driven {
     }
 
     pub fn apply_all(&mut self, records: Records) {
-        for (place, record) in records {
-            assert_eq!(place, ShardIndex(0));
+        for (shard_index, record) in records {
+            assert_eq!(shard_index, ShardIndex(0));
             self.apply(record);
         }
     }

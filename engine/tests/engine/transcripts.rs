@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::actor_script::ActorScript;
+use crate::sequencer_script::SequencerScript;
 use crate::shard_script::ShardScript;
 
 /// Runs one command line and returns its output lines.
@@ -69,11 +69,11 @@ fn play(golden: &str, script: &mut impl Script) -> String {
 }
 
 #[test]
-fn shards_do_what_their_transcripts_say() {
+fn shards_match_their_transcripts() {
     play_all("shard", ShardScript::new);
 }
 
 #[test]
-fn actors_do_what_their_transcripts_say() {
-    play_all("actor", ActorScript::new);
+fn the_sequencer_matches_its_transcripts() {
+    play_all("actor", SequencerScript::new);
 }

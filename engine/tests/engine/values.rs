@@ -2,12 +2,12 @@
 
 use qiang_engine::command::sum_items;
 use qiang_engine::ids::{IdError, NameError, check_id, check_name};
-use qiang_engine::limits::{DEADLINE_BUCKET_MS_LOG2, FORGET_BITE, QUANTITY_MAX};
+use qiang_engine::limits::{DEADLINE_BUCKET_MS_LOG2, PURGE_BUDGET, QUANTITY_MAX};
 use qiang_engine::promotion::{Channel, Channels, Counters};
 use qiang_engine::shard::Retention;
 use qiang_engine::{Command, OrderId, Record, ShardIndex, UnixMs};
 
-use crate::support::{Driven, create, grab, order_id, promotion_id};
+use crate::support::{DrivenShard, create, grab, order_id, promotion_id};
 
 const KEPT: Retention = Retention {
     closed_ms: 10_000,
@@ -15,7 +15,7 @@ const KEPT: Retention = Retention {
 };
 
 #[test]
-fn ids_are_texts_as_people_have_them() {
+fn ids_accept_ordinary_strings() {
     let longest = "x".repeat(128);
     for id in [
         "a",
@@ -34,17 +34,21 @@ fn ids_are_texts_as_people_have_them() {
         assert_eq!(check_id(id), Ok(()), "{id:?}");
         assert_eq!(id.parse::<OrderId>().unwrap().as_str(), id);
     }
-    assert_ne!(order_id("é"), order_id("e\u{301}"), "nothing is folded");
+    assert_ne!(
+        order_id("é"),
+        order_id("e\u{301}"),
+        "ids are not normalised"
+    );
 }
 
 #[test]
-fn what_no_person_would_take_for_an_id_is_none() {
+fn invalid_ids_are_rejected() {
     assert_eq!(check_id(""), Err(IdError::Empty));
     for (id, bytes) in [("x".repeat(129), 129), ("李".repeat(43), 129)] {
         assert_eq!(check_id(&id), Err(IdError::TooLong { bytes }));
     }
     for id in [" a", "a ", "\u{3000}a", "a\u{a0}", "a\n", " "] {
-        assert_eq!(check_id(id), Err(IdError::BlankAtEnd), "{id:?}");
+        assert_eq!(check_id(id), Err(IdError::SurroundingWhitespace), "{id:?}");
     }
     for (id, offset) in [
         ("a\nb", 1),
@@ -143,7 +147,7 @@ fn a_sum_beyond_what_an_order_holds_is_refused_by_name() {
 #[test]
 fn no_deadline_is_early_and_none_is_later_than_its_bucket() {
     let bucket_ms = 1 << DEADLINE_BUCKET_MS_LOG2;
-    let mut driven = Driven::new(1);
+    let mut driven = DrivenShard::new(1);
     driven.at(1, &create("A", 1_000)).unwrap();
     for number in 0..200u64 {
         let pay_ms = 1 + number * 7 % 300;
@@ -162,7 +166,9 @@ fn no_deadline_is_early_and_none_is_later_than_its_bucket() {
     let mut expired = 0;
     for now in 0..1_000 {
         while let Some(slot) = driven.shard.first_due(UnixMs(now)) {
-            let records = driven.alone().end_due(ShardIndex(0), slot, UnixMs(now));
+            let records = driven
+                .alone()
+                .expiry_records(ShardIndex(0), slot, UnixMs(now));
             let record = records[0].1.clone();
             let Record::Returned { order_id, .. } = &record else {
                 panic!("{record:?}")
@@ -180,8 +186,8 @@ fn no_deadline_is_early_and_none_is_later_than_its_bucket() {
     assert_eq!(expired, 200);
 }
 
-fn closed_with_orders(orders: usize) -> Driven {
-    let mut driven = Driven::new(1);
+fn closed_with_orders(orders: usize) -> DrivenShard {
+    let mut driven = DrivenShard::new(1);
     driven.at(1_000, &create("A", 100_000)).unwrap();
     for number in 0..orders {
         let order = grab(&format!("o-{number}"), "alice", "1.2.3.4", &[("A", 1)]);
@@ -192,7 +198,7 @@ fn closed_with_orders(orders: usize) -> Driven {
                 1_000,
                 &Command::Confirm {
                     order_id,
-                    lead: None,
+                    promotion_hint: None,
                 },
             )
             .unwrap();
@@ -209,24 +215,24 @@ fn closed_with_orders(orders: usize) -> Driven {
 }
 
 #[test]
-fn forgetting_takes_bounded_bites_and_comes_round_to_every_order() {
+fn purging_works_in_bounded_steps_and_reaches_every_order() {
     let mut driven = closed_with_orders(5_000);
-    let forget = |driven: &Driven, cursor, now| {
+    let purge = |driven: &DrivenShard, cursor, now| {
         let all = driven.alone();
         let (mut records, next) =
-            all.forgettable(ShardIndex(0), cursor, UnixMs(now), KEPT, FORGET_BITE);
+            all.purge_records(ShardIndex(0), cursor, UnixMs(now), KEPT, PURGE_BUDGET);
         (records.pop().map(|(_, record)| record), next)
     };
-    let (nothing, _) = forget(&driven, 0, 11_999);
-    assert!(nothing.is_none(), "nothing is forgotten before its time");
+    let (nothing, _) = purge(&driven, 0, 11_999);
+    assert!(nothing.is_none(), "nothing is purged before its time");
     let (mut cursor, mut looks) = (3_000, 0);
     while driven.shard.order_count() > 0 {
-        let (record, next) = forget(&driven, cursor, 12_000);
+        let (record, next) = purge(&driven, cursor, 12_000);
         if let Some(record) = record {
             let Record::Forgotten { orders, .. } = &record else {
                 panic!("{record:?}")
             };
-            assert!(orders.len() <= FORGET_BITE);
+            assert!(orders.len() <= PURGE_BUDGET);
             driven.apply(record);
         }
         cursor = next;
@@ -246,7 +252,7 @@ fn forgetting_takes_bounded_bites_and_comes_round_to_every_order() {
 }
 
 #[test]
-fn open_orders_of_a_closed_promotion_are_not_forgotten() {
+fn open_orders_of_a_closed_promotion_are_not_purged() {
     let mut driven = closed_with_orders(1);
     driven.at(2_000, &create("B", 5)).unwrap();
     driven
@@ -264,8 +270,8 @@ fn open_orders_of_a_closed_promotion_are_not_forgotten() {
         )
         .unwrap();
     let all = driven.alone();
-    let (records, _) = all.forgettable(ShardIndex(0), 0, UnixMs(50_000), KEPT, FORGET_BITE);
-    assert_eq!(records.len(), 1, "the paid order is forgotten");
+    let (records, _) = all.purge_records(ShardIndex(0), 0, UnixMs(50_000), KEPT, PURGE_BUDGET);
+    assert_eq!(records.len(), 1, "the paid order is purged");
     driven.apply_all(records);
     assert_eq!(driven.shard.order_count(), 1);
     assert!(driven.shard.order(&order_id("held")).is_some());
@@ -273,8 +279,8 @@ fn open_orders_of_a_closed_promotion_are_not_forgotten() {
 
 /// Repeatedly names the same promotion twice under one order id. Slots and strings must be reused.
 #[test]
-fn memory_of_forgotten_orders_is_used_again() {
-    let mut driven = Driven::new(1);
+fn memory_of_purged_orders_is_reused() {
+    let mut driven = DrivenShard::new(1);
     driven.at(1, &create("A", 10)).unwrap();
     for round in 0..300u64 {
         let name = "o".repeat(1 + usize::try_from(round % 128).unwrap());

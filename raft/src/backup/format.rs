@@ -20,7 +20,7 @@
 
 use std::io::{self, Read, Write};
 
-use qiang_engine::routing::Sharing;
+use qiang_engine::routing::LogLayout;
 use qiang_engine::{UnixMs, codec, protocol};
 use qiang_storage::GroupId;
 use serde::{Deserialize, Serialize};
@@ -84,15 +84,15 @@ pub struct Cut {
 impl Header {
     /// How the shards are distributed over logs. An old backup has several logs. `None` if the
     /// number of groups is invalid.
-    pub(crate) fn sharing(&self) -> Option<Sharing> {
+    pub(crate) fn log_layout(&self) -> Option<LogLayout> {
         let logs = self.cuts.len().checked_sub(1)?;
-        Sharing::over(u16::try_from(logs).ok()?)
+        LogLayout::over(u16::try_from(logs).ok()?)
     }
 }
 
 /// The groups of a cluster with this distribution: the shard logs in order, then the meta group.
-pub(super) fn groups_of(sharing: Sharing) -> impl Iterator<Item = GroupId> {
-    (0..sharing.logs()).map(GroupId).chain([META_GROUP])
+pub(super) fn groups_of(log_layout: LogLayout) -> impl Iterator<Item = GroupId> {
+    (0..log_layout.logs()).map(GroupId).chain([META_GROUP])
 }
 
 impl Cut {
@@ -304,8 +304,8 @@ impl<R: Read> Reader<R> {
         let to_error = |error| damaged(format!("its header cannot be read: {error}"));
         reader.header = codec::decode(&payload).map_err(to_error)?;
         let named = || reader.header.cuts.iter().map(|cut| cut.group_id());
-        let names_all = |sharing| named().eq(groups_of(sharing));
-        if !reader.header.sharing().is_some_and(names_all) {
+        let names_all = |log_layout| named().eq(groups_of(log_layout));
+        if !reader.header.log_layout().is_some_and(names_all) {
             return Err(damaged("its header does not list every group"));
         }
         Ok(reader)

@@ -9,8 +9,8 @@ use crate::cluster::state::MetaState;
 use crate::log::group_id::GROUPS;
 
 /// The distribution of shards in an old backup with one log per shard.
-fn sixteen_logs() -> Sharing {
-    Sharing::over(16).expect("a valid number of logs")
+fn sixteen_logs() -> LogLayout {
+    LogLayout::over(16).expect("a valid number of logs")
 }
 
 fn header() -> Header {

@@ -54,8 +54,10 @@ pub struct Contents {
 impl Contents {
     /// The number of shard logs. An old backup has several.
     fn logs(&self) -> u16 {
-        let sharing = self.header.sharing();
-        sharing.expect("a verified backup lists all groups").logs()
+        let log_layout = self.header.log_layout();
+        log_layout
+            .expect("a verified backup lists all groups")
+            .logs()
     }
 
     /// The cut from which the single sales log continues: past the cuts of all shard logs.
@@ -169,13 +171,13 @@ pub fn inspect(path: &Path) -> Result<Contents, BackupError> {
         } else {
             let replica = Replica::load(&mut reader, random_u64(), &SingleThread)
                 .map_err(|error| undecodable(&group, &error))?;
-            let sharing = reader.header().sharing();
-            let sharing =
-                sharing.ok_or_else(|| undecodable(&group, &"the number of logs is invalid"))?;
-            if replica.shards().len() != sharing.shards_per_log() {
+            let log_layout = reader.header().log_layout();
+            let log_layout =
+                log_layout.ok_or_else(|| undecodable(&group, &"the number of logs is invalid"))?;
+            if replica.shards().len() != log_layout.shards_per_log() {
                 return Err(undecodable(&group, &"it has the wrong number of shards"));
             }
-            for (number, shard) in sharing.shards_of(cut.group).zip(replica.shards()) {
+            for (number, shard) in log_layout.shards_of(cut.group).zip(replica.shards()) {
                 groups.push((number.0, contents(number.to_string(), Some(shard))));
             }
         }

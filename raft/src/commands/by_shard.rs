@@ -36,9 +36,9 @@ impl ByShard {
         let AttemptResult::Completed(outcomes) = result else {
             return result;
         };
-        let mut placed: Vec<_> = zip(&self.positions, outcomes).collect();
-        placed.sort_by_key(|(position, _)| **position);
-        AttemptResult::Completed(placed.into_iter().map(|(_, outcome)| outcome).collect())
+        let mut positioned: Vec<_> = zip(&self.positions, outcomes).collect();
+        positioned.sort_by_key(|(position, _)| **position);
+        AttemptResult::Completed(positioned.into_iter().map(|(_, outcome)| outcome).collect())
     }
 }
 
@@ -63,7 +63,7 @@ mod tests {
             ip: [203, 0, 113, 9].into(),
             channel: Channel::App,
             items: Items::from_iter([item]),
-            within: CallerLimits::default(),
+            caller_limits: CallerLimits::default(),
         })
     }
 
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn each_shard_is_asked_its_grabs_in_their_order_and_each_grab_gets_its_own_answer() {
+    fn grabs_keep_their_order_within_a_shard_and_get_their_own_results() {
         let grabs: Vec<Command> = (0..100).map(grab).collect();
         let sorted = ByShard::of(&grabs);
         let chunks = sorted.chunks(3);

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 
 use qiang_engine::command::Grab;
 use qiang_engine::shard::DecisionContext;
-use qiang_engine::{Rejection, ShardIndex, UnixMs, early};
+use qiang_engine::{Rejection, ShardIndex, UnixMs, early_refusal};
 
 use crate::clock::agreed_time::AgreedTime;
 use crate::commands::read_view::ReadView;
@@ -25,7 +25,7 @@ use crate::options::PolicyCell;
 
 /// The inputs of an early refusal.
 #[derive(Clone)]
-pub struct EarlyRefusals {
+pub struct EarlyRefusalCheck {
     pub read_view: ReadView,
     pub policy: PolicyCell,
     pub clock: AgreedTime,
@@ -33,10 +33,15 @@ pub struct EarlyRefusals {
     pub lease: Lease,
 }
 
-impl EarlyRefusals {
+impl EarlyRefusalCheck {
     /// Refuses a grab at once if the rejection is certain. `None` means that the grab must go to
     /// the sequencer.
-    pub fn refuse(&self, group: &ShardGroup, place: ShardIndex, grab: &Grab) -> Option<Rejection> {
+    pub fn refuse(
+        &self,
+        group: &ShardGroup,
+        shard_index: ShardIndex,
+        grab: &Grab,
+    ) -> Option<Rejection> {
         // Queued commands arrived first, and one of them may be this same grab.
         let term = group.leader_term()?;
         if group.mailbox.depth() > 0 {
@@ -46,23 +51,29 @@ impl EarlyRefusals {
         let policy = self.policy.get();
         // The sequencer's time does not follow a small backward step of the clock.
         let decided_at = UnixMs(group.decided_at.load(Ordering::Acquire));
-        let moment = DecisionContext {
+        let context = DecisionContext {
             now: self.clock.now().max(decided_at),
             default_rate: policy.default_rate,
             rate_percent: policy.rate_percent,
             protocol: group.protocol(),
         };
-        self.read_view.with_promotion(&item.promotion_id, |shown| {
-            let refused = early::refuse(shown, grab, (&group.known_keys, place), &moment)?;
-            // Check the lease after reading the view, and for the term that was read before. That
-            // proves that no other node was leader in between.
-            if !group.is_confirmed_leader(term, self.lease.get()) {
-                return None;
-            }
-            if refused.counts {
-                shown.attempts().count_early();
-            }
-            Some(refused.rejection)
-        })?
+        self.read_view
+            .with_promotion(&item.promotion_id, |published| {
+                let refused = early_refusal::refuse(
+                    published,
+                    grab,
+                    (&group.known_keys, shard_index),
+                    &context,
+                )?;
+                // Check the lease after reading the view, and for the term that was read before.
+                // That proves that no other node was leader in between.
+                if !group.is_confirmed_leader(term, self.lease.get()) {
+                    return None;
+                }
+                if refused.counts_as_attempt {
+                    published.attempts().count_early();
+                }
+                Some(refused.rejection)
+            })?
     }
 }

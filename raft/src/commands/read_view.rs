@@ -31,9 +31,9 @@ pub struct ReadView {
 impl ReadView {
     /// Publishes a committed change.
     pub fn publish(&self, change: ViewUpdate) {
-        change.publish(|shown, showing| match showing {
-            Visibility::Begins => self.put(shown),
-            Visibility::Ends => self.take(shown),
+        change.publish(|published, visibility| match visibility {
+            Visibility::Begins => self.put(published),
+            Visibility::Ends => self.take(published),
         });
     }
 
@@ -66,57 +66,57 @@ impl ReadView {
         promotion_id: &PromotionId,
         inspect: impl FnOnce(&PublishedPromotion) -> T,
     ) -> Option<T> {
-        let shown = self.promotions.get(promotion_id)?;
-        Some(inspect(&shown))
+        let published = self.promotions.get(promotion_id)?;
+        Some(inspect(&published))
     }
 
     /// Visits every promotion, in no particular order.
     pub fn for_each(&self, mut inspect: impl FnMut(&Promotion)) {
         self.promotions
             .iter()
-            .for_each(|shown| inspect(&shown.promotion()));
+            .for_each(|published| inspect(&published.promotion()));
     }
 
     /// Visits the promotions that are not closed. The cost does not depend on the closed ones.
     pub fn for_each_open(&self, mut inspect: impl FnMut(&Promotion)) {
         self.open
             .iter()
-            .for_each(|shown| inspect(&shown.promotion()));
+            .for_each(|published| inspect(&published.promotion()));
     }
 
     /// Visits the most recently closed promotions, oldest first.
     pub(crate) fn for_each_closed_last(&self, mut inspect: impl FnMut(&Promotion)) {
         let last: Vec<_> = self.closed_last().values().cloned().collect();
-        for shown in last {
-            inspect(&shown.promotion());
+        for published in last {
+            inspect(&published.promotion());
         }
     }
 
-    fn put(&self, shown: &Arc<PublishedPromotion>) {
-        let id = shown.id();
-        let before = self.promotions.insert(id.clone(), shown.clone());
+    fn put(&self, published: &Arc<PublishedPromotion>) {
+        let id = published.id();
+        let before = self.promotions.insert(id.clone(), published.clone());
         let mut closed_last = self.closed_last();
         if let Some((_, at)) = before.and_then(|before| before.closed()) {
             closed_last.remove(&(at, id.clone()));
         }
-        let Some((_, at)) = shown.closed() else {
-            self.open.insert(id.clone(), shown.clone());
+        let Some((_, at)) = published.closed() else {
+            self.open.insert(id.clone(), published.clone());
             return;
         };
         self.open.remove(id);
-        closed_last.insert((at, id.clone()), shown.clone());
+        closed_last.insert((at, id.clone()), published.clone());
         if closed_last.len() > CLOSED_LAST_MAX {
             closed_last.pop_first();
         }
     }
 
-    fn take(&self, shown: &Arc<PublishedPromotion>) {
+    fn take(&self, published: &Arc<PublishedPromotion>) {
         let taken = self
             .promotions
-            .remove_if(shown.id(), |_, there| Arc::ptr_eq(there, shown));
+            .remove_if(published.id(), |_, there| Arc::ptr_eq(there, published));
         let Some((id, _)) = taken else { return };
         self.open.remove(&id);
-        if let Some((_, at)) = shown.closed() {
+        if let Some((_, at)) = published.closed() {
             self.closed_last().remove(&(at, id));
         }
     }

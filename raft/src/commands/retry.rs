@@ -58,7 +58,7 @@ pub fn are_final(commands: &[Command], outcomes: &[CommandResult]) -> bool {
 fn is_final(command: &Command, outcome: &CommandResult) -> bool {
     match outcome {
         Err(Refusal::Unavailable) => false,
-        Err(Refusal::OutcomeUnknown) => !command.may_repeat(),
+        Err(Refusal::OutcomeUnknown) => !command.is_idempotent(),
         _ => true,
     }
 }
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_refuses_a_repeat_says_nothing_of_the_attempt_before() {
+    fn a_refused_retry_leaves_an_unknown_outcome_unknown() {
         for refusal in [not_found(), Refusal::Overloaded, Refusal::Unavailable] {
             let outcome = final_result(
                 delete(),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_without_an_answer_has_done_nothing() {
+    fn a_read_never_has_an_unknown_outcome() {
         for refusal in [not_found(), Refusal::Overloaded, Refusal::Unavailable] {
             let outcome =
                 final_result(read(), [Err(Refusal::OutcomeUnknown), Err(refusal.clone())]);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_may_undo_is_not_done_again() {
+    fn a_command_that_is_not_idempotent_is_not_retried() {
         let stop = Command::StopPromotion {
             promotion_id: promotion(),
             stopped: true,
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn of_pieces_nothing_was_done_only_if_that_is_so_of_each() {
+    fn merged_chunks_count_as_not_executed_only_if_none_was() {
         let elsewhere = || AttemptResult::NotLeader { leader: Some(2) };
         let undone = AttemptResult::merge(vec![(2, AttemptResult::NotSent), (1, elsewhere())]);
         assert!(matches!(
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_ends_the_doubt() {
+    fn a_successful_retry_resolves_an_unknown_outcome() {
         let answered = final_result(delete(), [Err(Refusal::OutcomeUnknown), Ok(Answer::Done)]);
         assert_eq!(answered, Ok(Answer::Done));
     }

@@ -15,7 +15,7 @@ use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::by_shard::ByShard;
-use crate::commands::early_refusal::EarlyRefusals;
+use crate::commands::early_refusal::EarlyRefusalCheck;
 use crate::commands::forward::{ANY_SHARD, ForwardResponse, Forwarded, RELAY_FLAG};
 use crate::commands::relay::Relay;
 use crate::commands::retry::{AttemptResult, RetryState, are_final};
@@ -23,7 +23,7 @@ use crate::group::groups::Groups;
 use crate::log::group_id::SALES;
 use crate::log::types::TypeConfig;
 use crate::mailbox::command_batch::{
-    CommandBatch, CommandResult, PerCommand, place_of, shard_of_grab,
+    CommandBatch, CommandResult, PerCommand, shard_index_of, shard_of_grab,
 };
 use crate::peer::rpc::{self, MessageKind};
 use crate::peer::{CallError, Lane, Responder};
@@ -50,20 +50,20 @@ enum Target {
 }
 
 /// The index of a shard, or `None` for [`ANY_SHARD`].
-fn place(shard: ShardId) -> Option<ShardIndex> {
-    (shard != ANY_SHARD).then(|| shard.place())
+fn index_of(shard: ShardId) -> Option<ShardIndex> {
+    (shard != ANY_SHARD).then(|| shard.shard_index())
 }
 
 /// Sends commands to the leader.
 #[derive(Clone)]
 pub struct Router {
     groups: Arc<Groups>,
-    early: EarlyRefusals,
+    early: EarlyRefusalCheck,
     relay: Relay,
 }
 
 impl Router {
-    pub fn new(groups: Arc<Groups>, early: EarlyRefusals) -> Self {
+    pub fn new(groups: Arc<Groups>, early: EarlyRefusalCheck) -> Self {
         let relay = Relay::default();
         Router {
             groups,
@@ -198,7 +198,7 @@ impl Router {
         match target {
             Some(Target::Leader(leader)) if leader == self.groups.node_id => {
                 let mailbox = &self.groups.shards.mailbox;
-                AttemptResult::Completed(mailbox.execute(place(shard), batch, deadline).await)
+                AttemptResult::Completed(mailbox.execute(index_of(shard), batch, deadline).await)
             }
             Some(target) => {
                 let commands = batch.commands();
@@ -211,8 +211,8 @@ impl Router {
     /// Refuses a grab without the sequencer, if this node is the leader and the rejection is
     /// certain.
     pub fn refuse_early(&self, grab: &Grab) -> Option<Rejection> {
-        let place = shard_of_grab(grab).place();
-        self.early.refuse(&self.groups.shards, place, grab)
+        let shard_index = shard_of_grab(grab).shard_index();
+        self.early.refuse(&self.groups.shards, shard_index, grab)
     }
 
     /// Like [`Router::refuse_early`], for any command that is addressed to `shard`.
@@ -220,8 +220,8 @@ impl Router {
         let Command::Grab(grab) = command else {
             return None;
         };
-        let place = place_of(place(shard), command);
-        let rejection = self.early.refuse(&self.groups.shards, place, grab)?;
+        let shard_index = shard_index_of(index_of(shard), command);
+        let rejection = self.early.refuse(&self.groups.shards, shard_index, grab)?;
         Some(Err(Refusal::Rejected(rejection)))
     }
 
@@ -276,7 +276,7 @@ impl Router {
             answer(to, ForwardResponse::Decided(outcomes));
         };
         let batch = CommandBatch::with_callback(commands, on_complete);
-        group.mailbox.submit(place(shard), &batch);
+        group.mailbox.submit(index_of(shard), &batch);
     }
 
     /// The node to send commands to. It is the leader, or the relay node if one is in use and the
@@ -331,10 +331,10 @@ impl Router {
             return leader;
         }
         let state = self.groups.meta_state.borrow();
-        let place = &state.cluster.placement;
-        let first = place.leader.into_iter();
+        let placement = &state.cluster.placement;
+        let first = placement.leader.into_iter();
         let others = first
-            .chain(place.voters.iter().copied())
+            .chain(placement.voters.iter().copied())
             .filter(|id| *id != self.groups.node_id);
         let others: Vec<u64> = others.collect();
         others.get(attempt % others.len().max(1)).copied()

@@ -199,8 +199,8 @@ async fn release_old_entries(
         }
     }
     if purged < last_old {
-        let told = raft.trigger().purge_log(last_old).await;
-        told.map_err(|error| fail(error.to_string()))?;
+        let triggered = raft.trigger().purge_log(last_old).await;
+        triggered.map_err(|error| fail(error.to_string()))?;
     }
     Ok(())
 }
@@ -283,10 +283,10 @@ pub async fn make_snapshot(
     let log_bytes = shards.map_or(0, |shards| shards.log_bytes.load(Ordering::Relaxed));
     let applied = raft.with_metrics(|metrics| metrics.last_applied);
     write_snapshot(groups, group, applied, bytes).await?;
-    let told = raft.trigger().snapshot().await;
-    told.map_err(|error| fail(error.to_string()))?;
-    let mut told_at = Instant::now();
-    let until = told_at + SNAPSHOT_WAIT;
+    let triggered = raft.trigger().snapshot().await;
+    triggered.map_err(|error| fail(error.to_string()))?;
+    let mut triggered_at = Instant::now();
+    let until = triggered_at + SNAPSHOT_WAIT;
     while raft.with_metrics(|metrics| metrics.snapshot < applied) {
         if let Some(fault) = raft.fault() {
             return Err(fail(fault));
@@ -298,10 +298,10 @@ pub async fn make_snapshot(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         // Raft ignores the trigger while it is still adopting the previous snapshot.
-        if told_at.elapsed() > RENOTIFY_AFTER {
-            told_at = Instant::now();
-            let told = raft.trigger().snapshot().await;
-            told.map_err(|error| fail(error.to_string()))?;
+        if triggered_at.elapsed() > RENOTIFY_AFTER {
+            triggered_at = Instant::now();
+            let triggered = raft.trigger().snapshot().await;
+            triggered.map_err(|error| fail(error.to_string()))?;
         }
     }
     if let Some(shards) = shards {
@@ -359,13 +359,13 @@ async fn delete_expired_flows(
     age: Cutoff,
 ) -> FlowRetention {
     let groups = groups.clone();
-    let forget = move || {
+    let delete = move || {
         if let Err(error) = retention.delete_expired(&groups, id, age) {
             tracing::warn!(%error, "cannot delete the flows past their retention");
         }
         retention
     };
-    blocking(forget).await.unwrap_or_else(|error| {
+    blocking(delete).await.unwrap_or_else(|error| {
         tracing::error!(%error, "deleting flows panicked");
         FlowRetention::default()
     })

@@ -246,12 +246,12 @@ impl FlowReader {
                 let storage =
                     |error: String| FlowError::Storage(format!("log entry {next}: {error}"));
                 let batch = batch_in(next, value).map_err(|error| storage(error.to_string()))?;
-                let (place, is_void) = match old {
-                    Some(old) => (old.place, old.is_void(next)),
-                    None => (self.shard.place(), self.group.is_void(next)),
+                let (shard_index, is_void) = match old {
+                    Some(old) => (old.shard_index, old.is_void(next)),
+                    None => (self.shard.shard_index(), self.group.is_void(next)),
                 };
                 if let Some(batch) = batch.filter(|_| !is_void) {
-                    let records = Batch::records_of(place, &batch)
+                    let records = Batch::records_of(shard_index, &batch)
                         .map_err(|error| storage(error.to_string()))?;
                     let known = flows.len();
                     let later = flows_of(self.shard, next, records).skip(records_read(next, after));
@@ -445,7 +445,7 @@ fn decided_at(index: u64, value: &Bytes) -> io::Result<Option<UnixMs>> {
 
 /// Converts one shard's records of the entry at `index` to flows.
 pub fn flows_of(shard: ShardId, index: u64, records: Vec<Record>) -> impl Iterator<Item = Flow> {
-    let records: Vec<Record> = records.into_iter().flat_map(Record::told).collect();
+    let records: Vec<Record> = records.into_iter().flat_map(Record::into_flows).collect();
     let last = records.len().saturating_sub(1) as u64;
     records.into_iter().zip(0..).map(move |(record, position)| {
         let position = if position == last { LAST } else { position };

@@ -186,7 +186,7 @@ fn the_oldest_cursor_is_reported_after_retention_has_passed_the_legacy_logs() {
     test_log.reader.old = Some(LegacyShardLog {
         log,
         shards: 1,
-        place: ShardIndex(0),
+        shard_index: ShardIndex(0),
         last_index: 2,
         next_index: 6,
         voids: Vec::new(),

@@ -85,8 +85,8 @@ impl DeletedFlows {
                     return self.skip_unread(end);
                 };
                 let batch = batch.filter(|_| !is_void(self.end)).unwrap_or_default();
-                for place in Batch::places_in(&batch) {
-                    if let Some(last) = self.last.get_mut(place.index()) {
+                for shard_index in Batch::shard_indexes_in(&batch) {
+                    if let Some(last) = self.last.get_mut(shard_index.index()) {
                         *last = self.end;
                     }
                 }

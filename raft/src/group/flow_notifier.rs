@@ -44,7 +44,8 @@ impl Default for ShardState {
 impl FlowNotifier {
     /// Records the encoded batch at `index`.
     pub fn record_batch(&self, index: u64, bytes: &[u8]) {
-        let shards = Batch::places_in(bytes).filter_map(|place| self.0.get(place.index()));
+        let shards = Batch::shard_indexes_in(bytes)
+            .filter_map(|shard_index| self.0.get(shard_index.index()));
         shards.for_each(|shard| shard.record(index, index));
     }
 

@@ -206,23 +206,23 @@ impl ShardGroup {
     pub fn publish(&self, sequencer: &mut Sequencer<ReplySender>) {
         let index = sequencer.applied_index();
         let voids = &sequencer.replica().voids;
-        let show_applied = || {
+        let publish_applied = || {
             self.applied
-                .send_if_modified(|shown| std::mem::replace(shown, index) != index)
+                .send_if_modified(|published| std::mem::replace(published, index) != index)
         };
         // Readers rely on `voids` being complete up to the applied index. So when the group is
         // reset, lower the applied index before clearing `voids`.
         if index < *self.applied.borrow() {
-            show_applied();
+            publish_applied();
         }
         if self
             .voids
             .read()
-            .is_ok_and(|shown| shown.len() != voids.len())
+            .is_ok_and(|published| published.len() != voids.len())
         {
             voids.clone_into(&mut self.voids.write().unwrap_or_else(PoisonError::into_inner));
         }
-        show_applied();
+        publish_applied();
         self.notifier.notify();
         for (stats, shard) in self.shards.iter().zip(sequencer.replica().shards()) {
             if sequencer.pending() == 0 {

@@ -14,7 +14,7 @@ use std::path::Path;
 use bytes::Bytes;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::replica::Head;
-use qiang_engine::routing::{SHARDS, Sharing};
+use qiang_engine::routing::{LogLayout, SHARDS};
 use qiang_engine::{Replica, Shard, ShardId, ShardIndex, codec};
 use qiang_storage::{
     GroupId, GroupLog, Identity, OldLog, OldLogs, ReadError, SnapshotReader, Store,
@@ -165,10 +165,10 @@ fn write_snapshot(store: &Store, replayed: Vec<ReplayedLog>, last: LogId) -> io:
 
 /// Merges the states of all logs into one replica with all shards.
 pub fn joined(logs: Vec<Replica>) -> io::Result<Replica> {
-    let sharing = sharing_of(logs.len())?;
+    let log_layout = log_layout_of(logs.len())?;
     let mut shards: Vec<(ShardId, Shard)> = Vec::new();
     for (log, replica) in (0..).zip(logs) {
-        shards.extend(sharing.shards_of(log).zip(replica.into_shards()));
+        shards.extend(log_layout.shards_of(log).zip(replica.into_shards()));
     }
     shards.sort_by_key(|(number, _)| *number);
     Ok(Replica::from_shards(
@@ -233,10 +233,10 @@ fn replay(store: &Store, logs: u16, group: GroupId) -> io::Result<ReplayedLog> {
 }
 
 /// How the shards were distributed over this number of logs.
-pub fn sharing_of(logs: usize) -> io::Result<Sharing> {
+pub fn log_layout_of(logs: usize) -> io::Result<LogLayout> {
     let logs = u16::try_from(logs).ok();
-    let sharing = logs.and_then(Sharing::over);
-    sharing.ok_or_else(|| io::Error::other("the number of shard logs is invalid"))
+    let log_layout = logs.and_then(LogLayout::over);
+    log_layout.ok_or_else(|| io::Error::other("the number of shard logs is invalid"))
 }
 
 /// A shard's part of the log that it used before the merge.
@@ -245,7 +245,7 @@ pub struct LegacyShardLog {
     pub log: GroupLog,
     /// How many shards shared that log.
     pub shards: usize,
-    pub place: ShardIndex,
+    pub shard_index: ShardIndex,
     /// The last index of that log.
     pub last_index: u64,
     /// The first index after all legacy logs.
@@ -260,14 +260,14 @@ impl LegacyShardLog {
         let Some(old) = store.identity().old_logs else {
             return Ok(None);
         };
-        let sharing = sharing_of(old.logs.len())?;
-        let number = sharing.log_of(shard);
+        let log_layout = log_layout_of(old.logs.len())?;
+        let number = log_layout.log_of(shard);
         let log = store.log(GroupId(number)).map_err(io::Error::other)?;
         let end = &old.logs[usize::from(number)];
         Ok(Some(LegacyShardLog {
             log,
-            shards: sharing.shards_per_log(),
-            place: sharing.place_of(shard),
+            shards: log_layout.shards_per_log(),
+            shard_index: log_layout.shard_index_of(shard),
             last_index: end.last_index,
             next_index: old.last_index() + 1,
             voids: end.voids.clone(),

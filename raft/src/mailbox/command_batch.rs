@@ -194,8 +194,8 @@ impl Drop for ReplySender {
 }
 
 /// The shard of a command: the `requested` one, or otherwise [its own](own_shard).
-pub fn place_of(requested: Option<ShardIndex>, command: &Command) -> ShardIndex {
-    requested.unwrap_or_else(|| own_shard(command).place())
+pub fn shard_index_of(requested: Option<ShardIndex>, command: &Command) -> ShardIndex {
+    requested.unwrap_or_else(|| own_shard(command).shard_index())
 }
 
 #[cfg(test)]

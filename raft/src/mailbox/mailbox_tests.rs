@@ -181,7 +181,7 @@ async fn a_full_mailbox_still_accepts_urgent_commands_and_order_lookups() {
     };
     let order = Command::GetOrder {
         order_id: OrderId::new("o-1").expect("an id"),
-        lead: None,
+        promotion_hint: None,
     };
     let (read, order, stop) = (submit(get("A"), 1), submit(order, 1), submit(stop, 1));
     assert_eq!(refuse_all(&mailbox), MAILBOX_COMMANDS_MAX + 2);

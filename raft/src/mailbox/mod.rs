@@ -117,11 +117,11 @@ impl Mailbox {
     /// deadline get `outcome_unknown`.
     pub async fn execute(
         &self,
-        place: impl Into<Option<ShardIndex>>,
+        shard_index: impl Into<Option<ShardIndex>>,
         batch: &Arc<CommandBatch>,
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
-        self.put(place, batch);
+        self.put(shard_index, batch);
         if let Some(wake_up) = self.begin_wake_up() {
             wake_up.soon().await;
         }
@@ -129,8 +129,8 @@ impl Mailbox {
     }
 
     /// Like [`Mailbox::execute`], but does not wait for the results.
-    pub fn submit(&self, place: impl Into<Option<ShardIndex>>, batch: &Arc<CommandBatch>) {
-        self.put(place, batch);
+    pub fn submit(&self, shard_index: impl Into<Option<ShardIndex>>, batch: &Arc<CommandBatch>) {
+        self.put(shard_index, batch);
         if let Some(wake_up) = self.begin_wake_up() {
             spawn(wake_up.soon());
         }
@@ -138,7 +138,7 @@ impl Mailbox {
 
     /// Queues a batch without waking the sequencer. If no shard is given, each grab goes to its own
     /// shard.
-    pub fn put(&self, place: impl Into<Option<ShardIndex>>, batch: &Arc<CommandBatch>) {
+    pub fn put(&self, shard_index: impl Into<Option<ShardIndex>>, batch: &Arc<CommandBatch>) {
         let waiting = &self.0.commands_waiting;
         let headroom = |command: &Command| match command {
             Command::GetOrder { .. } => self.0.commands_max / 2,
@@ -153,7 +153,7 @@ impl Mailbox {
         } else {
             &self.0.commands
         };
-        for (slice, reply) in slices_of(batch, place.into()) {
+        for (slice, reply) in slices_of(batch, shard_index.into()) {
             let count = slice.positions().len();
             if waiting.fetch_add(count, Ordering::Relaxed) >= most {
                 waiting.fetch_sub(count, Ordering::Relaxed);

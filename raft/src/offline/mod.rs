@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use qiang_engine::replica::Head;
-use qiang_engine::routing::{SHARDS, Sharing};
+use qiang_engine::routing::{LogLayout, SHARDS};
 use qiang_engine::{Batch, ShardId, Tag};
 use qiang_storage::{GroupId, OpenError, ReadError, SnapshotReader, Store};
 
@@ -22,7 +22,7 @@ pub use self::replay::{Rebuilt, ReplaySource, Replayed, ShardRange};
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::state::MetaState;
 use crate::flows::reader::{Flow, flows_of, next_entry};
-use crate::legacy::old_logs::{LegacyShardLog, sharing_of};
+use crate::legacy::old_logs::{LegacyShardLog, log_layout_of};
 use crate::log::group_id::{META_GROUP, SALES};
 use crate::log::types::batch_in;
 use crate::snapshot::in_file;
@@ -95,7 +95,7 @@ fn replay_error(
 /// A data directory opened for reading.
 pub struct Offline {
     store: Store,
-    sharing: Sharing,
+    log_layout: LogLayout,
     /// The desired state. `None` if it is damaged.
     cluster: Option<Arc<Cluster>>,
     /// Whether the directory was opened with [`open_damaged`].
@@ -107,11 +107,11 @@ pub struct Offline {
 /// Opens a stopped node's data directory. It takes the same lock as a running node.
 pub fn open(dir: &Path) -> Result<Offline, OfflineError> {
     let store = Store::open_offline(dir)?;
-    let sharing = sharing_in(&store)?;
+    let log_layout = log_layout_in(&store)?;
     let cluster = cluster_in(&store).map_err(OfflineError::Cluster)?;
     Ok(Offline {
         store,
-        sharing,
+        log_layout,
         cluster: Some(cluster),
         is_damaged: false,
         is_end_lost: false,
@@ -122,7 +122,7 @@ pub fn open(dir: &Path) -> Result<Offline, OfflineError> {
 /// far.
 pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> {
     let (store, damage) = Store::open_damaged(dir)?;
-    let sharing = sharing_in(&store)?;
+    let log_layout = log_layout_in(&store)?;
     let cluster = cluster_in(&store);
     let unknown = cluster.as_ref().err().map(|error| {
         format!("the meta group's state is damaged ({error}): flows that the node did not know to be committed are left out")
@@ -131,7 +131,7 @@ pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> 
     let damage = damage.map(|damage| damage.finding);
     let offline = Offline {
         store,
-        sharing,
+        log_layout,
         cluster: cluster.ok(),
         is_damaged: true,
         is_end_lost,
@@ -140,15 +140,15 @@ pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> 
 }
 
 /// How the shards are distributed over logs. There may be several if they were never merged.
-fn sharing_in(store: &Store) -> Result<Sharing, OfflineError> {
+fn log_layout_in(store: &Store) -> Result<LogLayout, OfflineError> {
     let identity = store.identity();
     if identity.old_logs.is_some_and(|old| !old.is_joined) {
         return Err(OfflineError::Joining {
             dir: store.dir().to_owned(),
         });
     }
-    let sharing = sharing_of(usize::from(identity.logs));
-    sharing.map_err(|error| replay_error(SALES.0, error))
+    let log_layout = log_layout_of(usize::from(identity.logs));
+    log_layout.map_err(|error| replay_error(SALES.0, error))
 }
 
 fn cluster_in(store: &Store) -> io::Result<Arc<Cluster>> {
@@ -173,8 +173,8 @@ impl Offline {
         after: u64,
         mut take: impl FnMut(Flow) -> io::Result<()>,
     ) -> Result<Read, OfflineError> {
-        let log = self.sharing.log_of(shard);
-        let place = self.sharing.place_of(shard);
+        let log = self.log_layout.log_of(shard);
+        let shard_index = self.log_layout.shard_index_of(shard);
         let to_error = |error: io::Error| replay_error(log, error);
         let old = self.legacy_log(shard)?;
         let (mut first_index, mut missing) = (self.first_index(log)?, Vec::new());
@@ -194,11 +194,11 @@ impl Offline {
                 let Some(bytes) = bytes else {
                     return Ok(Vec::new());
                 };
-                let (me, prev) = Batch::peek(&bytes).map_err(io::Error::other)?;
-                if chain.is_void(index, me, prev) || next_entry(after) > index {
+                let (tag, prev_tag) = Batch::peek(&bytes).map_err(io::Error::other)?;
+                if chain.is_void(index, tag, prev_tag) || next_entry(after) > index {
                     return Ok(Vec::new());
                 }
-                Batch::records_of(place, &bytes).map_err(io::Error::other)
+                Batch::records_of(shard_index, &bytes).map_err(io::Error::other)
             });
             match records {
                 Ok(records) => flows_of(shard, index, records)
@@ -234,7 +234,7 @@ impl Offline {
                 continue;
             }
             let records = batch_in(index, &value).and_then(|bytes| {
-                let records = bytes.map(|bytes| Batch::records_of(old.place, &bytes));
+                let records = bytes.map(|bytes| Batch::records_of(old.shard_index, &bytes));
                 records.transpose().map_err(io::Error::other)
             });
             match records {
@@ -259,8 +259,8 @@ impl Offline {
     }
 
     /// Whether these shards still have all flows from the very first.
-    pub fn is_whole(&self, (log, places): &ShardRange) -> Result<bool, OfflineError> {
-        let old = self.legacy_log_of(*log, places)?;
+    pub fn is_whole(&self, (log, shard_indexes): &ShardRange) -> Result<bool, OfflineError> {
+        let old = self.legacy_log_of(*log, shard_indexes)?;
         Ok(self.whole_from(*log, old.as_ref().map(|(_, old)| old))? <= 1)
     }
 
@@ -297,7 +297,7 @@ impl Offline {
 
     /// Whether any intact snapshot of the shards is left.
     pub fn has_snapshot(&self) -> Result<bool, OfflineError> {
-        for log in 0..self.sharing.logs() {
+        for log in 0..self.log_layout.logs() {
             if self.snapshot_index(log)?.is_some() {
                 return Ok(true);
             }
@@ -307,7 +307,7 @@ impl Offline {
 
     /// Whether any log entry of the shards is left.
     pub fn has_flows(&self) -> Result<bool, OfflineError> {
-        for log in 0..self.sharing.logs() {
+        for log in 0..self.log_layout.logs() {
             if self.store.log(GroupId(log))?.first_index().is_some() {
                 return Ok(true);
             }
@@ -330,7 +330,7 @@ impl Offline {
             Some(0 | 1) => entries.last_index().max(committed),
             _ => committed,
         };
-        let shards = self.sharing.shards_of(log).collect();
+        let shards = self.log_layout.shards_of(log).collect();
         let mut entries = EntryReader::new(entries, shards, last, self.is_damaged);
         if self.is_end_lost {
             entries = entries.without_end();
@@ -393,13 +393,13 @@ impl TagChain {
         }
     }
 
-    fn is_void(&mut self, index: u64, me: Tag, prev: Tag) -> bool {
+    fn is_void(&mut self, index: u64, tag: Tag, prev_tag: Tag) -> bool {
         if Some(index) <= self.known_through {
             return self.voids.binary_search(&index).is_ok();
         }
-        let is_void = self.tail.is_some_and(|tail| tail != prev);
+        let is_void = self.tail.is_some_and(|tail| tail != prev_tag);
         if !is_void {
-            self.tail = Some(me);
+            self.tail = Some(tag);
         }
         is_void
     }

@@ -94,15 +94,15 @@ impl Offline {
     pub fn parts(&self) -> Result<Vec<ShardRange>, OfflineError> {
         if self.store.identity().old_logs.is_some() {
             // Each shard has its first flows in a different log, or at a different index in it.
-            let alone = |place| (SALES.0, place..place + 1);
+            let alone = |shard_index| (SALES.0, shard_index..shard_index + 1);
             return Ok((0..usize::from(SHARDS)).map(alone).collect());
         }
         let mut parts = Vec::new();
-        for log in 0..self.sharing.logs() {
+        for log in 0..self.log_layout.logs() {
             let snapshots = self.store.snapshots(GroupId(log)).list();
             let newest = snapshots.map_err(|error| replay_error(log, error))?.pop();
             let is_large = newest.is_some_and(|newest| newest.bytes > LARGE_SNAPSHOT_BYTES);
-            let all = self.sharing.shards_per_log();
+            let all = self.log_layout.shards_per_log();
             let at_once = if is_large { FEW_SHARDS } else { all };
             let part = |first: usize| (log, first..all.min(first + at_once));
             parts.extend((0..all).step_by(at_once).map(part));
@@ -114,11 +114,11 @@ impl Offline {
     pub(super) fn legacy_log_of(
         &self,
         log: u16,
-        places: &Range<usize>,
+        shard_indexes: &Range<usize>,
     ) -> Result<Option<(ShardId, LegacyShardLog)>, OfflineError> {
         let shard = self
-            .sharing
-            .shard_at(log, ShardIndex::from_index(places.start));
+            .log_layout
+            .shard_at(log, ShardIndex::from_index(shard_indexes.start));
         Ok(self.legacy_log(shard)?.map(|old| (shard, old)))
     }
 
@@ -126,7 +126,7 @@ impl Offline {
     /// order.
     pub fn replay(
         &self,
-        (log, places): ShardRange,
+        (log, shard_indexes): ShardRange,
         from: ReplaySource,
         mut each: impl FnMut(ShardId, &Record),
     ) -> Result<Replayed, OfflineError> {
@@ -137,30 +137,33 @@ impl Offline {
         };
         let snapshot_index = newest.as_ref().map(SnapshotReader::index);
         let first_index = self.first_index(log)?;
-        let is_whole = self.is_whole(&(log, places.clone()))?;
+        let is_whole = self.is_whole(&(log, shard_indexes.clone()))?;
         let (mut fold, mut comparison) = match newest {
             newest if is_whole && from != ReplaySource::Snapshot => {
-                let nothing = Replica::new(self.sharing.shards_per_log(), random_u64());
-                let nothing = nothing.part(places.clone());
-                let fold = match self.legacy_log_of(log, &places)? {
+                let nothing = Replica::new(self.log_layout.shards_per_log(), random_u64());
+                let nothing = nothing.part(shard_indexes.clone());
+                let fold = match self.legacy_log_of(log, &shard_indexes)? {
                     Some((shard, old)) => replay_legacy(&old, shard, nothing, &mut each)?,
                     None => Replay::new(nothing, first_index),
                 };
                 let is_thorough = from == ReplaySource::Flows;
-                let compare = |snapshot| Comparison::new(snapshot, &places, is_thorough);
+                let compare = |snapshot| Comparison::new(snapshot, &shard_indexes, is_thorough);
                 (fold, newest.map(compare))
             }
             Some(mut newest)
                 if matches!(from, ReplaySource::BestAvailable | ReplaySource::Snapshot) =>
             {
-                let begun = load(&mut newest, places.clone()).map_err(to_error)?;
+                let begun = load(&mut newest, shard_indexes.clone()).map_err(to_error)?;
                 (Replay::new(begun, newest.index() + 1), None)
             }
             _ => {
-                let old = self.legacy_log_of(log, &places)?.map(|(_, old)| old);
-                let shard = |place| self.sharing.shard_at(log, ShardIndex::from_index(place));
+                let old = self.legacy_log_of(log, &shard_indexes)?.map(|(_, old)| old);
+                let shard = |shard_index| {
+                    self.log_layout
+                        .shard_at(log, ShardIndex::from_index(shard_index))
+                };
                 return Err(OfflineError::Forgotten {
-                    shards: places.clone().map(shard).collect(),
+                    shards: shard_indexes.clone().map(shard).collect(),
                     first_index: self.whole_from(log, old.as_ref())?,
                 });
             }
@@ -200,7 +203,9 @@ impl Offline {
             }
             if is_effective {
                 let records = batch.records();
-                records.for_each(|(place, record)| each(self.sharing.shard_at(log, place), record));
+                records.for_each(|(shard_index, record)| {
+                    each(self.log_layout.shard_at(log, shard_index), record);
+                });
             }
         }
         if let Some(comparison) = &mut comparison {
@@ -210,16 +215,18 @@ impl Offline {
         }
         let is_compared = comparison.as_ref().is_none_or(Comparison::is_done);
         let mut counted = comparison.map(|one| one.differing).unwrap_or_default();
-        let rebuilt = |(place, state): (usize, Shard)| Rebuilt {
-            id: self.sharing.shard_at(log, ShardIndex::from_index(place)),
+        let rebuilt = |(shard_index, state): (usize, Shard)| Rebuilt {
+            id: self
+                .log_layout
+                .shard_at(log, ShardIndex::from_index(shard_index)),
             state,
             counted: counted
-                .remove(&place)
+                .remove(&shard_index)
                 .and_then(|one| one.into_shards().next()),
         };
         Ok(Replayed {
             voids: std::mem::take(&mut fold.replica.voids),
-            shards: places
+            shards: shard_indexes
                 .zip(fold.replica.into_shards())
                 .map(rebuilt)
                 .collect(),
@@ -243,9 +250,9 @@ fn replay_legacy(
     mut each: impl FnMut(ShardId, &Record),
 ) -> Result<Replay, OfflineError> {
     let to_error = |error: io::Error| replay_error(old.log.group().0, error);
-    let place = old.place.index();
+    let shard_index = old.shard_index.index();
     let nothing = Replica::new(old.shards, random_u64());
-    let mut fold = Replay::new(nothing.part(place..place + 1), 0);
+    let mut fold = Replay::new(nothing.part(shard_index..shard_index + 1), 0);
     let mut entries = EntryReader::new(old.log.clone(), vec![shard], Some(old.last_index), true);
     while let Some((index, value)) = entries.next()? {
         if entries.has_missing() {
@@ -302,7 +309,7 @@ impl Replay {
             folded.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
         (self.last_index, self.entries) = (index, self.entries + 1);
         if self.entries.is_multiple_of(ENTRIES_PER_CLEANUP) {
-            self.replica.forget_touched();
+            self.replica.clear_touched();
         }
         Ok(folded != Some(Applied::Void))
     }
@@ -312,7 +319,7 @@ impl Replay {
 struct Comparison {
     /// `None` once it has been compared.
     snapshot: Option<SnapshotReader>,
-    places: Range<usize>,
+    shard_indexes: Range<usize>,
     /// Whether to compare the full state, and not only counters and digests.
     is_thorough: bool,
     /// The states derived from the snapshot, for the shards in which it differs.
@@ -320,10 +327,10 @@ struct Comparison {
 }
 
 impl Comparison {
-    fn new(snapshot: SnapshotReader, places: &Range<usize>, is_thorough: bool) -> Self {
+    fn new(snapshot: SnapshotReader, shard_indexes: &Range<usize>, is_thorough: bool) -> Self {
         Comparison {
             snapshot: Some(snapshot),
-            places: places.clone(),
+            shard_indexes: shard_indexes.clone(),
             is_thorough,
             differing: BTreeMap::new(),
         }
@@ -338,16 +345,16 @@ impl Comparison {
         let Some(mut snapshot) = self.snapshot.take_if(|snapshot| snapshot.index() == index) else {
             return Ok(());
         };
-        state.forget_touched();
-        let head = head_before(&mut snapshot, self.places.start)?;
-        for (place, shard) in self.places.clone().zip(state.shards()) {
-            let saved = load_part(&head, place..place + 1, &mut snapshot)?;
-            let other = saved.shard(ShardIndex::from_index(place));
+        state.clear_touched();
+        let head = head_before(&mut snapshot, self.shard_indexes.start)?;
+        for (shard_index, shard) in self.shard_indexes.clone().zip(state.shards()) {
+            let saved = load_part(&head, shard_index..shard_index + 1, &mut snapshot)?;
+            let other = saved.shard(ShardIndex::from_index(shard_index));
             let is_same = other.digest() == shard.digest()
                 && other.has_same_promotions(shard)
                 && (!self.is_thorough || other == shard);
             if !is_same {
-                self.differing.insert(place, saved);
+                self.differing.insert(shard_index, saved);
             }
         }
         Ok(())
@@ -367,15 +374,15 @@ impl Comparison {
 }
 
 /// Loads the state of the shards with these indexes.
-fn load(snapshot: &mut SnapshotReader, places: Range<usize>) -> io::Result<Replica> {
-    let head = head_before(snapshot, places.start)?;
-    load_part(&head, places, snapshot)
+fn load(snapshot: &mut SnapshotReader, shard_indexes: Range<usize>) -> io::Result<Replica> {
+    let head = head_before(snapshot, shard_indexes.start)?;
+    load_part(&head, shard_indexes, snapshot)
 }
 
 /// Reads the head of a snapshot and skips the shards before the given index.
-fn head_before(snapshot: &mut SnapshotReader, place: usize) -> io::Result<Head> {
+fn head_before(snapshot: &mut SnapshotReader, shard_index: usize) -> io::Result<Head> {
     let head = Head::read(snapshot).map_err(|error| in_file(snapshot, &error))?;
-    for before in 0..place {
+    for before in 0..shard_index {
         load_part(&head, before..before + 1, snapshot)?;
     }
     Ok(head)
@@ -383,9 +390,9 @@ fn head_before(snapshot: &mut SnapshotReader, place: usize) -> io::Result<Head> 
 
 fn load_part(
     head: &Head,
-    places: Range<usize>,
+    shard_indexes: Range<usize>,
     snapshot: &mut SnapshotReader,
 ) -> io::Result<Replica> {
-    let loaded = Replica::load_part(head, places, snapshot, random_u64(), &SingleThread);
+    let loaded = Replica::load_part(head, shard_indexes, snapshot, random_u64(), &SingleThread);
     loaded.map_err(|error| in_file(snapshot, &error))
 }

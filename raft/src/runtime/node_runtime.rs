@@ -48,11 +48,11 @@ mod tests {
     }
 
     #[test]
-    fn what_a_request_begins_runs_at_home() {
+    fn tasks_spawned_by_a_request_run_in_the_node_runtime() {
         let runtime = || Builder::new_multi_thread().worker_threads(1).build();
-        let (at_home, elsewhere) = (runtime().unwrap(), runtime().unwrap());
+        let (node, elsewhere) = (runtime().unwrap(), runtime().unwrap());
         let (node_runtime, own) =
-            at_home.block_on(async { (NodeRuntime::current(), thread_of_a_task().await) });
+            node.block_on(async { (NodeRuntime::current(), thread_of_a_task().await) });
         elsewhere.block_on(async move {
             let others = thread_of_a_task().await;
             assert_ne!(others, own);

@@ -164,8 +164,8 @@ impl<T: OptionalSend + OptionalSync> WatchSender<OrderedWatch, T> for Sender<T> 
         if self.0.receivers.load(Ordering::Relaxed) == 0 {
             return Err(SendError(value));
         }
-        self.0.change(|shown| {
-            *shown = value;
+        self.0.change(|current| {
+            *current = value;
             true
         });
         Ok(())
@@ -212,9 +212,9 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<OrderedWatch, T> for Receiver
     }
 
     fn borrow_and_update(&mut self) -> Ref<'_, T> {
-        let shown = self.shared.read();
+        let current = self.shared.read();
         self.seen = self.shared.version.load(Ordering::Acquire);
-        shown
+        current
     }
 }
 
@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_change_is_seen_once_and_the_last_one_even_when_nobody_is_left_to_make_another() {
+    async fn each_change_is_seen_once_even_after_the_last_sender_is_dropped() {
         let (sender, mut receiver) = OrderedWatch::channel(0);
         let mut late = receiver.clone();
         sender.send(1).expect("watched");
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_is_woken_by_a_change_and_by_the_last_senders_end() {
+    async fn a_receiver_is_woken_by_a_change_and_by_dropping_the_last_sender() {
         let (sender, mut receiver) = OrderedWatch::channel(0);
         let second = sender.clone();
         let waiting = tokio::spawn(async move {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_watches_is_not_sent() {
+    fn sending_without_receivers_fails() {
         let (sender, receiver) = OrderedWatch::channel(0);
         drop(receiver);
         assert_eq!(sender.send(1).expect_err("nobody watches").0, 1);

@@ -199,13 +199,13 @@ fn grab(order: usize, first: usize, items: usize) -> Command {
         ip: Ipv4Addr::from_bits(order as u32 % 53).into(),
         channel: Channel::App,
         items: sum_items(items).unwrap(),
-        within: CallerLimits::default(),
+        caller_limits: CallerLimits::default(),
     })
 }
 
 fn to_promotion(promotion_id: PromotionId, command: impl FnOnce(PromotionId) -> Command) -> Call {
     (
-        Some(shard_of(&promotion_id).place()),
+        Some(shard_of(&promotion_id).shard_index()),
         vec![command(promotion_id)],
     )
 }
@@ -232,13 +232,19 @@ fn order_command(random: &mut SmallRng, newest_order: usize) -> Command {
         1
     };
     let (order_id, reason) = (order_id(order), ReturnReason::User);
-    let lead = random
+    let promotion_hint = random
         .random_bool(0.5)
         .then(|| promotion_id(first + items - 1));
     match random.random_range(0..12) {
         0..6 => grab(order, first, items),
-        6 | 7 => Command::Confirm { order_id, lead },
-        8 => Command::GetOrder { order_id, lead },
+        6 | 7 => Command::Confirm {
+            order_id,
+            promotion_hint,
+        },
+        8 => Command::GetOrder {
+            order_id,
+            promotion_hint,
+        },
         9 | 10 => Command::Cancel {
             order_id,
             reason,
@@ -246,11 +252,11 @@ fn order_command(random: &mut SmallRng, newest_order: usize) -> Command {
             promotion_ids: (first..first + random.random_range(0..=items))
                 .map(promotion_id)
                 .collect(),
-            lead,
+            promotion_hint,
         },
         _ => Command::ChangeOrder(Box::new(OrderChange {
             order_id,
-            lead,
+            promotion_hint,
             items: sum_items([(promotion_id(first), random.random_range(0..2))]).unwrap(),
             reason,
             refund: true,
@@ -341,7 +347,7 @@ fn cancel_in_advance(turn: usize) -> Command {
         reason: ReturnReason::User,
         refund: false,
         promotion_ids: vec![promotion_id(turn)],
-        lead: None,
+        promotion_hint: None,
     }
 }
 
@@ -432,7 +438,7 @@ fn only_the_shards_that_work_have_decisions_and_busy_time() {
     let before = busy();
     leader.turn(&create_promotions(5, &Terms::default())[..1]);
     leader.turn(&[(None, (0..9).map(|order| grab(order, 0, 1)).collect())]);
-    let hot = shard_of(&promotion_id(0)).place().index();
+    let hot = shard_of(&promotion_id(0)).shard_index().index();
     let decisions: Vec<u64> = leader.sequencer.take_decision_counts().collect();
     for (shard, after) in busy().into_iter().enumerate() {
         assert_eq!(decisions[shard], if shard == hot { 10 } else { 0 });

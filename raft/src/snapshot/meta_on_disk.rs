@@ -109,8 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_on_disk_is_a_snapshot_and_all_of_the_log_behind_it_though_nobody_said_that_it_is_committed()
-     {
+    fn the_state_on_disk_includes_uncommitted_entries_after_the_snapshot() {
         let (_dir, store) = empty_store();
         let log = store.log(META_GROUP).expect("a log");
         let snapshots = store.snapshots(META_GROUP);

@@ -74,8 +74,8 @@ pub fn import<T>(
     let last = read_meta(&reader)?.last_log_id;
     let state = read(reader)?;
     if let Some(last) = last {
-        let goes_on = log.resume_after_snapshot(last.index, encode_log_id(&last));
-        goes_on.map_err(io::Error::other)?;
+        let resumed = log.resume_after_snapshot(last.index, encode_log_id(&last));
+        resumed.map_err(io::Error::other)?;
     }
     Ok(state)
 }
@@ -155,7 +155,7 @@ pub fn replay(
         }
         let applied = state.replica.apply_entries(&batches, executor);
         applied.map_err(|error| io::Error::other(format!("log {error}")))?;
-        state.replica.forget_touched();
+        state.replica.clear_touched();
     }
     Ok(next - from)
 }
@@ -293,8 +293,8 @@ impl SnapshotBuilder {
                 .part(first..first + SHARDS_AT_ONCE, &*self.executor)
                 .map_err(BuildError::Replay)?;
             if let Some(to) = self.last_log_id {
-                let folded = replay(&mut state, &self.log, from, to.index, &*self.executor);
-                folded.map_err(BuildError::Replay)?;
+                let replayed = replay(&mut state, &self.log, from, to.index, &*self.executor);
+                replayed.map_err(BuildError::Replay)?;
             }
             // All sets of shards end at the same batch, so the first set provides the header.
             let writer = match &mut writer {
@@ -349,11 +349,17 @@ impl BaseState {
     }
 
     /// Loads the shards in this range, which must come next in the file.
-    fn part(&mut self, places: Range<usize>, executor: &dyn Executor) -> io::Result<ReplayState> {
+    fn part(
+        &mut self,
+        shard_indexes: Range<usize>,
+        executor: &dyn Executor,
+    ) -> io::Result<ReplayState> {
         let replica = match &mut self.reader {
-            Some(reader) => Replica::load_part(&self.head, places, reader, random_u64(), executor)
-                .map_err(|error| in_file(reader, &error))?,
-            None => Replica::new(self.head.shards, random_u64()).part(places),
+            Some(reader) => {
+                Replica::load_part(&self.head, shard_indexes, reader, random_u64(), executor)
+                    .map_err(|error| in_file(reader, &error))?
+            }
+            None => Replica::new(self.head.shards, random_u64()).part(shard_indexes),
         };
         Ok(ReplayState {
             replica,

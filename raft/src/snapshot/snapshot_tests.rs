@@ -23,17 +23,17 @@ use crate::testing::{empty_store, log_id};
 const GROUP: GroupId = GroupId(0);
 
 /// A log of shards, and its snapshots.
-struct Shelf {
+struct TestLog {
     log: GroupLog,
     snapshots: SnapshotDir,
     _store: Store,
     _dir: TempDir,
 }
 
-impl Shelf {
+impl TestLog {
     fn new() -> Self {
         let (dir, store) = empty_store();
-        Shelf {
+        TestLog {
             log: store.log(GROUP).expect("a new log"),
             snapshots: store.snapshots(GROUP),
             _store: store,
@@ -107,48 +107,48 @@ fn entry(index: u64) -> Bytes {
 }
 
 #[test]
-fn what_is_left_when_flows_were_deleted_is_folded_after_a_snapshot_only() {
-    let shelf = Shelf::new();
-    shelf.append(0..10);
-    shelf.committed(9);
-    shelf.build(6).expect("all is there");
-    let floor = shelf.log.purge(6, encode_log_id(&log_id(6)));
+fn a_log_with_deleted_flows_is_replayed_only_on_top_of_a_snapshot() {
+    let test_log = TestLog::new();
+    test_log.append(0..10);
+    test_log.committed(9);
+    test_log.build(6).expect("all is there");
+    let floor = test_log.log.purge(6, encode_log_id(&log_id(6)));
     floor.expect("it is taken");
-    shelf.log.delete_below(5).expect("it is below the floor");
-    shelf.build(8).expect("the snapshot has what is gone");
-    assert_eq!(shelf.promotions(8), 9);
+    test_log.log.delete_below(5).expect("it is below the floor");
+    test_log.build(8).expect("the snapshot has what is gone");
+    assert_eq!(test_log.promotions(8), 9);
 
-    for known in shelf.snapshots.list().expect("snapshots") {
+    for known in test_log.snapshots.list().expect("snapshots") {
         std::fs::remove_file(known.path).expect("a file");
     }
-    let why = shelf.build(9).expect_err("half a log is no state");
+    let why = test_log.build(9).expect_err("half a log is no state");
     let told = "no intact snapshot covers log index 4";
     assert!(why.contains(told), "{why}");
-    assert!(shelf.snapshots.list().expect("none").is_empty());
+    assert!(test_log.snapshots.list().expect("none").is_empty());
 }
 
 #[test]
-fn where_the_only_snapshot_went_bad_the_flows_make_another() {
-    let shelf = Shelf::new();
-    shelf.append(0..10);
-    shelf.committed(9);
-    let none = shelf.builder(9).current().expect("it can be asked for");
+fn a_damaged_snapshot_is_rebuilt_from_the_flows() {
+    let test_log = TestLog::new();
+    test_log.append(0..10);
+    test_log.committed(9);
+    let none = test_log.builder(9).current().expect("it can be asked for");
     assert!(none.is_none(), "a log that lacks nothing needs none");
 
-    shelf.build(6).expect("all is there");
-    let floor = shelf.log.purge(6, encode_log_id(&log_id(6)));
+    test_log.build(6).expect("all is there");
+    let floor = test_log.log.purge(6, encode_log_id(&log_id(6)));
     floor.expect("it is taken");
-    for known in shelf.snapshots.list().expect("snapshots") {
+    for known in test_log.snapshots.list().expect("snapshots") {
         std::fs::rename(&known.path, known.path.with_extension("bad")).expect("a file");
     }
-    let made = shelf.builder(9).current().expect("the flows are there");
+    let made = test_log.builder(9).current().expect("the flows are there");
     assert_eq!(made.expect("another").snapshot.index, 6);
-    assert_eq!(shelf.promotions(6), 7);
+    assert_eq!(test_log.promotions(6), 7);
 }
 
 #[tokio::test]
-async fn who_hears_of_a_snapshot_reads_nothing_that_it_may_contradict() {
-    let theirs = Shelf::new();
+async fn installing_a_snapshot_first_removes_conflicting_entries() {
+    let theirs = TestLog::new();
     theirs.append(0..10);
     theirs.build(9).expect("all is there");
     let sent = theirs.snapshots.open(9).expect("a snapshot");
@@ -158,7 +158,7 @@ async fn who_hears_of_a_snapshot_reads_nothing_that_it_may_contradict() {
         path: sent.path().to_owned(),
     };
     // The last of these entries comes from a deposed leader and was never committed.
-    let mine = Shelf::new();
+    let mine = TestLog::new();
     mine.append(0..5);
     mine.committed(3);
     let mailbox = Mailbox::new();

@@ -22,7 +22,7 @@ use crate::across_nodes::backfill::run_backfill;
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::steady_time::SteadyTimeUpdater;
 use crate::cluster::desired_state::Cluster;
-use crate::commands::early_refusal::EarlyRefusals;
+use crate::commands::early_refusal::EarlyRefusalCheck;
 use crate::commands::read_view::ReadView;
 use crate::commands::router::Router;
 use crate::commands::sequencer_task::{
@@ -115,7 +115,7 @@ impl Node {
             time_updater,
         );
         let tasks = vec![spawn(compactor)];
-        let early = EarlyRefusals {
+        let early = EarlyRefusalCheck {
             read_view: read_view.clone(),
             policy: policy.clone(),
             clock: clock.clone(),

@@ -83,7 +83,7 @@ async fn grab(node: &Node, order: &str, id: &str) -> Result<Granted, Refusal> {
         ip: [203, 0, 113, 9].into(),
         channel: Channel::App,
         items: Items::from_iter([item]),
-        within: CallerLimits::default(),
+        caller_limits: CallerLimits::default(),
     };
     let shard = shard_of(&promotion(id));
     match node.execute(shard, Command::Grab(grab), deadline()).await? {
@@ -135,7 +135,7 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
             reason: ReturnReason::User,
             refund: false,
             promotion_ids: Vec::new(),
-            lead: None,
+            promotion_hint: None,
         },
         Command::DeletePromotion {
             promotion_id: promotion("A"),
@@ -149,7 +149,7 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
     let is_known = async || {
         let ask = Command::GetOrder {
             order_id: order_id.clone(),
-            lead: None,
+            promotion_hint: None,
         };
         node.execute(shard, ask, deadline()).await.is_ok()
     };

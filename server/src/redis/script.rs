@@ -164,7 +164,7 @@ pub(super) fn parse_grab(args: &[&[u8]]) -> Result<Grab, Problem> {
     };
     let item = (promotion.as_bytes(), *quantity);
     Ok(Grab {
-        within: CallerLimits {
+        caller_limits: CallerLimits {
             attempts: parse_limit("attempts", attempts)?,
             per_pin: parse_limit("per_pin", per_pin)?,
             per_ip: parse_limit("per_ip", per_ip)?,

@@ -31,12 +31,12 @@ fn a_call_names_its_promotion_in_every_key() {
     let grab = parsed(&call).unwrap();
     let item = &grab.items[0];
     assert_eq!((item.promotion_id.as_str(), item.quantity), ("red", 2));
-    let within = CallerLimits {
+    let caller_limits = CallerLimits {
         attempts: Some(100),
         per_pin: Some(3),
         per_ip: None,
     };
-    assert_eq!(grab.within, within);
+    assert_eq!(grab.caller_limits, caller_limits);
     assert_eq!(grab.channel.as_str(), "app");
     for more in ["qq", "qq text"] {
         let grab = parsed(&format!("{call} {more}")).unwrap();

@@ -95,7 +95,7 @@ fn remove_items_command(order_id: OrderId, promotion_id: &PromotionId, refund: b
     };
     Command::ChangeOrder(Box::new(OrderChange {
         order_id,
-        lead: Some(promotion_id.clone()),
+        promotion_hint: Some(promotion_id.clone()),
         items: [nothing].into_iter().collect(),
         reason: ReturnReason::Stock,
         refund,

@@ -26,7 +26,7 @@ pub enum OrderCursor {
         /// Which node's state it is.
         state: u16,
         /// Where.
-        place: ShardIndex,
+        shard_index: ShardIndex,
         /// Where there.
         slot: u32,
     },
@@ -37,7 +37,11 @@ impl fmt::Display for OrderCursor {
         match self {
             OrderCursor::Held(time, None) => write!(f, "{}", time.0),
             OrderCursor::Held(time, Some(order_id)) => write!(f, "{}.{order_id}", time.0),
-            OrderCursor::Others { state, place, slot } => write!(f, "~{state}.{}.{slot}", place.0),
+            OrderCursor::Others {
+                state,
+                shard_index,
+                slot,
+            } => write!(f, "~{state}.{}.{slot}", shard_index.0),
         }
     }
 }
@@ -48,16 +52,16 @@ impl FromStr for OrderCursor {
     fn from_str(text: &str) -> Result<Self, ()> {
         if let Some(others) = text.strip_prefix('~') {
             let parts: Vec<&str> = others.split('.').collect();
-            let [state, place, slot] = parts[..] else {
+            let [state, shard_index, slot] = parts[..] else {
                 return Err(());
             };
-            let place = place.parse().map_err(|_| ())?;
-            if u16::from(place) >= SHARDS {
+            let shard_index = shard_index.parse().map_err(|_| ())?;
+            if u16::from(shard_index) >= SHARDS {
                 return Err(());
             }
             return Ok(OrderCursor::Others {
                 state: state.parse().map_err(|_| ())?,
-                place: ShardIndex(place),
+                shard_index: ShardIndex(shard_index),
                 slot: slot.parse().map_err(|_| ())?,
             });
         }
@@ -99,9 +103,11 @@ impl Service {
         let (after, begins_at) = match after {
             None => (None, None),
             Some(OrderCursor::Held(time, order_id)) => (Some((time, order_id)), None),
-            Some(OrderCursor::Others { state, place, slot }) => {
-                (None, Some((state, Position::Slot { place, slot })))
-            }
+            Some(OrderCursor::Others {
+                state,
+                shard_index,
+                slot,
+            }) => (None, Some((state, Position::Slot { shard_index, slot }))),
         };
         let mut page = OrderPage::new(limit, after.clone(), begins_at);
         loop {
@@ -224,9 +230,9 @@ impl OrderPage {
             }
             (None, _) => None,
             (Some(Position::Due { .. }), _) => Some(OrderCursor::Held(before, None)),
-            (Some(Position::Slot { place, slot }), _) => Some(OrderCursor::Others {
+            (Some(Position::Slot { shard_index, slot }), _) => Some(OrderCursor::Others {
                 state: self.state.unwrap_or_default(),
-                place,
+                shard_index,
                 slot,
             }),
         };
@@ -244,7 +250,7 @@ mod tests {
         let order_id = OrderId::new("gid://a.b/订单").unwrap();
         let others = OrderCursor::Others {
             state: 65_535,
-            place: ShardIndex(3),
+            shard_index: ShardIndex(3),
             slot: 17,
         };
         for cursor in [
@@ -270,7 +276,7 @@ mod tests {
             let mut page = OrderPage::new(10, after.map(|ms| (UnixMs(ms), Some(order_id))), None);
             page.next = Some(Position::Due {
                 bucket,
-                place: ShardIndex(1),
+                shard_index: ShardIndex(1),
                 slot: Some(7),
             });
             page.makes_progress()

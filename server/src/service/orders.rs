@@ -32,8 +32,11 @@ impl Service {
         order_id: &OrderId,
         promotion_id: Option<&PromotionId>,
     ) -> Result<Order, Refusal> {
-        let (order_id, lead) = (order_id.clone(), promotion_id.cloned());
-        let read = self.execute_order_command(Command::GetOrder { order_id, lead });
+        let (order_id, promotion_hint) = (order_id.clone(), promotion_id.cloned());
+        let read = self.execute_order_command(Command::GetOrder {
+            order_id,
+            promotion_hint,
+        });
         read.await.map_err(as_read)
     }
 
@@ -43,9 +46,12 @@ impl Service {
         order_id: &OrderId,
         promotion_id: Option<&PromotionId>,
     ) -> Result<Order, Refusal> {
-        let (order_id, lead) = (order_id.clone(), promotion_id.cloned());
-        self.execute_order_command(Command::Confirm { order_id, lead })
-            .await
+        let (order_id, promotion_hint) = (order_id.clone(), promotion_id.cloned());
+        self.execute_order_command(Command::Confirm {
+            order_id,
+            promotion_hint,
+        })
+        .await
     }
 
     /// Cancels an order.
@@ -55,7 +61,7 @@ impl Service {
             reason: cancel.reason,
             refund: cancel.refund,
             promotion_ids: cancel.promotion_ids,
-            lead: cancel.promotion_id,
+            promotion_hint: cancel.promotion_id,
         };
         self.execute_order_command(command).await
     }

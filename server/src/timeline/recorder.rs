@@ -10,8 +10,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use qiang_engine::PromotionId;
+use qiang_engine::batch_scan::scan_batch;
 use qiang_engine::promotion::CloseReason;
-use qiang_engine::skim::skim;
 use qiang_raft::{LOG_RESERVE_BYTES, LogChunk, Node};
 
 use super::Timeline;
@@ -140,7 +140,8 @@ impl Recorder {
                 let mut store = self.timeline.store_mut();
                 store.read_index = next - 1;
                 let mut batches = batches.iter();
-                let applied = batches.try_for_each(|batch| skim(batch, |flow| store.apply(flow)));
+                let applied =
+                    batches.try_for_each(|batch| scan_batch(batch, |flow| store.apply(flow)));
                 drop(store);
                 applied.unwrap_or_else(|error| skip_to(&error, next));
             }

@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use fxhash::FxHashMap;
+use qiang_engine::batch_scan::ScannedRecord;
 use qiang_engine::order::{CartRole, Item, OrderState, ReturnReason};
 use qiang_engine::record::ReturnedFrom;
-use qiang_engine::skim::Skimmed;
 use qiang_engine::{PromotionId, Record, UnixMs};
 use serde::{Deserialize, Serialize};
 
@@ -46,10 +46,10 @@ pub(super) struct TimelineStore {
 
 impl TimelineStore {
     /// Counts one flow.
-    pub(super) fn apply(&mut self, flow: Skimmed<'_>) {
+    pub(super) fn apply(&mut self, flow: ScannedRecord<'_>) {
         match flow {
-            Skimmed::Grant(item, at) => self.grant(std::slice::from_ref(item), true, at),
-            Skimmed::Record(record) => self.apply_record(record, record.at()),
+            ScannedRecord::Grant(item, at) => self.grant(std::slice::from_ref(item), true, at),
+            ScannedRecord::Record(record) => self.apply_record(record, record.at()),
         }
     }
 
@@ -69,8 +69,8 @@ impl TimelineStore {
             }
             Record::Granted(granted) | Record::GrantedTogether(granted) => {
                 let role = granted.cart.as_ref().map(|cart| &cart.role);
-                let is_home = !matches!(role, Some(CartRole::Guest { .. }));
-                self.grant(&granted.items, is_home, at);
+                let is_primary = !matches!(role, Some(CartRole::Secondary { .. }));
+                self.grant(&granted.items, is_primary, at);
             }
             Record::Confirmed { lines, .. } => self.count_items(lines, CountKind::Confirmed, at),
             Record::Returned {
@@ -120,8 +120,8 @@ impl TimelineStore {
         self.count(id, CountKind::Offered, units, at);
     }
 
-    fn grant(&mut self, items: &[Item], is_home: bool, at: UnixMs) {
-        if is_home {
+    fn grant(&mut self, items: &[Item], is_primary: bool, at: UnixMs) {
+        if is_primary {
             self.weight += self.all.flows.add(CountKind::Orders, 1, at);
         }
         for item in items {

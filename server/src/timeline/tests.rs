@@ -4,9 +4,9 @@
 use std::fs;
 use std::path::Path;
 
+use qiang_engine::batch_scan::ScannedRecord;
 use qiang_engine::command::Code;
 use qiang_engine::order::Item;
-use qiang_engine::skim::Skimmed;
 use qiang_engine::{PromotionId, Rejection, UnixMs};
 
 use super::file::{StoreFile, block};
@@ -32,7 +32,7 @@ fn grant(store: &mut TimelineStore, name: &str, quantity: u32, second: Second) {
         promotion_id,
         quantity,
     };
-    store.apply(Skimmed::Grant(&item, at(second)));
+    store.apply(ScannedRecord::Grant(&item, at(second)));
 }
 
 /// A refusal of `A` in each of these seconds.

@@ -42,7 +42,7 @@ pub(crate) fn write<'a>(
 /// items.
 fn is_primary(order: &Order) -> bool {
     let role = order.cart.as_deref().map(|cart| &cart.role);
-    !matches!(role, Some(CartRole::Guest { .. }))
+    !matches!(role, Some(CartRole::Secondary { .. }))
 }
 
 struct LineWriter<'a> {

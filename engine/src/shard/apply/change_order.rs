@@ -9,7 +9,7 @@ use super::moves::Units;
 use crate::ids::Pin;
 use crate::order::{AsGranted, CartRole, Item};
 use crate::record::OrderChanged;
-use crate::shard::state::holders::Of;
+use crate::shard::state::holders::UsageKind;
 use crate::shard::state::orders::Line;
 use crate::shard::{ApplyError, Shard};
 
@@ -24,22 +24,22 @@ impl Shard {
         let state = changed.state;
         let slot = self.slot_in(order_id, state)?;
         let as_granted = self.as_granted.remove(&slot);
-        let as_granted = as_granted.unwrap_or_else(|| self.as_it_is(slot));
+        let as_granted = as_granted.unwrap_or_else(|| self.current_grant(slot));
         for item in changed.lines.iter().filter(|item| item.quantity > 0) {
-            self.give_back_units(slot, item, Units::of(state), forward)?;
+            self.return_units(slot, item, Units::of(state), forward)?;
         }
         let cart = self.carts.get_mut(&slot);
-        if let Some(CartRole::Home { items, .. }) = cart.map(|cart| &mut cart.role) {
+        if let Some(CartRole::Primary { items, .. }) = cart.map(|cart| &mut cart.role) {
             for back in &changed.order_lines {
                 let item = items.iter_mut();
                 let mut item = item.filter(|item| item.promotion_id == back.promotion_id);
                 let quantity = item.next().map(|item| &mut item.quantity);
-                take_or_put(quantity, back.quantity, forward)
+                adjust_quantity(quantity, back.quantity, forward)
                     .ok_or_else(|| ApplyError::WrongState(order_id.clone()))?;
             }
         }
         if let Some((before, after)) = &changed.pin {
-            self.hand_on(slot, if forward { after } else { before });
+            self.transfer_order(slot, if forward { after } else { before });
         }
         if let Some((before, after)) = changed.pay_by {
             let pay_by = if forward { after } else { before };
@@ -49,18 +49,18 @@ impl Shard {
                 u32::try_from(pay_by.ms_since(order.granted_at())).unwrap_or(u32::MAX);
             self.set_order_state(slot, state);
         }
-        let is_guest = matches!(
+        let is_secondary = matches!(
             self.cart(slot).map(|cart| &cart.role),
-            Some(CartRole::Guest { .. })
+            Some(CartRole::Secondary { .. })
         );
-        if !is_guest && as_granted != self.as_it_is(slot) {
+        if !is_secondary && as_granted != self.current_grant(slot) {
             self.as_granted.insert(slot, as_granted);
         }
         Ok(())
     }
 
     /// Returns units of an order to stock, or reverts that if `forward` is false.
-    fn give_back_units(
+    fn return_units(
         &mut self,
         slot: u32,
         item: &Item,
@@ -75,7 +75,7 @@ impl Shard {
         };
         self.move_units(number, item.quantity, from, to)?;
         let quantity = self.line_mut(slot, number).map(|line| &mut line.quantity);
-        take_or_put(quantity, item.quantity, forward)
+        adjust_quantity(quantity, item.quantity, forward)
             .ok_or_else(|| ApplyError::WrongState(self.order_id_at(slot)))?;
         let line = self.line_mut(slot, number).copied();
         let line = line.expect("the order has this line");
@@ -84,7 +84,7 @@ impl Shard {
     }
 
     /// Transfers the order to another pin.
-    fn hand_on(&mut self, slot: u32, pin: &Pin) {
+    fn transfer_order(&mut self, slot: u32, pin: &Pin) {
         self.register_order(&self.order_id_at(slot), Some((pin, self.ip_of(slot))));
         let lines: SmallVec<[Line; 1]> = self.lines(slot).collect();
         for line in lines {
@@ -94,11 +94,11 @@ impl Shard {
                 .refer(hasher, texts, line.promotion, pin.as_bytes());
             self.pins.add(new, line.quantity);
             self.pins.subtract(line.pin, line.quantity);
-            self.unchain(slot, line.promotion, Of::Pin);
+            self.unchain(slot, line.promotion, UsageKind::Pin);
             self.pins.release(&self.hasher, &mut self.texts, line.pin);
             let changed = self.line_mut(slot, line.promotion);
             changed.expect("the order has this line").pin = new;
-            self.chain(slot, line.promotion, Of::Pin);
+            self.chain(slot, line.promotion, UsageKind::Pin);
         }
     }
 
@@ -113,17 +113,17 @@ impl Shard {
     }
 
     /// The order's current pin and items, for comparison with its original grant.
-    fn as_it_is(&self, slot: u32) -> AsGranted {
+    fn current_grant(&self, slot: u32) -> AsGranted {
         AsGranted {
             pin: self.pin_of(slot),
-            items: self.whole_items(slot),
+            items: self.granted_items(slot),
         }
     }
 }
 
 /// Subtracts `units` from an item's quantity, or adds them. `None` if the item is missing or the
 /// result is out of range.
-fn take_or_put(quantity: Option<&mut u32>, units: u32, take: bool) -> Option<()> {
+fn adjust_quantity(quantity: Option<&mut u32>, units: u32, take: bool) -> Option<()> {
     let quantity = quantity?;
     *quantity = if take {
         quantity.checked_sub(units)?

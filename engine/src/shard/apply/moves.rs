@@ -10,7 +10,7 @@ use crate::order::{CartPart, Order, OrderState, ReturnReason};
 use crate::promotion::Channel;
 use crate::shard::ApplyError;
 use crate::shard::read::digest;
-use crate::shard::state::holders::Of;
+use crate::shard::state::holders::UsageKind;
 use crate::shard::state::index::Vacancy;
 use crate::shard::state::orders::{Line, NONE, OrderSlot, stored_remaining};
 use crate::shard::{Shard, ip_bytes};
@@ -160,8 +160,8 @@ impl Shard {
         }
         if !order.tombstone() {
             for line in lines {
-                self.unchain(slot, line.promotion, Of::Pin);
-                self.unchain(slot, line.promotion, Of::Ip);
+                self.unchain(slot, line.promotion, UsageKind::Pin);
+                self.unchain(slot, line.promotion, UsageKind::Ip);
                 self.pins.release(&self.hasher, &mut self.texts, line.pin);
                 self.ips.release(&self.hasher, &mut self.texts, line.ip);
             }

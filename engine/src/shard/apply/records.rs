@@ -8,7 +8,7 @@ use super::moves::{NewOrder, Units};
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItem, Order, OrderState, ReturnReason};
 use crate::promotion::{CloseReason, Promotion};
-use crate::record::{Granted, PromotionChanged, Record, ReturnedFrom};
+use crate::record::{GrantRecord, PromotionChanged, Record, ReturnedFrom};
 use crate::shard::read::digest;
 use crate::shard::state::orders::{Line, stored_remaining};
 use crate::shard::{ApplyError, Shard};
@@ -49,7 +49,7 @@ impl Shard {
                 from,
                 at,
                 ..
-            } => self.give_back(order_id, *reason, from, *at),
+            } => self.return_order(order_id, *reason, from, *at),
             Record::Undone { order, .. } => self.undo(order.as_deref()),
             Record::Told {
                 order_id,
@@ -57,7 +57,7 @@ impl Shard {
                 after,
                 ..
             } => self.set_told(order_id, *before, *after),
-            Record::Forgotten { orders, .. } => self.forget(orders),
+            Record::Forgotten { orders, .. } => self.purge_orders(orders),
             Record::PromotionForgotten { promotion, .. } => self.take_promotion(&promotion.id),
             Record::OrderChanged(changed) => self.change_order(changed, true),
             Record::PromotionReopened { changed, .. } => {
@@ -126,7 +126,7 @@ impl Shard {
                 after,
                 ..
             } => self.set_told(order_id, *after, *before),
-            Record::Forgotten { orders, .. } => self.remember(orders),
+            Record::Forgotten { orders, .. } => self.restore_orders(orders),
             Record::PromotionForgotten { promotion, .. } => self.put_promotion(promotion),
             Record::OrderChanged(changed) => self.change_order(changed, false),
             Record::PromotionReopened { changed, ended_at } => {
@@ -274,7 +274,7 @@ impl Shard {
 
     // Orders: a grant and its inverse.
 
-    fn grant(&mut self, granted: &Granted, is_tentative: bool) -> Result<(), ApplyError> {
+    fn grant(&mut self, granted: &GrantRecord, is_tentative: bool) -> Result<(), ApplyError> {
         let vacancy = self.vacancy(&granted.order_id)?;
         let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
         for item in &granted.items {
@@ -306,7 +306,7 @@ impl Shard {
         Ok(())
     }
 
-    fn ungrant(&mut self, granted: &Granted, is_tentative: bool) -> Result<(), ApplyError> {
+    fn ungrant(&mut self, granted: &GrantRecord, is_tentative: bool) -> Result<(), ApplyError> {
         let state = if is_tentative {
             OrderState::Tentative
         } else {
@@ -319,7 +319,7 @@ impl Shard {
     }
 
     /// Moves the units of an item from remaining to held.
-    pub(crate) fn set_units_aside(&mut self, item: &GrantedItem) -> Result<(), ApplyError> {
+    pub(crate) fn reserve_units(&mut self, item: &GrantedItem) -> Result<(), ApplyError> {
         let number = self.number(&item.promotion_id)?;
         self.move_units(number, item.quantity, Units::Remaining, Units::Held)
     }
@@ -332,7 +332,7 @@ impl Shard {
         })
     }
 
-    fn give_back(
+    fn return_order(
         &mut self,
         order_id: &OrderId,
         reason: ReturnReason,
@@ -367,7 +367,7 @@ impl Shard {
         self.move_order(slot, returned)
     }
 
-    fn forget(&mut self, orders: &[Order]) -> Result<(), ApplyError> {
+    fn purge_orders(&mut self, orders: &[Order]) -> Result<(), ApplyError> {
         orders.iter().try_for_each(|order| {
             let slot = self.slot_in(&order.order_id, order.state)?;
             self.take_order(slot);
@@ -375,7 +375,7 @@ impl Shard {
         })
     }
 
-    fn remember(&mut self, orders: &[Order]) -> Result<(), ApplyError> {
+    fn restore_orders(&mut self, orders: &[Order]) -> Result<(), ApplyError> {
         let mut orders = orders.iter();
         orders.try_for_each(|order| self.restore_order(order))
     }

@@ -12,11 +12,11 @@
 
 use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::order::{
-    CartPart, CartRole, DECIDED_WHOLE, GrantedItem, GrantedItems, Order, OrderState, Told,
+    ATOMIC_TRY, CartPart, CartRole, GrantedItem, GrantedItems, Order, OrderState, Told,
 };
 use crate::record::Record;
 use crate::shard::rules::close_order::Closing;
-use crate::shard::rules::parts::Part;
+use crate::shard::rules::parts::OrderPart;
 use crate::shard::rules::shard_set::{Records, ShardSet};
 use crate::shard::{ApplyError, Shard};
 
@@ -40,7 +40,7 @@ impl Shard {
         order.pay_within_ms =
             u32::try_from(pay_by.ms_since(order.granted_at())).unwrap_or(u32::MAX);
         if let Some(CartPart {
-            role: CartRole::Home { items: whole, .. },
+            role: CartRole::Primary { items: whole, .. },
             ..
         }) = self.carts.get_mut(&slot)
         {
@@ -68,7 +68,7 @@ impl Shard {
     pub(crate) fn redo(&mut self, order: Option<&Order>) -> Result<(), ApplyError> {
         let Some(order) = order else { return Ok(()) };
         for item in &order.items {
-            self.set_units_aside(item)?;
+            self.reserve_units(item)?;
         }
         self.restore_order(order)
     }
@@ -83,7 +83,7 @@ impl Shard {
         let slot = self.order_slot(order_id);
         let slot = slot.ok_or_else(|| ApplyError::NoOrder(order_id.clone()))?;
         match self.carts.get_mut(&slot).map(|cart| &mut cart.role) {
-            Some(CartRole::Home { told, .. }) if *told == from => *told = to,
+            Some(CartRole::Primary { told, .. }) if *told == from => *told = to,
             _ => return Err(ApplyError::WrongState(order_id.clone())),
         }
         self.note_unsettled(slot);
@@ -93,10 +93,10 @@ impl Shard {
     /// The record by which the primary shard notes that the secondaries acknowledged `after`.
     fn told(&self, slot: u32, after: Told, at: UnixMs) -> Option<Record> {
         let CartPart { try_id, role, .. } = self.cart(slot)?;
-        let CartRole::Home { told, .. } = role else {
+        let CartRole::Primary { told, .. } = role else {
             return None;
         };
-        let is_new = *try_id != DECIDED_WHOLE && after != Told::Nothing && *told != after;
+        let is_new = *try_id != ATOMIC_TRY && after != Told::Nothing && *told != after;
         is_new.then(|| Record::Told {
             order_id: self.order_id_at(slot),
             before: *told,
@@ -112,11 +112,11 @@ impl Shard {
         }
         let state = self.orders.get(slot).state();
         let is_settled = match self.cart(slot) {
-            Some(CartPart { try_id, .. }) if *try_id == DECIDED_WHOLE => true,
+            Some(CartPart { try_id, .. }) if *try_id == ATOMIC_TRY => true,
             Some(CartPart {
-                role: CartRole::Home { told, .. },
+                role: CartRole::Primary { told, .. },
                 ..
-            }) => state != OrderState::Tentative && *told == state.to_tell(),
+            }) => state != OrderState::Tentative && *told == state.expected_ack(),
             _ => state != OrderState::Tentative,
         };
         if is_settled {
@@ -162,35 +162,40 @@ impl ShardSet<'_> {
         now: UnixMs,
     ) -> Option<((ShardIndex, u32), Records)> {
         let (first, slot) = from;
-        let part = self.places().skip(first.index()).find_map(|place| {
-            let from = if place == first { slot } else { 0 };
-            let slot = *self.shard(place).unsettled.range(from..).next()?;
-            Some(Part { place, slot })
-        })?;
-        let home = self.home_of(part).unwrap_or(part);
-        let order = self.shard(home.place).orders.get(home.slot);
-        let record = |part: &Part| {
-            let shard = self.shard(part.place);
+        let part = self
+            .shard_indexes()
+            .skip(first.index())
+            .find_map(|shard_index| {
+                let from = if shard_index == first { slot } else { 0 };
+                let slot = *self.shard(shard_index).unsettled.range(from..).next()?;
+                Some(OrderPart { shard_index, slot })
+            })?;
+        let primary = self.primary_of(part).unwrap_or(part);
+        let order = self.shard(primary.shard_index).orders.get(primary.slot);
+        let record = |part: &OrderPart| {
+            let shard = self.shard(part.shard_index);
             let record = match order.state() {
                 OrderState::Tentative => shard.undone(part.slot, now),
                 OrderState::Held => shard.sealed(part.slot, order.pay_by(), now),
-                OrderState::Confirmed { .. } => shard.follow(part.slot, Closing::Confirmed, now),
+                OrderState::Confirmed { .. } => {
+                    shard.closing_record(part.slot, Closing::Confirmed, now)
+                }
                 OrderState::Returned { reason, .. } => {
-                    shard.follow(part.slot, Closing::Returned(reason), now)
+                    shard.closing_record(part.slot, Closing::Returned(reason), now)
                 }
             };
-            Some((part.place, record?))
+            Some((part.shard_index, record?))
         };
-        let parts = self.parts_of(home);
+        let parts = self.parts_of(primary);
         let mut records: Records = parts.iter().filter_map(record).collect();
-        records.extend(self.told(home, order.state().to_tell(), now));
-        Some(((part.place, part.slot + 1), records))
+        records.extend(self.told(primary, order.state().expected_ack(), now));
+        Some(((part.shard_index, part.slot + 1), records))
     }
 
     /// For a legacy order, the record that marks its outcome as acknowledged on the primary shard.
     pub(crate) fn note_told(
         &self,
-        home: Part,
+        primary: OrderPart,
         outcome: Closing,
         now: UnixMs,
     ) -> Option<(ShardIndex, Record)> {
@@ -198,12 +203,14 @@ impl ShardSet<'_> {
             Closing::Confirmed => Told::Confirmed,
             Closing::Returned(_) => Told::Returned,
         };
-        self.told(home, told, now)
+        self.told(primary, told, now)
     }
 
     /// For a legacy order, the record that marks `after` as acknowledged on the primary shard.
-    fn told(&self, home: Part, after: Told, now: UnixMs) -> Option<(ShardIndex, Record)> {
-        let record = self.shard(home.place).told(home.slot, after, now)?;
-        Some((home.place, record))
+    fn told(&self, primary: OrderPart, after: Told, now: UnixMs) -> Option<(ShardIndex, Record)> {
+        let record = self
+            .shard(primary.shard_index)
+            .told(primary.slot, after, now)?;
+        Some((primary.shard_index, record))
     }
 }

@@ -163,8 +163,8 @@ impl PublishedPromotion {
     }
 
     /// The rejection code if the promotion is not on sale on this channel at `now`.
-    pub(crate) fn closed_to(&self, channel: Channel, now: UnixMs) -> Option<Code> {
-        closed_to(&self.promotion, channel, now)
+    pub(crate) fn sale_rejection(&self, channel: Channel, now: UnixMs) -> Option<Code> {
+        sale_rejection(&self.promotion, channel, now)
     }
 
     /// The attempts in the current rate window.
@@ -206,7 +206,7 @@ impl Shard {
     }
 
     /// Clears the list of changed promotions.
-    pub fn forget_touched(&mut self) {
+    pub fn clear_touched(&mut self) {
         for (number, _) in self.touched.drain(..) {
             self.is_touched[number as usize] = false;
         }
@@ -214,7 +214,7 @@ impl Shard {
 
     /// The updates that publish all promotions. The whole state must be committed.
     pub fn publish_all(&mut self) -> Vec<ViewUpdate> {
-        self.forget_touched();
+        self.clear_touched();
         self.published.fill(None);
         let numbers: Vec<u32> = self.promotions.iter().map(|(number, _)| number).collect();
         let mut updates = Vec::with_capacity(numbers.len());
@@ -287,7 +287,7 @@ impl Shard {
 
 /// The first check of a grab. Returns the rejection code if the promotion is not on sale on this
 /// channel at `now`.
-pub(crate) fn closed_to(promotion: &Promotion, channel: Channel, now: UnixMs) -> Option<Code> {
+pub(crate) fn sale_rejection(promotion: &Promotion, channel: Channel, now: UnixMs) -> Option<Code> {
     match promotion.state(now) {
         PromotionState::Active | PromotionState::SoldOut => {
             (!promotion.terms.channels.contains(channel)).then_some(Code::ChannelClosed)

@@ -7,7 +7,7 @@
 
 use super::checks::reject;
 use super::close_order::Closing;
-use super::parts::Part;
+use super::parts::OrderPart;
 use super::shard_set::{Decision, Records, ShardSet};
 use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::{Pin, ShardIndex, UnixMs};
@@ -22,19 +22,19 @@ impl ShardSet<'_> {
         change: &OrderChange,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let home = self.find(&change.order_id, change.lead.as_ref())?;
-        let shard = self.shard(home.place);
-        let order = shard.orders.get(home.slot);
+        let primary = self.find(&change.order_id, change.promotion_hint.as_ref())?;
+        let shard = self.shard(primary.shard_index);
+        let order = shard.orders.get(primary.slot);
         let state = order.state();
         if !state.live() {
-            return if shard.is_done(home.slot, change) {
-                Ok(self.answer(home))
+            return if shard.is_retry(primary.slot, change) {
+                Ok(self.answer(primary))
             } else {
                 reject(Code::OrderReturned, None)
             };
         }
-        let mut kept = shard.whole_order(home.slot);
-        let back = take_out(&mut kept, &change.items)?;
+        let mut kept = shard.order_items(primary.slot);
+        let back = reduce_items(&mut kept, &change.items)?;
         let is_paid = matches!(state, OrderState::Confirmed { .. });
         if is_paid && !back.is_empty() && !change.refund {
             return reject(Code::OrderConfirmed, None);
@@ -50,12 +50,12 @@ impl ShardSet<'_> {
         };
         let mut records = if !back.is_empty() && kept.iter().all(|item| item.quantity == 0) {
             let returned = Closing::Returned(change.reason);
-            let returned = self.follow(&self.parts_of(home), returned, context.now);
+            let returned = self.close_parts(&self.parts_of(primary), returned, context.now);
             if change.restock {
                 returned
             } else {
                 // Empty the order first, so that a retry of this change can be recognised.
-                let mut records = self.change_parts(home, &changed);
+                let mut records = self.change_parts(primary, &changed);
                 records.extend(returned.into_iter().map(without_units));
                 records
             }
@@ -65,42 +65,45 @@ impl ShardSet<'_> {
             if let Some(pay_by) = pay_by {
                 check_pay_by(pay_by, order.granted_at(), context.now)?;
             }
-            let before = shard.pin_of(home.slot);
+            let before = shard.pin_of(primary.slot);
             let pin = change.pin.as_ref().filter(|pin| **pin != before);
             if let Some(pin) = pin {
                 self.check_new_pin(&kept, pin)?;
             }
             if back.is_empty() && pay_by.is_none() && pin.is_none() {
-                return Ok(self.answer(home));
+                return Ok(self.answer(primary));
             }
             changed.pay_by = pay_by.map(|pay_by| (order.pay_by(), pay_by));
             changed.pin = pin.map(|pin| (before, pin.clone()));
-            self.change_parts(home, &changed)
+            self.change_parts(primary, &changed)
         };
         if !change.restock {
-            records.extend(back.iter().map(|item| self.taken_away(item, context.now)));
+            records.extend(
+                back.iter()
+                    .map(|item| self.withdrawal_record(item, context.now)),
+            );
         }
         Ok(Decision::Records(records))
     }
 
     /// The records that change all parts of an order, the primary's first. The parts of a legacy
     /// order may have been paid at different times, so each record uses its own part's state.
-    fn change_parts(&self, home: Part, whole: &OrderChanged) -> Records {
-        let parts = self.parts_of(home);
-        let is_cart = self.shard(home.place).cart(home.slot).is_some();
+    fn change_parts(&self, primary: OrderPart, whole: &OrderChanged) -> Records {
+        let parts = self.parts_of(primary);
+        let is_cart = self.shard(primary.shard_index).cart(primary.slot).is_some();
         let back = |item: Item| {
             let mut back = whole.order_lines.iter();
             let back = back.find(|back| back.promotion_id == item.promotion_id);
             let quantity = back.map_or(0, |back| back.quantity);
             Item { quantity, ..item }
         };
-        let record = |part: &Part| {
-            let shard = self.shard(part.place);
+        let record = |part: &OrderPart| {
+            let shard = self.shard(part.shard_index);
             let (order, lines) = (shard.orders.get(part.slot), shard.lines_of(part.slot));
             let state = order.state();
             let changed = OrderChanged {
                 lines: lines.into_iter().map(back).collect(),
-                order_lines: if is_cart && *part == home {
+                order_lines: if is_cart && *part == primary {
                     whole.order_lines.clone()
                 } else {
                     Items::new()
@@ -110,7 +113,7 @@ impl ShardSet<'_> {
                 ..whole.clone()
             };
             let record = Record::OrderChanged(Box::new(changed));
-            state.live().then_some((part.place, record))
+            state.live().then_some((part.shard_index, record))
         };
         parts.iter().filter_map(record).collect()
     }
@@ -118,35 +121,35 @@ impl ShardSet<'_> {
     /// Checks that the new pin's limits allow these items.
     fn check_new_pin(&self, items: &Items, pin: &Pin) -> Result<(), Rejection> {
         for item in items.iter().filter(|item| item.quantity > 0) {
-            let shard = self.shard(self.place_of(&item.promotion_id));
+            let shard = self.shard(self.shard_index_of(&item.promotion_id));
             let number = shard.known_promotion(&item.promotion_id)?;
             shard.check_pin(number, item, pin, None)?;
-            shard.check_room()?;
+            shard.check_capacity()?;
         }
         Ok(())
     }
 
     /// The record that withdraws returned units from sale.
-    fn taken_away(&self, item: &Item, at: UnixMs) -> (ShardIndex, Record) {
-        let place = self.place_of(&item.promotion_id);
+    fn withdrawal_record(&self, item: &Item, at: UnixMs) -> (ShardIndex, Record) {
+        let shard_index = self.shard_index_of(&item.promotion_id);
         let units = -i64::from(item.quantity);
         let record = self
-            .shard(place)
+            .shard(shard_index)
             .quantity_changed(&item.promotion_id, units, at);
-        (place, record)
+        (shard_index, record)
     }
 }
 
 /// Sets the quantities in a `Returned` record to 0, for an order that was emptied just before.
-fn without_units((place, mut record): (ShardIndex, Record)) -> (ShardIndex, Record) {
+fn without_units((shard_index, mut record): (ShardIndex, Record)) -> (ShardIndex, Record) {
     if let Record::Returned { lines, .. } = &mut record {
         lines.iter_mut().for_each(|item| item.quantity = 0);
     }
-    (place, record)
+    (shard_index, record)
 }
 
 /// Reduces `items` to the quantities in `remaining`, and returns the removed units.
-fn take_out(items: &mut Items, remaining: &Items) -> Result<Items, Rejection> {
+fn reduce_items(items: &mut Items, remaining: &Items) -> Result<Items, Rejection> {
     let mut back = Items::new();
     for Item {
         promotion_id,
@@ -183,8 +186,8 @@ fn check_pay_by(pay_by: UnixMs, granted_at: UnixMs, now: UnixMs) -> Result<(), R
 impl Shard {
     /// Whether a returned order already satisfies `change`, so that the change is a retry. That is
     /// only possible for a change that keeps no units.
-    fn is_done(&self, slot: u32, change: &OrderChange) -> bool {
-        let items = self.whole_order(slot);
+    fn is_retry(&self, slot: u32, change: &OrderChange) -> bool {
+        let items = self.order_items(slot);
         let is_named = |item: &Item| {
             let mut named = change.items.iter();
             named.any(|named| named.promotion_id == item.promotion_id)
@@ -195,15 +198,15 @@ impl Shard {
         let wants_more = change.pay_by.is_some() || change.pin.is_some();
         // Units that were returned with the whole order are still listed, and were restocked. The
         // items of a tombstone are unknown.
-        let never_came = self.orders.get(slot).tombstone();
-        let is_back = |named: &Item| {
+        let is_tombstone = self.orders.get(slot).tombstone();
+        let is_returned = |named: &Item| {
             let mut items = items.iter();
             let item = items.find(|item| item.promotion_id == named.promotion_id);
-            let is_not_sold_again = || !never_came && item.is_some_and(|item| item.quantity == 0);
+            let is_not_sold_again = || !is_tombstone && item.is_some_and(|item| item.quantity == 0);
             named.quantity == 0
-                && (never_came || item.is_some())
+                && (is_tombstone || item.is_some())
                 && (change.restock || is_not_sold_again())
         };
-        change.items.iter().all(is_back) && (keeps_nothing || !wants_more)
+        change.items.iter().all(is_returned) && (keeps_nothing || !wants_more)
     }
 }

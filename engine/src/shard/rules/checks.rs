@@ -7,8 +7,8 @@ use crate::limits::ORDERS_MAX;
 use crate::order::{CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, Prices};
 use crate::promotion::{CloseReason, Promotion};
 use crate::record::{self, Record};
-use crate::shard::read::published::closed_to;
-use crate::shard::state::holders::Of;
+use crate::shard::read::published::sale_rejection;
+use crate::shard::state::holders::UsageKind;
 use crate::shard::state::orders::{Line, stored_remaining};
 use crate::shard::state::prices;
 use crate::shard::{DecisionContext, Shard};
@@ -63,8 +63,8 @@ pub(crate) fn grant_record(
     cart: Option<Box<CartPart>>,
     pay_within_ms: u64,
     context: &DecisionContext,
-) -> record::Granted {
-    record::Granted {
+) -> record::GrantRecord {
+    record::GrantRecord {
         order_id: grab.order_id.clone(),
         pin: grab.pin.clone(),
         ip: grab.ip,
@@ -148,7 +148,7 @@ impl Shard {
                 self.answer_about(promotion_id, false, context)
             }
             Record::Granted(granted) => Answer::Granted(self.just_granted(granted)),
-            Record::GrantedTogether(record::Granted { order_id, .. }) => self
+            Record::GrantedTogether(record::GrantRecord { order_id, .. }) => self
                 .order_slot(order_id)
                 .map_or(Answer::Done, |slot| self.granted_answer(slot, false)),
             Record::Confirmed { order_id, .. } | Record::Returned { order_id, .. } => self
@@ -192,13 +192,13 @@ impl Shard {
     }
 
     /// Whether the shard has capacity for one more order.
-    pub(crate) fn has_room(&self) -> bool {
-        self.orders.len() < ORDERS_MAX && self.texts.has_room()
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.orders.len() < ORDERS_MAX && self.texts.has_capacity()
     }
 
     /// Rejects with `ShardFull` if the shard has no capacity for another order.
-    pub(crate) fn check_room(&self) -> Result<(), Rejection> {
-        if self.has_room() {
+    pub(crate) fn check_capacity(&self) -> Result<(), Rejection> {
+        if self.has_capacity() {
             Ok(())
         } else {
             reject(Code::ShardFull, None)
@@ -215,11 +215,11 @@ impl Shard {
     ) -> Result<u32, Rejection> {
         let number = self.known_promotion(&item.promotion_id)?;
         let promotion = &self.promotions[number as usize];
-        if let Some(code) = closed_to(promotion, grab.channel, context.now) {
+        if let Some(code) = sale_rejection(promotion, grab.channel, context.now) {
             return reject(code, Some(&item.promotion_id));
         }
         let attempts = self.attempts_of(number);
-        let used_up = attempts.used_up(&promotion.terms, grab.within.attempts, context);
+        let used_up = attempts.used_up(&promotion.terms, grab.caller_limits.attempts, context);
         if let Some(retry_after_ms) = used_up {
             return reject(
                 Code::RateLimited { retry_after_ms },
@@ -242,7 +242,7 @@ impl Shard {
             return is_same(granted.pin.as_bytes(), &items_of(&granted.items));
         }
         let pin = self.orders.get(slot).line.pin;
-        is_same(self.pins.key(&self.texts, pin), &self.whole_order(slot))
+        is_same(self.pins.key(&self.texts, pin), &self.order_items(slot))
     }
 
     /// Checks the limits per order, per pin and per IP address, in that order.
@@ -253,13 +253,13 @@ impl Shard {
         if limits.per_order.is_some_and(|limit| is_over(limit, 0)) {
             return reject(Code::OrderLimit, Some(&item.promotion_id));
         }
-        self.check_pin(number, item, &grab.pin, grab.within.per_pin)?;
-        if let Some(limit) = lower_of(limits.per_ip, grab.within.per_ip)
+        self.check_pin(number, item, &grab.pin, grab.caller_limits.per_pin)?;
+        if let Some(limit) = lower_of(limits.per_ip, grab.caller_limits.per_ip)
             && is_over(limit, self.units_from(number, grab.ip))
         {
             let entries = self.entries_from(number, grab.ip);
             return Err(Rejection {
-                basis: self.holders(number, entries, Of::Ip),
+                basis: self.holders(number, entries, UsageKind::Ip),
                 ..Rejection::new(Code::IpLimit, Some(item.promotion_id.clone()))
             });
         }
@@ -273,10 +273,10 @@ impl Shard {
         number: u32,
         item: &Item,
         pin: &Pin,
-        callers: Option<u32>,
+        caller_limit: Option<u32>,
     ) -> Result<(), Rejection> {
         let limits = &self.promotions[number as usize].terms.limits;
-        let per_pin = lower_of(limits.per_pin, callers);
+        let per_pin = lower_of(limits.per_pin, caller_limit);
         if per_pin.is_none() && limits.unpaid_per_pin.is_none() {
             return Ok(());
         }
@@ -287,7 +287,7 @@ impl Shard {
         let units = u64::from(units) + u64::from(item.quantity);
         if per_pin.is_some_and(|limit| units > u64::from(limit)) {
             return Err(Rejection {
-                basis: self.holders(number, entry, Of::Pin),
+                basis: self.holders(number, entry, UsageKind::Pin),
                 ..Rejection::new(Code::PinLimit, Some(item.promotion_id.clone()))
             });
         }
@@ -310,7 +310,7 @@ impl Shard {
 
     /// The response to the grab that was just applied. It matches what [`Shard::granted_answer`]
     /// returns for that order.
-    fn just_granted(&self, granted: &record::Granted) -> Granted {
+    fn just_granted(&self, granted: &record::GrantRecord) -> Granted {
         let granted_item = |item: &Item| {
             let number = self.promotion_number(&item.promotion_id);
             let number = number.expect("it was granted just now");
@@ -347,15 +347,16 @@ impl Shard {
             order_id: self.order_id_at(slot),
             replayed,
             pay_by: self.orders.get(slot).pay_by(),
-            items: granted.map_or_else(|| self.whole_items(slot), |granted| granted.items.clone()),
+            items: granted
+                .map_or_else(|| self.granted_items(slot), |granted| granted.items.clone()),
             prices: Prices::new(),
         })
     }
 
     /// All items of the order whose primary part is at `slot`, with their remaining stock.
-    pub(crate) fn whole_items(&self, slot: u32) -> GrantedItems {
+    pub(crate) fn granted_items(&self, slot: u32) -> GrantedItems {
         match self.cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::Home { items, .. }) => items.clone(),
+            Some(CartRole::Primary { items, .. }) => items.clone(),
             _ => self.lines(slot).map(|line| self.item_of(line)).collect(),
         }
     }
@@ -398,9 +399,9 @@ impl Shard {
     }
 
     /// All items of the order whose primary part is at `slot`.
-    pub(crate) fn whole_order(&self, slot: u32) -> Items {
+    pub(crate) fn order_items(&self, slot: u32) -> Items {
         match self.cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::Home { items, .. }) => items_of(items),
+            Some(CartRole::Primary { items, .. }) => items_of(items),
             _ => self.lines_of(slot),
         }
     }

@@ -5,7 +5,7 @@
 use smallvec::smallvec;
 
 use super::checks::reject;
-use super::parts::Part;
+use super::parts::OrderPart;
 use super::shard_set::{Decision, Records, ShardSet};
 use crate::command::{Code, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex, UnixMs};
@@ -23,7 +23,7 @@ pub(crate) enum Closing {
 impl Shard {
     /// The record that closes the part at `slot` with `outcome`, or `None` if nothing needs to
     /// change.
-    pub(crate) fn follow(&self, slot: u32, outcome: Closing, at: UnixMs) -> Option<Record> {
+    pub(crate) fn closing_record(&self, slot: u32, outcome: Closing, at: UnixMs) -> Option<Record> {
         let state = self.orders.get(slot).state();
         match outcome {
             Closing::Confirmed if state.closed_at().is_some() => None,
@@ -57,16 +57,16 @@ impl ShardSet<'_> {
     /// The records that expire an order because the deadline of one part has passed. All parts
     /// expire together. After a forced recovery, the primary part may be closed already. Then only
     /// this part is closed, to match it.
-    pub fn end_due(&self, place: ShardIndex, slot: u32, now: UnixMs) -> Records {
-        let part = Part { place, slot };
-        let home = self.home_of(part).unwrap_or(part);
-        let shard = self.shard(home.place);
+    pub fn expiry_records(&self, shard_index: ShardIndex, slot: u32, now: UnixMs) -> Records {
+        let part = OrderPart { shard_index, slot };
+        let primary = self.primary_of(part).unwrap_or(part);
+        let shard = self.shard(primary.shard_index);
         let expired = Closing::Returned(ReturnReason::Expired);
-        match shard.orders.get(home.slot).state() {
-            OrderState::Confirmed { .. } => self.follow(&[part], Closing::Confirmed, now),
-            OrderState::Returned { .. } => self.follow(&[part], expired, now),
+        match shard.orders.get(primary.slot).state() {
+            OrderState::Confirmed { .. } => self.close_parts(&[part], Closing::Confirmed, now),
+            OrderState::Returned { .. } => self.close_parts(&[part], expired, now),
             OrderState::Held | OrderState::Tentative => {
-                self.follow(&self.parts_of(home), expired, now)
+                self.close_parts(&self.parts_of(primary), expired, now)
             }
         }
     }
@@ -74,16 +74,16 @@ impl ShardSet<'_> {
     pub(crate) fn decide_confirm(
         &self,
         order_id: &OrderId,
-        lead: Option<&PromotionId>,
+        promotion_hint: Option<&PromotionId>,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let part = self.find(order_id, lead)?;
-        match self.shard(part.place).orders.get(part.slot).state() {
+        let part = self.find(order_id, promotion_hint)?;
+        match self.shard(part.shard_index).orders.get(part.slot).state() {
             OrderState::Confirmed { .. } => Ok(self.answer(part)),
             OrderState::Returned { .. } => reject(Code::OrderReturned, None),
             OrderState::Held | OrderState::Tentative => {
                 let parts = self.parts_of(part);
-                let confirmed = self.follow(&parts, Closing::Confirmed, context.now);
+                let confirmed = self.close_parts(&parts, Closing::Confirmed, context.now);
                 Ok(Decision::Records(confirmed))
             }
         }
@@ -91,20 +91,20 @@ impl ShardSet<'_> {
 
     pub(crate) fn decide_cancel(
         &self,
-        part: Part,
+        part: OrderPart,
         reason: ReturnReason,
         refund: bool,
         promotion_ids: &[PromotionId],
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let shard = self.shard(part.place);
+        let shard = self.shard(part.shard_index);
         let order = shard.orders.get(part.slot);
         // A cancel returns the whole order, so reject one that names only some of its promotions.
         let is_named =
             |item: &Item| item.quantity == 0 || promotion_ids.contains(&item.promotion_id);
         if !order.tombstone()
             && !promotion_ids.is_empty()
-            && !shard.whole_order(part.slot).iter().all(is_named)
+            && !shard.order_items(part.slot).iter().all(is_named)
         {
             return Err(self.mismatch(part));
         }
@@ -113,7 +113,7 @@ impl ShardSet<'_> {
             OrderState::Returned { .. } => Ok(self.answer(part)),
             _ => {
                 let returned = Closing::Returned(reason);
-                let records = self.follow(&self.parts_of(part), returned, context.now);
+                let records = self.close_parts(&self.parts_of(part), returned, context.now);
                 Ok(Decision::Records(records))
             }
         }
@@ -136,10 +136,10 @@ impl ShardSet<'_> {
             return Err(self.mismatch(part));
         }
         for id in promotion_ids {
-            self.shard(self.place_of(id)).known_promotion(id)?;
+            self.shard(self.shard_index_of(id)).known_promotion(id)?;
         }
-        let place = self.place_of(first);
-        self.shard(place).check_room()?;
+        let shard_index = self.shard_index_of(first);
+        self.shard(shard_index).check_capacity()?;
         let nothing = Item {
             promotion_id: first.clone(),
             quantity: 0,
@@ -153,18 +153,25 @@ impl ShardSet<'_> {
             },
             at: context.now,
         };
-        Ok(Decision::Records(smallvec![(place, record)]))
+        Ok(Decision::Records(smallvec![(shard_index, record)]))
     }
 
     /// The records that close these parts with `outcome`. The primary part must come first.
-    pub(crate) fn follow(&self, parts: &[Part], outcome: Closing, now: UnixMs) -> Records {
-        let home = parts[0];
-        let record = |part: &Part| {
-            let record = self.shard(part.place).follow(part.slot, outcome, now)?;
-            Some((part.place, record))
+    pub(crate) fn close_parts(
+        &self,
+        parts: &[OrderPart],
+        outcome: Closing,
+        now: UnixMs,
+    ) -> Records {
+        let primary = parts[0];
+        let record = |part: &OrderPart| {
+            let record = self
+                .shard(part.shard_index)
+                .closing_record(part.slot, outcome, now)?;
+            Some((part.shard_index, record))
         };
         let mut records: Records = parts.iter().filter_map(record).collect();
-        records.extend(self.note_told(home, outcome, now));
+        records.extend(self.note_told(primary, outcome, now));
         records
     }
 }

@@ -34,7 +34,7 @@ impl Shard {
     /// returns another.
     pub fn ended_early(&self, now: UnixMs, latest: UnixMs) -> Option<Record> {
         let by_any_clock = latest.plus_ms(2 * CLOCK_TOLERANCE_MS);
-        let promotion = self.promotions.run_out_after(by_any_clock).next()?;
+        let promotion = self.promotions.timed_out_after(by_any_clock).next()?;
         let changed = PromotionChanged {
             promotion_id: promotion.id.clone(),
             // Flow consumers recognise a reopening by the terms in the record.

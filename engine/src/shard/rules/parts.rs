@@ -13,13 +13,13 @@ use crate::shard::Shard;
 
 /// The location of an order's part on one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Part {
-    pub(crate) place: ShardIndex,
+pub(crate) struct OrderPart {
+    pub(crate) shard_index: ShardIndex,
     pub(crate) slot: u32,
 }
 
 /// The parts of one order; most have one.
-type Parts = SmallVec<[Part; 1]>;
+type OrderParts = SmallVec<[OrderPart; 1]>;
 
 impl Shard {
     /// The slot of an order, if it belongs to this attempt.
@@ -35,13 +35,13 @@ impl ShardSet<'_> {
     pub(crate) fn find(
         &self,
         order_id: &OrderId,
-        lead: Option<&PromotionId>,
-    ) -> Result<Part, Rejection> {
-        if let Some(lead) = lead {
-            let found = self.find_with(order_id, lead);
+        promotion_hint: Option<&PromotionId>,
+    ) -> Result<OrderPart, Rejection> {
+        if let Some(promotion_hint) = promotion_hint {
+            let found = self.find_with(order_id, promotion_hint);
             return found.map_or_else(|| reject(Code::OrderNotFound, None), Ok);
         }
-        let mut found: Option<Part> = None;
+        let mut found: Option<OrderPart> = None;
         for part in self.orders(order_id) {
             // Prefer a real order to a tombstone.
             match found {
@@ -61,65 +61,75 @@ impl ShardSet<'_> {
     /// The order with this id that has the given promotion, or else a tombstone with this id. A
     /// tombstone applies to the id regardless of promotions. An order of other promotions never
     /// matches.
-    fn find_with(&self, order_id: &OrderId, lead: &PromotionId) -> Option<Part> {
+    fn find_with(&self, order_id: &OrderId, promotion_hint: &PromotionId) -> Option<OrderPart> {
         let cancelled = || self.orders(order_id).find(|part| self.is_tombstone(*part));
-        self.order_with(order_id, lead).or_else(cancelled)
+        self.order_with(order_id, promotion_hint).or_else(cancelled)
     }
 
     /// The order with this id, if it has the given promotion.
-    pub(crate) fn order_with(&self, order_id: &OrderId, lead: &PromotionId) -> Option<Part> {
-        let place = self.place_of(lead);
-        let slot = self.shard(place).order_slot(order_id)?;
-        let part = Part { place, slot };
-        let order = self.home_of(part).unwrap_or(part);
-        let items = self.shard(order.place).whole_order(order.slot);
+    pub(crate) fn order_with(
+        &self,
+        order_id: &OrderId,
+        promotion_hint: &PromotionId,
+    ) -> Option<OrderPart> {
+        let shard_index = self.shard_index_of(promotion_hint);
+        let slot = self.shard(shard_index).order_slot(order_id)?;
+        let part = OrderPart { shard_index, slot };
+        let order = self.primary_of(part).unwrap_or(part);
+        let items = self.shard(order.shard_index).order_items(order.slot);
         items
             .iter()
-            .any(|item| item.promotion_id == *lead)
+            .any(|item| item.promotion_id == *promotion_hint)
             .then_some(order)
     }
 
-    fn is_tombstone(&self, part: Part) -> bool {
-        self.shard(part.place).orders.get(part.slot).tombstone()
+    fn is_tombstone(&self, part: OrderPart) -> bool {
+        self.shard(part.shard_index)
+            .orders
+            .get(part.slot)
+            .tombstone()
     }
 
     /// The primary part of each order with this id.
-    pub(crate) fn orders(&self, order_id: &OrderId) -> impl Iterator<Item = Part> {
-        let part = move |place: ShardIndex| {
-            let slot = self.shard(place).order_slot(order_id)?;
-            Some(Part { place, slot })
+    pub(crate) fn orders(&self, order_id: &OrderId) -> impl Iterator<Item = OrderPart> {
+        let part = move |shard_index: ShardIndex| {
+            let slot = self.shard(shard_index).order_slot(order_id)?;
+            Some(OrderPart { shard_index, slot })
         };
         let parts = self.order_shards.iter().filter_map(part);
-        parts.filter(move |part| self.home_of(*part).is_none())
+        parts.filter(move |part| self.primary_of(*part).is_none())
     }
 
     /// The primary part that belongs to a secondary part, if it exists.
-    pub(crate) fn home_of(&self, part: Part) -> Option<Part> {
-        let shard = self.shard(part.place);
+    pub(crate) fn primary_of(&self, part: OrderPart) -> Option<OrderPart> {
+        let shard = self.shard(part.shard_index);
         let CartPart { try_id, role, .. } = shard.cart(part.slot)?;
-        let CartRole::Guest { home } = role else {
+        let CartRole::Secondary { primary } = role else {
             return None;
         };
-        let place = self.place_of(home);
+        let shard_index = self.shard_index_of(primary);
         let order_id = shard.order_id_at(part.slot);
-        let slot = self.shard(place).slot_of_try(&order_id, *try_id)?;
-        Some(Part { place, slot })
+        let slot = self.shard(shard_index).slot_of_try(&order_id, *try_id)?;
+        Some(OrderPart { shard_index, slot })
     }
 
     /// All parts of an order, given its primary part, which comes first.
-    pub(crate) fn parts_of(&self, home: Part) -> Parts {
-        let mut parts: Parts = smallvec![home];
-        let shard = self.shard(home.place);
-        let Some(CartPart { try_id, role, .. }) = shard.cart(home.slot) else {
+    pub(crate) fn parts_of(&self, primary: OrderPart) -> OrderParts {
+        let mut parts: OrderParts = smallvec![primary];
+        let shard = self.shard(primary.shard_index);
+        let Some(CartPart { try_id, role, .. }) = shard.cart(primary.slot) else {
             return parts;
         };
-        if let CartRole::Home { items, .. } = role {
-            let order_id = shard.order_id_at(home.slot);
-            for place in items.iter().map(|item| self.place_of(&item.promotion_id)) {
-                if parts.iter().all(|part| part.place != place)
-                    && let Some(slot) = self.shard(place).slot_of_try(&order_id, *try_id)
+        if let CartRole::Primary { items, .. } = role {
+            let order_id = shard.order_id_at(primary.slot);
+            for shard_index in items
+                .iter()
+                .map(|item| self.shard_index_of(&item.promotion_id))
+            {
+                if parts.iter().all(|part| part.shard_index != shard_index)
+                    && let Some(slot) = self.shard(shard_index).slot_of_try(&order_id, *try_id)
                 {
-                    parts.push(Part { place, slot });
+                    parts.push(OrderPart { shard_index, slot });
                 }
             }
         }

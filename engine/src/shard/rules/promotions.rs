@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::checks::{PromotionDecision, reject};
 use crate::command::{Answer, Code, PromotionChange, Rejection};
 use crate::ids::{PromotionId, UnixMs};
-use crate::limits::{HOLDERS_MAX, HOLDERS_SCAN_BITE, IPS_RECOUNTED_MAX, QUANTITY_MAX};
+use crate::limits::{HOLDERS_MAX, HOLDERS_SCAN_BUDGET, IPS_RECOUNTED_MAX, QUANTITY_MAX};
 use crate::order::OrderState;
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
 use crate::record::{PromotionChanged, Record};
@@ -86,18 +86,18 @@ impl Shard {
             ));
         }
         let prefix = terms.limits.ipv6_prefix;
-        let counts_anew = prefix != promotion.terms.limits.ipv6_prefix
+        let needs_recount = prefix != promotion.terms.limits.ipv6_prefix
             && prefix.is_some()
             && self.promotions.has_orders(number);
-        if counts_anew && self.ips.len() > IPS_RECOUNTED_MAX {
+        if needs_recount && self.ips.len() > IPS_RECOUNTED_MAX {
             return reject(Code::AlreadyStarted, Some(promotion_id));
         }
         // Flow consumers recognise a reopening by the terms in the record.
-        let shows_terms = !same_terms || promotion.closed.is_some();
+        let includes_terms = !same_terms || promotion.closed.is_some();
         let changed = Box::new(PromotionChanged {
             promotion_id: promotion_id.clone(),
-            terms_before: shows_terms.then(|| promotion.terms.clone()),
-            terms_after: shows_terms.then(|| Arc::new(terms)),
+            terms_before: includes_terms.then(|| promotion.terms.clone()),
+            terms_after: includes_terms.then(|| Arc::new(terms)),
             add_quantity: add,
             stopped_before: promotion.stopped,
             stopped_after: promotion.stopped,
@@ -209,7 +209,7 @@ impl Shard {
         }
         let end = self.orders.end();
         let mut slot = from;
-        while slot < end && slot - from < HOLDERS_SCAN_BITE && order_ids.len() < HOLDERS_MAX {
+        while slot < end && slot - from < HOLDERS_SCAN_BUDGET && order_ids.len() < HOLDERS_MAX {
             let order = self.orders.get(slot);
             let holds = order.taken()
                 && match order.state() {
@@ -253,7 +253,7 @@ fn check_change(
 ) -> Result<(), Code> {
     let version = promotion.version;
     let state = promotion.state(now);
-    let goes_on = change.ends_at.is_some() && terms.ends_at.is_none_or(|end| now < end);
+    let reopens = change.ends_at.is_some() && terms.ends_at.is_none_or(|end| now < end);
     let has_started = promotion.terms.starts_at.is_none_or(|start| start <= now);
     if state == PromotionState::Deleted {
         Err(Code::Deleted)
@@ -262,7 +262,7 @@ fn check_change(
         .is_some_and(|expected| expected != version)
     {
         Err(Code::VersionConflict { version })
-    } else if state == PromotionState::Ended && !goes_on {
+    } else if state == PromotionState::Ended && !reopens {
         Err(Code::Ended)
     } else if has_started && terms.starts_at != promotion.terms.starts_at {
         Err(Code::AlreadyStarted)

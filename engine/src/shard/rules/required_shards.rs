@@ -24,37 +24,39 @@ impl<'a> ShardSet<'a> {
                 let mut shards = grab
                     .items
                     .iter()
-                    .map(|item| self.place_of(&item.promotion_id));
+                    .map(|item| self.shard_index_of(&item.promotion_id));
                 let first = shards.next().unwrap_or_default();
                 let primary = sent_to.unwrap_or(first);
                 return (primary, shards.chain([first, primary]).collect());
             }
             Command::Cancel {
                 promotion_ids,
-                lead,
+                promotion_hint,
                 ..
-            } => self.shards_of(promotion_ids.iter().chain(lead)),
+            } => self.shards_of(promotion_ids.iter().chain(promotion_hint)),
             Command::Confirm { .. } | Command::GetOrder { .. } | Command::ChangeOrder(_) => {
-                self.shards_of(command.lead())
+                self.shards_of(command.promotion_hint())
             }
-            Command::FindOrders(_) => self.places().collect(),
+            Command::FindOrders(_) => self.shard_indexes().collect(),
             _ => ShardMask::of(sent_to.unwrap_or_default()),
         };
         (sent_to.unwrap_or_default(), named)
     }
 
-    /// The shards that hold a command's order, and the shards that its parts refer to. `lead` is a
-    /// promotion that the command says the order has.
+    /// The shards that hold a command's order, and the shards that its parts refer to.
+    /// `promotion_hint` is a promotion that the command says the order has.
     pub(crate) fn shards_of_order(
         &self,
         order_id: &OrderId,
-        lead: Option<&PromotionId>,
+        promotion_hint: Option<&PromotionId>,
     ) -> ShardMask {
-        // Once the lead has identified the order, no rule searches the other shards for its id.
-        if let Some(order) = lead.and_then(|lead| self.order_with(order_id, lead)) {
-            return self.shards_of_part(order.place, order.slot);
+        // Once the hint has identified the order, no rule searches the other shards for its id.
+        if let Some(order) =
+            promotion_hint.and_then(|promotion_hint| self.order_with(order_id, promotion_hint))
+        {
+            return self.shards_of_part(order.shard_index, order.slot);
         }
-        let parts = self.places().filter_map(|shard| {
+        let parts = self.shard_indexes().filter_map(|shard| {
             let slot = self.shard(shard).order_slot(order_id)?;
             Some(self.shards_of_part(shard, slot))
         });
@@ -65,10 +67,13 @@ impl<'a> ShardSet<'a> {
     pub(crate) fn prefetch_order(
         &self,
         order_id: &OrderId,
-        lead: Option<&PromotionId>,
+        promotion_hint: Option<&PromotionId>,
         prefetcher: &mut Prefetcher<'a>,
     ) {
-        let shards = lead.map_or_else(|| self.places().collect(), |lead| self.shards_of([lead]));
+        let shards = promotion_hint.map_or_else(
+            || self.shard_indexes().collect(),
+            |promotion_hint| self.shards_of([promotion_hint]),
+        );
         for shard in shards.iter() {
             prefetcher.order(self.shard(shard), order_id);
         }
@@ -77,16 +82,16 @@ impl<'a> ShardSet<'a> {
     /// The shard of one part of an order, and the shards that this part refers to.
     fn shards_of_part(&self, shard: ShardIndex, slot: u32) -> ShardMask {
         let others = match self.shard(shard).cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::Home { items, .. }) => {
+            Some(CartRole::Primary { items, .. }) => {
                 self.shards_of(items.iter().map(|item| &item.promotion_id))
             }
-            Some(CartRole::Guest { home }) => self.shards_of([home]),
+            Some(CartRole::Secondary { primary }) => self.shards_of([primary]),
             None => ShardMask::NONE,
         };
         ShardMask::of(shard) | others
     }
 
     fn shards_of<'p>(&self, ids: impl IntoIterator<Item = &'p PromotionId>) -> ShardMask {
-        ids.into_iter().map(|id| self.place_of(id)).collect()
+        ids.into_iter().map(|id| self.shard_index_of(id)).collect()
     }
 }

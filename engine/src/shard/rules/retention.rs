@@ -4,10 +4,10 @@
 
 use smallvec::{SmallVec, smallvec};
 
-use super::parts::Part;
+use super::parts::OrderPart;
 use super::shard_set::{Records, ShardSet};
 use crate::ids::{ShardIndex, UnixMs};
-use crate::limits::FORGET_SCAN_BITE;
+use crate::limits::PURGE_SCAN_BUDGET;
 use crate::order::Order;
 use crate::promotion::CloseReason;
 use crate::record::Record;
@@ -38,7 +38,7 @@ impl Retention {
 impl Shard {
     /// The record that purges one promotion that has no orders and is past its retention. After the
     /// record is applied, the next call returns another.
-    pub fn forgettable_promotion(&self, now: UnixMs, retention: Retention) -> Option<Record> {
+    pub fn promotion_purge_record(&self, now: UnixMs, retention: Retention) -> Option<Record> {
         let closed_by = UnixMs(now.0.checked_sub(retention.closed_ms)?);
         let first = |stage| self.promotions.due(stage, closed_by).next();
         let promotion = first(Stage::Deleted).or_else(|| first(Stage::Ended))?;
@@ -54,52 +54,56 @@ impl ShardSet<'_> {
     /// `cursor`. Returns the records that purge the orders past their retention, and the next
     /// cursor. The scan stops early once the records hold `orders_max` parts, counted over all
     /// shards.
-    pub fn forgettable(
+    pub fn purge_records(
         &self,
-        place: ShardIndex,
+        shard_index: ShardIndex,
         cursor: u32,
         now: UnixMs,
         retention: Retention,
         orders_max: usize,
     ) -> (Records, u32) {
-        let shard = self.shard(place);
+        let shard = self.shard(shard_index);
         let end = shard.orders.end();
         let mut slot = if cursor >= end { 0 } else { cursor };
-        let mut forgotten: SmallVec<[(ShardIndex, Vec<Order>); 1]> = smallvec![(place, Vec::new())];
+        let mut purged: SmallVec<[(ShardIndex, Vec<Order>); 1]> =
+            smallvec![(shard_index, Vec::new())];
         let mut orders = 0;
-        for _ in 0..FORGET_SCAN_BITE {
+        for _ in 0..PURGE_SCAN_BUDGET {
             if slot >= end || orders >= orders_max {
                 break;
             }
-            let part = Part { place, slot };
+            let part = OrderPart { shard_index, slot };
             if shard.orders.get(slot).taken()
-                && self.is_over(part, now, retention)
-                && self.home_of(part).is_none()
+                && self.is_past_retention(part, now, retention)
+                && self.primary_of(part).is_none()
             {
                 for part in self.parts_of(part) {
                     orders += 1;
-                    let order = self.shard(part.place).order_at(part.slot);
-                    match forgotten.iter_mut().find(|(place, _)| *place == part.place) {
+                    let order = self.shard(part.shard_index).order_at(part.slot);
+                    match purged
+                        .iter_mut()
+                        .find(|(shard_index, _)| *shard_index == part.shard_index)
+                    {
                         Some((_, orders)) => orders.push(order),
-                        None => forgotten.push((part.place, vec![order])),
+                        None => purged.push((part.shard_index, vec![order])),
                     }
                 }
             }
             slot += 1;
         }
-        forgotten.retain(|(_, orders)| !orders.is_empty());
-        let forget = |(place, orders)| {
+        purged.retain(|(_, orders)| !orders.is_empty());
+        let purge = |(shard_index, orders)| {
             let (tries, at) = (Vec::new(), now);
-            (place, Record::Forgotten { orders, tries, at })
+            (shard_index, Record::Forgotten { orders, tries, at })
         };
-        (forgotten.into_iter().map(forget).collect(), slot)
+        (purged.into_iter().map(purge).collect(), slot)
     }
 
     /// Whether an order is past its retention. An order is kept while its grab may be retried. A
     /// paid order counts towards its buyer's limits, so it is kept until its promotions have also
     /// been closed for the retention period.
-    fn is_over(&self, part: Part, now: UnixMs, retention: Retention) -> bool {
-        let shard = self.shard(part.place);
+    fn is_past_retention(&self, part: OrderPart, now: UnixMs, retention: Retention) -> bool {
+        let shard = self.shard(part.shard_index);
         let state = shard.orders.get(part.slot).state();
         let is_past = |closed: Option<UnixMs>, ms: u64| {
             closed.is_some_and(|closed| now >= closed.plus_ms(ms))
@@ -107,21 +111,21 @@ impl ShardSet<'_> {
         if !is_past(state.closed_at(), retention.closed_ms) {
             return false;
         }
-        let is_repeated_no_more = is_past(state.closed_at(), retention.while_open_ms);
-        if !state.live() && is_repeated_no_more {
+        let retry_window_passed = is_past(state.closed_at(), retention.while_open_ms);
+        if !state.live() && retry_window_passed {
             return true;
         }
         let kept_ms = if state.live() { retention.closed_ms } else { 0 };
-        shard.whole_order(part.slot).iter().all(|item| {
+        shard.order_items(part.slot).iter().all(|item| {
             let id = &item.promotion_id;
-            let promotion = self.shard(self.place_of(id)).promotion(id);
+            let promotion = self.shard(self.shard_index_of(id)).promotion(id);
             // After a forced recovery, the promotion may be missing on that shard.
             let Some(promotion) = promotion else {
                 return true;
             };
             promotion.closed.is_some_and(|(reason, at)| {
-                let sells_no_more = reason == CloseReason::Deleted || is_repeated_no_more;
-                sells_no_more && is_past(Some(at), kept_ms)
+                let cannot_sell = reason == CloseReason::Deleted || retry_window_passed;
+                cannot_sell && is_past(Some(at), kept_ms)
             })
         })
     }

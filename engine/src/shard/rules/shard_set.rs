@@ -14,7 +14,7 @@
 use smallvec::{SmallVec, smallvec};
 
 use super::checks::PromotionDecision;
-use super::parts::Part;
+use super::parts::OrderPart;
 use crate::command::{Answer, Basis, Code, Command, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::order::{GrantedItem, GrantedItems};
@@ -52,7 +52,7 @@ impl<'a> ShardSet<'a> {
     pub fn new(shards: impl IntoIterator<Item = &'a Shard>) -> Self {
         let mut all = Self::subset((0..).map(ShardIndex).zip(shards), 0, ShardMask::NONE);
         all.count = all.shards.iter().flatten().count();
-        all.order_shards = all.places().collect();
+        all.order_shards = all.shard_indexes().collect();
         all
     }
 
@@ -77,22 +77,23 @@ impl<'a> ShardSet<'a> {
     /// item.
     pub fn decide(
         &self,
-        place: ShardIndex,
+        shard_index: ShardIndex,
         command: &Command,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         match command {
-            Command::Grab(grab) => self.decide_grab(place, grab, context),
-            Command::Confirm { order_id, lead } => {
-                self.decide_confirm(order_id, lead.as_ref(), context)
-            }
+            Command::Grab(grab) => self.decide_grab(shard_index, grab, context),
+            Command::Confirm {
+                order_id,
+                promotion_hint,
+            } => self.decide_confirm(order_id, promotion_hint.as_ref(), context),
             Command::Cancel {
                 order_id,
                 reason,
                 refund,
                 promotion_ids,
-                lead,
-            } => match self.find(order_id, lead.as_ref()) {
+                promotion_hint,
+            } => match self.find(order_id, promotion_hint.as_ref()) {
                 Ok(part) => self.decide_cancel(part, *reason, *refund, promotion_ids, context),
                 Err(Rejection {
                     code: Code::OrderNotFound,
@@ -102,16 +103,19 @@ impl<'a> ShardSet<'a> {
             },
             Command::ChangeOrder(change) => self.decide_change_order(change, context),
             Command::FindOrders(search) => Ok(Decision::Answer(self.find_orders(search))),
-            Command::GetOrder { order_id, lead } => {
-                let part = self.find(order_id, lead.as_ref());
+            Command::GetOrder {
+                order_id,
+                promotion_hint,
+            } => {
+                let part = self.find(order_id, promotion_hint.as_ref());
                 part.map(|part| self.answer(part))
             }
             _ => match self
-                .shard(place)
+                .shard(shard_index)
                 .decide_about_promotions(command, context)?
             {
                 PromotionDecision::Record(record) => {
-                    Ok(Decision::Records(smallvec![(place, record)]))
+                    Ok(Decision::Records(smallvec![(shard_index, record)]))
                 }
                 PromotionDecision::Answer(answer) => Ok(Decision::Answer(answer)),
             },
@@ -122,7 +126,7 @@ impl<'a> ShardSet<'a> {
     pub(crate) fn prefetch(&self, primary: ShardIndex, command: &Command) {
         let mut prefetcher = Prefetcher::default();
         if let Command::Grab(grab) = command {
-            for (shard, item) in self.placed(primary, grab) {
+            for (shard, item) in self.items_with_shards(primary, grab) {
                 prefetcher.item(self.shard(shard), grab, item);
             }
         } else {
@@ -138,18 +142,18 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The indexes of all shards.
-    pub(crate) fn places(&self) -> impl Iterator<Item = ShardIndex> + use<> {
+    pub(crate) fn shard_indexes(&self) -> impl Iterator<Item = ShardIndex> + use<> {
         (0..).map(ShardIndex).take(self.count)
     }
 
     /// The shard of a promotion.
-    pub(crate) fn place_of(&self, promotion_id: &PromotionId) -> ShardIndex {
+    pub(crate) fn shard_index_of(&self, promotion_id: &PromotionId) -> ShardIndex {
         let shard = usize::from(shard_of(promotion_id).0) % self.count;
         ShardIndex(u8::try_from(shard).expect("there are few shards"))
     }
 
     /// The rejection of a command that does not match the order with this primary part.
-    pub(crate) fn mismatch(&self, part: Part) -> Rejection {
+    pub(crate) fn mismatch(&self, part: OrderPart) -> Rejection {
         Rejection {
             code: Code::OrderMismatch,
             promotion_id: None,
@@ -157,15 +161,15 @@ impl<'a> ShardSet<'a> {
         }
     }
 
-    pub(crate) fn answer(&self, part: Part) -> Decision {
-        let answer = self.shard(part.place).order_answer(part.slot);
+    pub(crate) fn answer(&self, part: OrderPart) -> Decision {
+        let answer = self.shard(part.shard_index).order_answer(part.slot);
         Decision::Answer(self.with_prices(answer))
     }
 
     /// The response for these records, which must be applied already. The primary's comes first.
     pub fn answer_to(&self, records: &[(ShardIndex, Record)], context: &DecisionContext) -> Answer {
-        let (home, record) = &records[0];
-        let answer = self.shard(*home).answer(record, context);
+        let (primary, record) = &records[0];
+        let answer = self.shard(*primary).answer(record, context);
         if matches!(record, Record::Granted(_)) {
             return answer;
         }
@@ -176,7 +180,7 @@ impl<'a> ShardSet<'a> {
     pub(crate) fn with_prices(&self, mut answer: Answer) -> Answer {
         let prices = |order_id: &OrderId, items: &GrantedItems| {
             let price = |item: &GrantedItem| {
-                let shard = self.shard(self.place_of(&item.promotion_id));
+                let shard = self.shard(self.shard_index_of(&item.promotion_id));
                 shard.price_in(shard.order_slot(order_id)?, item)
             };
             prices::listed(items.iter().map(price))

@@ -73,7 +73,7 @@ impl Attempts {
     pub fn used_up(
         &self,
         terms: &Terms,
-        callers: Option<u32>,
+        caller_limit: Option<u32>,
         context: &DecisionContext,
     ) -> Option<u64> {
         let rate = terms.rate.or(context.default_rate);
@@ -83,7 +83,7 @@ impl Attempts {
             allowed.div_ceil(100)
         };
         let allowed = rate.map(allowed).into_iter();
-        let allowed = allowed.chain(callers.map(u128::from)).min()?;
+        let allowed = allowed.chain(caller_limit.map(u128::from)).min()?;
         let used = self.at(terms, context);
         (u128::from(used) >= allowed).then(|| {
             let elapsed_ms = if self.has_passed(terms, context) {
@@ -118,7 +118,7 @@ impl Attempts {
     }
 
     /// Loads one word, only to bring this value into the CPU cache.
-    pub(crate) fn look(&self) -> u64 {
+    pub(crate) fn prefetch(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 

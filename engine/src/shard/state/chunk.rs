@@ -11,7 +11,7 @@ pub(crate) struct Chunk<T> {
 
 impl<T: Copy + Default> Chunk<T> {
     /// Marks one more slot as used. The first use allocates `length` items.
-    pub(crate) fn take_place(&mut self, length: usize) {
+    pub(crate) fn take_slot(&mut self, length: usize) {
         if self.taken == 0 {
             self.items = vec![T::default(); length].into_boxed_slice();
         }
@@ -19,7 +19,7 @@ impl<T: Copy + Default> Chunk<T> {
     }
 
     /// Marks one slot as free. The last one frees the memory.
-    pub(crate) fn free_place(&mut self) {
+    pub(crate) fn free_slot(&mut self) {
         self.taken -= 1;
         if self.taken == 0 {
             self.items = Box::default();

@@ -14,32 +14,32 @@ use crate::command::Basis;
 use crate::shard::Shard;
 
 /// The most orders that a rejection lists.
-const NAMED_MAX: usize = 10;
+const LISTED_MAX: usize = 10;
 
 /// The most chain entries that are scanned. It bounds the cost of purging one order.
-const LOOKED_AT_MAX: usize = 32;
+const CHAIN_SCAN_MAX: usize = 32;
 
 /// Selects the chains of pins or the chains of IP addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Of {
+pub(crate) enum UsageKind {
     Pin,
     Ip,
 }
 
 impl Line {
     /// The usage slot of the line's pin or IP address.
-    fn usage(&self, of: Of) -> u32 {
-        match of {
-            Of::Pin => self.pin,
-            Of::Ip => self.ip,
+    fn usage(&self, kind: UsageKind) -> u32 {
+        match kind {
+            UsageKind::Pin => self.pin,
+            UsageKind::Ip => self.ip,
         }
     }
 
     /// The order before this one in the chain.
-    fn earlier(&mut self, of: Of) -> &mut u32 {
-        match of {
-            Of::Pin => &mut self.earlier_of_pin,
-            Of::Ip => &mut self.earlier_of_ip,
+    fn earlier(&mut self, kind: UsageKind) -> &mut u32 {
+        match kind {
+            UsageKind::Pin => &mut self.earlier_of_pin,
+            UsageKind::Ip => &mut self.earlier_of_ip,
         }
     }
 }
@@ -51,18 +51,18 @@ impl Shard {
         &self,
         promotion: u32,
         usages: impl IntoIterator<Item = u32>,
-        of: Of,
+        kind: UsageKind,
     ) -> Basis {
         let mut order_ids = Vec::new();
         let mut latest = usages
             .into_iter()
-            .map(|usage| self.usages(of).latest(usage));
+            .map(|usage| self.usages(kind).latest(usage));
         let mut next = NONE;
-        for _ in 0..LOOKED_AT_MAX {
+        for _ in 0..CHAIN_SCAN_MAX {
             if next == NONE {
                 next = latest.next().unwrap_or(NONE);
             }
-            if next == NONE || order_ids.len() == NAMED_MAX {
+            if next == NONE || order_ids.len() == LISTED_MAX {
                 break;
             }
             let mut lines = self.lines(next);
@@ -71,7 +71,7 @@ impl Shard {
             if line.quantity > 0 && self.orders.get(next).state().live() {
                 order_ids.push(self.order_id_at(next));
             }
-            next = *line.earlier(of);
+            next = *line.earlier(kind);
         }
         if order_ids.is_empty() {
             Basis::NoOrder
@@ -87,49 +87,49 @@ impl Shard {
     }
 
     /// Adds an order's line to the front of the chain of its pin or IP address.
-    pub(crate) fn chain(&mut self, slot: u32, promotion: u32, of: Of) {
+    pub(crate) fn chain(&mut self, slot: u32, promotion: u32, kind: UsageKind) {
         let line = self.line_at(slot, promotion);
-        let usage = line.usage(of);
-        let earlier = self.usages_mut(of).set_latest(usage, slot);
-        *self.line_at(slot, promotion).earlier(of) = earlier;
+        let usage = line.usage(kind);
+        let earlier = self.usages_mut(kind).set_latest(usage, slot);
+        *self.line_at(slot, promotion).earlier(kind) = earlier;
     }
 
     /// Removes an order's line from the chain of its pin or IP address.
-    pub(crate) fn unchain(&mut self, slot: u32, promotion: u32, of: Of) {
+    pub(crate) fn unchain(&mut self, slot: u32, promotion: u32, kind: UsageKind) {
         let line = self.line_at(slot, promotion);
-        let (usage, earlier) = (line.usage(of), *line.earlier(of));
-        let mut at = self.usages(of).latest(usage);
+        let (usage, earlier) = (line.usage(kind), *line.earlier(kind));
+        let mut at = self.usages(kind).latest(usage);
         if at == slot {
-            self.usages_mut(of).set_latest(usage, earlier);
+            self.usages_mut(kind).set_latest(usage, earlier);
             return;
         }
-        for looked_at in 1..=LOOKED_AT_MAX {
+        for scanned in 1..=CHAIN_SCAN_MAX {
             if at == NONE {
                 return;
             }
-            let next = self.line_at(at, promotion).earlier(of);
+            let next = self.line_at(at, promotion).earlier(kind);
             if *next == slot {
                 *next = earlier;
                 return;
             }
-            if looked_at == LOOKED_AT_MAX {
+            if scanned == CHAIN_SCAN_MAX {
                 *next = NONE;
             }
             at = *next;
         }
     }
 
-    fn usages(&self, of: Of) -> &Usages {
-        match of {
-            Of::Pin => &self.pins,
-            Of::Ip => &self.ips,
+    fn usages(&self, kind: UsageKind) -> &Usages {
+        match kind {
+            UsageKind::Pin => &self.pins,
+            UsageKind::Ip => &self.ips,
         }
     }
 
-    fn usages_mut(&mut self, of: Of) -> &mut Usages {
-        match of {
-            Of::Pin => &mut self.pins,
-            Of::Ip => &mut self.ips,
+    fn usages_mut(&mut self, kind: UsageKind) -> &mut Usages {
+        match kind {
+            UsageKind::Pin => &mut self.pins,
+            UsageKind::Ip => &mut self.ips,
         }
     }
 

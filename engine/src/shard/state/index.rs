@@ -13,7 +13,7 @@
 //! Invariant: a partition is sorted by tag, and there is no gap between an entry and its home.
 
 /// The number of partitions of a large index.
-pub(crate) const PARTS: usize = 256;
+pub(crate) const PARTITIONS: usize = 256;
 
 /// Extra positions after the last home, for entries that were pushed right.
 const SPILL: usize = 16;
@@ -32,18 +32,18 @@ const GAP: u64 = u64::MAX;
 /// An index of slots by the hash of their keys.
 #[derive(Debug, Clone)]
 pub(crate) struct Index {
-    parts: Vec<Part>,
+    partitions: Vec<Partition>,
 }
 
 /// The position at which a missing key would be inserted.
 #[derive(Debug)]
 pub(crate) struct Vacancy {
     hash: u64,
-    place: usize,
+    position: usize,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Part {
+struct Partition {
     entries: Box<[u64]>,
     /// The number of home positions. A few spill positions follow them.
     homes: usize,
@@ -70,30 +70,30 @@ fn entry_of(hash: u64, slot: u32) -> u64 {
 /// Selects a partition by the lower bits of the hash. The shares rise evenly from the first
 /// partition to the last, which gets twice as many keys. So partitions grow at different times, and
 /// each can reuse the memory that the previous one freed.
-fn part_of(hash: u64, parts: usize) -> usize {
+fn partition_of(hash: u64, partitions: usize) -> usize {
     let share = hash & 0xffff;
     let bent = share + ((share * (0x1_0000 - share)) >> 16) / 3;
-    usize::try_from((bent * parts as u64) >> 16).expect("few parts")
+    usize::try_from((bent * partitions as u64) >> 16).expect("few parts")
 }
 
 /// A prepared search: the key's partition and tag.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Search<'a> {
-    part: &'a Part,
+    partition: &'a Partition,
     tag: u32,
 }
 
 impl Search<'_> {
     /// Prefetches the partition's header, which points to its entries.
-    pub(crate) fn look_at_part(self) -> u64 {
-        self.part.homes as u64
+    pub(crate) fn prefetch_partition(self) -> u64 {
+        self.partition.homes as u64
     }
 
     /// Prefetches the entries that a typical search or insertion reads.
-    pub(crate) fn look_at_entries(self) -> u64 {
+    pub(crate) fn prefetch_entries(self) -> u64 {
         const LINE_ENTRIES: usize = 64 / size_of::<u64>();
-        let home = self.part.home(self.tag);
-        let word = |line| self.part.entries.get(home + line * LINE_ENTRIES);
+        let home = self.partition.home(self.tag);
+        let word = |line| self.partition.entries.get(home + line * LINE_ENTRIES);
         (0..LINES_AHEAD)
             .filter_map(word)
             .fold(0, |all, word| all ^ word)
@@ -101,10 +101,10 @@ impl Search<'_> {
 }
 
 impl Index {
-    /// An empty index with the given number of partitions, from 1 to [`PARTS`].
-    pub(crate) fn new(parts: usize) -> Self {
+    /// An empty index with the given number of partitions, from 1 to [`PARTITIONS`].
+    pub(crate) fn new(partitions: usize) -> Self {
         Index {
-            parts: vec![Part::default(); parts],
+            partitions: vec![Partition::default(); partitions],
         }
     }
 
@@ -119,26 +119,26 @@ impl Index {
         hash: u64,
         is: impl FnMut(u32) -> bool,
     ) -> Result<u32, Vacancy> {
-        let Search { part, tag } = self.search(hash);
-        match part.find(tag, is) {
-            Ok(place) => Ok(slot_of(part.entries[place])),
-            Err(place) => Err(Vacancy { hash, place }),
+        let Search { partition, tag } = self.search(hash);
+        match partition.find(tag, is) {
+            Ok(position) => Ok(slot_of(partition.entries[position])),
+            Err(position) => Err(Vacancy { hash, position }),
         }
     }
 
     /// Prepares a search for this hash without reading the partition.
     pub(crate) fn search(&self, hash: u64) -> Search<'_> {
         Search {
-            part: &self.parts[part_of(hash, self.parts.len())],
+            partition: &self.partitions[partition_of(hash, self.partitions.len())],
             tag: tag_of_hash(hash),
         }
     }
 
     /// Adds a slot whose key is not in the index.
     pub(crate) fn insert(&mut self, hash: u64, slot: u32) {
-        let Search { part, tag } = self.search(hash);
-        let place = part.place(tag);
-        self.fill(Vacancy { hash, place }, slot);
+        let Search { partition, tag } = self.search(hash);
+        let position = partition.position(tag);
+        self.fill(Vacancy { hash, position }, slot);
     }
 
     /// Inserts a slot at the position where the search for its key ended.
@@ -146,35 +146,35 @@ impl Index {
     /// # Panics
     /// If the index has changed since the search, so that the key would not be found at that
     /// position.
-    pub(crate) fn fill(&mut self, Vacancy { hash, mut place }: Vacancy, slot: u32) {
-        let part = self.part_mut(hash);
+    pub(crate) fn fill(&mut self, Vacancy { hash, mut position }: Vacancy, slot: u32) {
+        let partition = self.partition_mut(hash);
         let entry = entry_of(hash, slot);
-        let is_place = part.is_place(place, tag_of_hash(hash));
+        let is_insert_position = partition.is_insert_position(position, tag_of_hash(hash));
         assert!(
-            is_place,
+            is_insert_position,
             "the index must not change between a search and the insertion"
         );
-        if part.used * 8 >= part.homes * 7 {
-            part.resize(part.homes + part.homes / 2);
-            place = part.place(tag_of_hash(hash));
+        if partition.used * 8 >= partition.homes * 7 {
+            partition.resize(partition.homes + partition.homes / 2);
+            position = partition.position(tag_of_hash(hash));
         }
-        part.insert(place, entry);
+        partition.insert(position, entry);
     }
 
     /// Removes a slot.
     pub(crate) fn remove(&mut self, hash: u64, slot: u32) {
-        let part = self.part_mut(hash);
-        let place = part.find(tag_of_hash(hash), |other| other == slot);
-        part.remove(place.expect("every taken slot is in its index"));
+        let partition = self.partition_mut(hash);
+        let position = partition.find(tag_of_hash(hash), |other| other == slot);
+        partition.remove(position.expect("every taken slot is in its index"));
     }
 
-    fn part_mut(&mut self, hash: u64) -> &mut Part {
-        let parts = self.parts.len();
-        &mut self.parts[part_of(hash, parts)]
+    fn partition_mut(&mut self, hash: u64) -> &mut Partition {
+        let partitions = self.partitions.len();
+        &mut self.partitions[partition_of(hash, partitions)]
     }
 }
 
-impl Part {
+impl Partition {
     fn home(&self, tag: u32) -> usize {
         usize::try_from((u64::from(tag) * self.homes as u64) >> 32).expect("less than all homes")
     }
@@ -184,40 +184,45 @@ impl Part {
     fn find(&self, tag: u32, mut is: impl FnMut(u32) -> bool) -> Result<usize, usize> {
         // Entries with a smaller tag are less than this value. A gap never is.
         let least = u64::from(tag) << 32;
-        let mut place = self.home(tag);
-        while self.entries.get(place).is_some_and(|entry| *entry < least) {
-            place += 1;
+        let mut position = self.home(tag);
+        while self
+            .entries
+            .get(position)
+            .is_some_and(|entry| *entry < least)
+        {
+            position += 1;
         }
-        while let Some(&entry) = self.entries.get(place)
+        while let Some(&entry) = self.entries.get(position)
             && tag_of(entry) == tag
             && entry != GAP
         {
             if is(slot_of(entry)) {
-                return Ok(place);
+                return Ok(position);
             }
-            place += 1;
+            position += 1;
         }
-        Err(place)
+        Err(position)
     }
 
     /// The position for a new entry with this tag: after all entries with a smaller or equal tag.
-    fn place(&self, tag: u32) -> usize {
-        self.find(tag, |_| false).unwrap_or_else(|place| place)
+    fn position(&self, tag: u32) -> usize {
+        self.find(tag, |_| false)
+            .unwrap_or_else(|position| position)
     }
 
     /// Whether an unsuccessful search for this tag ends at this position.
-    fn is_place(&self, place: usize, tag: u32) -> bool {
+    fn is_insert_position(&self, position: usize, tag: u32) -> bool {
         let is_before = |entry: &u64| tag_of(*entry) <= tag && *entry != GAP;
         let home = self.home(tag);
-        let follows = place == home || place > home && is_before(&self.entries[place - 1]);
-        follows && !self.entries.get(place).is_some_and(is_before)
+        let follows = position == home || position > home && is_before(&self.entries[position - 1]);
+        follows && !self.entries.get(position).is_some_and(is_before)
     }
 
     /// Inserts an entry and shifts the following entries right, up to the next gap. If there is no
     /// gap, the array is extended.
-    fn insert(&mut self, place: usize, mut entry: u64) {
+    fn insert(&mut self, position: usize, mut entry: u64) {
         self.used += 1;
-        for other in &mut self.entries[place..] {
+        for other in &mut self.entries[position..] {
             entry = std::mem::replace(other, entry);
             if entry == GAP {
                 return;
@@ -228,13 +233,15 @@ impl Part {
 
     /// Removes an entry and shifts the following entries left, up to the next gap or the next entry
     /// that is at its home.
-    fn remove(&mut self, place: usize) {
-        let at_home =
-            |(place, entry): (usize, &u64)| *entry == GAP || self.home(tag_of(*entry)) == place;
-        let behind = (place + 1..).zip(&self.entries[place + 1..]);
+    fn remove(&mut self, position: usize) {
+        let at_home = |(position, entry): (usize, &u64)| {
+            *entry == GAP || self.home(tag_of(*entry)) == position
+        };
+        let behind = (position + 1..).zip(&self.entries[position + 1..]);
         let length = behind.take_while(|entry| !at_home(*entry)).count();
-        self.entries.copy_within(place + 1..=place + length, place);
-        self.entries[place + length] = GAP;
+        self.entries
+            .copy_within(position + 1..=position + length, position);
+        self.entries[position + length] = GAP;
         self.used -= 1;
         if self.homes > HOMES_MIN && self.used * 8 < self.homes {
             self.resize(self.homes / 4);
@@ -248,12 +255,12 @@ impl Part {
         let mut entries = vec![GAP; self.homes + SPILL];
         let mut free = 0;
         for entry in self.entries.iter().filter(|entry| **entry != GAP) {
-            let place = self.home(tag_of(*entry)).max(free);
-            if place >= entries.len() {
-                entries.resize(place + SPILL, GAP);
+            let position = self.home(tag_of(*entry)).max(free);
+            if position >= entries.len() {
+                entries.resize(position + SPILL, GAP);
             }
-            entries[place] = *entry;
-            free = place + 1;
+            entries[position] = *entry;
+            free = position + 1;
         }
         self.entries = entries.into_boxed_slice();
     }
@@ -271,15 +278,15 @@ mod tests {
 
     #[test]
     fn every_slot_is_found_until_it_is_removed() {
-        let mut index = Index::new(PARTS);
+        let mut index = Index::new(PARTITIONS);
         let mut slots: Vec<u32> = Vec::new();
         // Grows to 3,000 slots and shrinks again, removing from the middle.
         for turn in 0..9_000u32 {
             if turn < 3_000 || turn % 3 == 0 && turn < 6_000 {
                 index.insert(hash_of(turn), turn);
                 slots.push(turn);
-            } else if let Some(place) = (turn as usize * 31).checked_rem(slots.len()) {
-                let slot = slots.swap_remove(place);
+            } else if let Some(position) = (turn as usize * 31).checked_rem(slots.len()) {
+                let slot = slots.swap_remove(position);
                 index.remove(hash_of(slot), slot);
                 assert_eq!(index.find(hash_of(slot), |other| other == slot), None);
             }
@@ -288,12 +295,21 @@ mod tests {
                     let found = index.find(hash_of(*slot), |other| other == *slot);
                     assert_eq!(found, Some(*slot), "in turn {turn}");
                 }
-                let used: usize = index.parts.iter().map(|part| part.used).sum();
+                let used: usize = index
+                    .partitions
+                    .iter()
+                    .map(|partition| partition.used)
+                    .sum();
                 assert_eq!(used, slots.len());
             }
         }
         assert!(slots.len() < 10, "{} are left", slots.len());
-        assert!(index.parts.iter().all(|part| part.homes <= 80));
+        assert!(
+            index
+                .partitions
+                .iter()
+                .all(|partition| partition.homes <= 80)
+        );
     }
 
     #[test]
@@ -326,25 +342,28 @@ mod tests {
 
     #[test]
     fn parts_stay_sorted_and_without_gaps_before_an_entry() {
-        let mut index = Index::new(PARTS);
+        let mut index = Index::new(PARTITIONS);
         for slot in 0..2_000 {
             index.insert(hash_of(slot), slot);
         }
         for slot in (0..2_000).step_by(3) {
             index.remove(hash_of(slot), slot);
         }
-        for part in &index.parts {
-            let tags = part.entries.iter().filter(|entry| **entry != GAP);
+        for partition in &index.partitions {
+            let tags = partition.entries.iter().filter(|entry| **entry != GAP);
             assert!(tags.clone().map(|entry| tag_of(*entry)).is_sorted());
-            for (place, entry) in part
+            for (position, entry) in partition
                 .entries
                 .iter()
                 .enumerate()
                 .filter(|(_, entry)| **entry != GAP)
             {
-                let home = part.home(tag_of(*entry));
+                let home = partition.home(tag_of(*entry));
                 assert!(
-                    home <= place && part.entries[home..place].iter().all(|entry| *entry != GAP)
+                    home <= position
+                        && partition.entries[home..position]
+                            .iter()
+                            .all(|entry| *entry != GAP)
                 );
             }
         }

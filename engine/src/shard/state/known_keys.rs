@@ -24,8 +24,8 @@ pub(crate) struct ShardFilters {
 impl Shard {
     /// Inserts all current and future orders of this shard into `known_keys`, under the given shard
     /// index.
-    pub fn register_keys(&mut self, known_keys: &KnownKeys, place: ShardIndex) {
-        self.begin_next_filters(&known_keys.filters(), place);
+    pub fn register_keys(&mut self, known_keys: &KnownKeys, shard_index: ShardIndex) {
+        self.begin_next_filters(&known_keys.filters(), shard_index);
         self.fill_next_filters(0..self.order_slots());
         self.use_next_filters();
     }
@@ -36,11 +36,11 @@ impl Shard {
     }
 
     /// Starts a rebuild: from now on, new orders are also inserted into `filters`.
-    pub(crate) fn begin_next_filters(&mut self, filters: &Filters, place: ShardIndex) {
+    pub(crate) fn begin_next_filters(&mut self, filters: &Filters, shard_index: ShardIndex) {
         self.next_key_filters = Some(ShardFilters {
-            shard: place,
+            shard: shard_index,
             orders: filters.orders().clone(),
-            buyers: filters.buyers(place).clone(),
+            buyers: filters.buyers(shard_index).clone(),
         });
     }
 

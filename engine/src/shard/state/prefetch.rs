@@ -71,17 +71,17 @@ impl<'a> Prefetcher<'a> {
     pub fn fetch(&self) {
         let searches = || self.searches.iter().copied();
         let filters = self.filters.iter();
-        let filters = filters.map(|place| place.load(Ordering::Relaxed));
-        look(searches().map(Search::look_at_part).chain(filters));
-        look(self.promotions.iter().map(|(promotion, attempts)| {
+        let filters = filters.map(|word| word.load(Ordering::Relaxed));
+        load_all(searches().map(Search::prefetch_partition).chain(filters));
+        load_all(self.promotions.iter().map(|(promotion, attempts)| {
             // A promotion and its terms each span several cache lines.
             let terms = &promotion.terms;
             let of_terms = terms.payment_timeout_ms
                 ^ u64::from(terms.starts_at.is_some())
                 ^ u64::from(terms.limits.per_pin.is_some());
-            promotion.counters.remaining ^ promotion.version ^ of_terms ^ attempts.look()
+            promotion.counters.remaining ^ promotion.version ^ of_terms ^ attempts.prefetch()
         }));
-        look(searches().map(Search::look_at_entries));
+        load_all(searches().map(Search::prefetch_entries));
     }
 
     /// Adds the lookup of an order id on `shard`.
@@ -112,9 +112,9 @@ impl<'a> Prefetcher<'a> {
         }
         if let Some(ShardFilters { orders, buyers, .. }) = &shard.key_filters {
             let words = [
-                orders.place(orders.order(order_id)),
-                buyers.place(buyers.pin(pin)),
-                buyers.place(buyers.ip(ip)),
+                orders.word_for(orders.order(order_id)),
+                buyers.word_for(buyers.pin(pin)),
+                buyers.word_for(buyers.ip(ip)),
             ];
             for word in words.into_iter().flatten() {
                 self.filters.push(word);
@@ -124,6 +124,6 @@ impl<'a> Prefetcher<'a> {
 }
 
 /// Forces the CPU to load all these words.
-fn look(words: impl Iterator<Item = u64>) {
+fn load_all(words: impl Iterator<Item = u64>) {
     black_box(words.fold(0, |all, word| all ^ word));
 }

@@ -13,7 +13,7 @@ const NO_PRICE: u32 = 0;
 
 /// Every distinct price that a promotion of this shard has had.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Prices {
+pub(crate) struct PriceTable {
     /// By number, from 1.
     all: Vec<UnitPrice>,
     numbers: BTreeMap<UnitPrice, u32>,
@@ -21,7 +21,7 @@ pub(crate) struct Prices {
     now: Vec<u32>,
 }
 
-impl Prices {
+impl PriceTable {
     /// The number of a price. A new price is interned.
     pub(crate) fn number_of(&mut self, price: Option<UnitPrice>) -> u32 {
         let Some(price) = price else { return NO_PRICE };
@@ -33,8 +33,8 @@ impl Prices {
 
     /// The price with this number.
     pub(crate) fn get(&self, number: u32) -> Option<UnitPrice> {
-        let place = (number as usize).checked_sub(1)?;
-        Some(self.all[place])
+        let position = (number as usize).checked_sub(1)?;
+        Some(self.all[position])
     }
 
     /// The number of a promotion's current price.

@@ -42,7 +42,7 @@ pub(crate) struct Promotions {
     /// By stage.
     lists: [Lists; 3],
     /// Promotions that were closed because they reached their end time, sorted by that time.
-    run_out: BTreeSet<(UnixMs, u32)>,
+    timed_out: BTreeSet<(UnixMs, u32)>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -104,8 +104,8 @@ impl Promotions {
     }
 
     /// Promotions that were closed for reaching their end time, although that is after `time`.
-    pub(crate) fn run_out_after(&self, time: UnixMs) -> impl Iterator<Item = &Promotion> {
-        let after = self.run_out.range((time.plus_ms(1), 0)..);
+    pub(crate) fn timed_out_after(&self, time: UnixMs) -> impl Iterator<Item = &Promotion> {
+        let after = self.timed_out.range((time.plus_ms(1), 0)..);
         after.map(|(_, number)| &self[*number as usize])
     }
 
@@ -137,12 +137,12 @@ impl Promotions {
     pub(crate) fn count_order(&mut self, number: u32, add: bool) {
         let before = self.slots[number as usize].orders;
         let after = if add { before + 1 } else { before - 1 };
-        let is_listed_anew = before.min(after) == 0 && self[number as usize].closed.is_some();
-        if is_listed_anew {
+        let must_relist = before.min(after) == 0 && self[number as usize].closed.is_some();
+        if must_relist {
             self.unlist(number);
         }
         self.slots[number as usize].orders = after;
-        if is_listed_anew {
+        if must_relist {
             self.list(number);
         }
     }
@@ -152,7 +152,7 @@ impl Promotions {
         let (lists, id, time) = self.listing(number);
         lists.by_id.insert(id, number);
         lists.by_time.extend(time.map(|time| (time, number)));
-        self.run_out.extend(self.ran_out(number));
+        self.timed_out.extend(self.timed_out_key(number));
     }
 
     /// Removes a promotion from its lists.
@@ -162,13 +162,13 @@ impl Promotions {
         if let Some(time) = time {
             lists.by_time.remove(&(time, number));
         }
-        if let Some(ran_out) = self.ran_out(number) {
-            self.run_out.remove(&ran_out);
+        if let Some(timed_out_key) = self.timed_out_key(number) {
+            self.timed_out.remove(&timed_out_key);
         }
     }
 
-    /// The promotion's key in `run_out`. `None` unless it was closed at or after its end time.
-    fn ran_out(&self, number: u32) -> Option<(UnixMs, u32)> {
+    /// The promotion's key in `timed_out`. `None` unless it was closed at or after its end time.
+    fn timed_out_key(&self, number: u32) -> Option<(UnixMs, u32)> {
         let promotion = &self[number as usize];
         let (ends_at, (reason, at)) = promotion.terms.ends_at.zip(promotion.closed)?;
         (reason == CloseReason::Ended && at >= ends_at).then_some((ends_at, number))

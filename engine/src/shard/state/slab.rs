@@ -43,7 +43,7 @@ impl<T: Copy + Default> Slab<T> {
             self.used += 1;
             self.used - 1
         };
-        self.chunks[slot as usize / CHUNK_SLOTS].take_place(CHUNK_SLOTS);
+        self.chunks[slot as usize / CHUNK_SLOTS].take_slot(CHUNK_SLOTS);
         *self.get_mut(slot) = value;
         slot
     }
@@ -51,7 +51,7 @@ impl<T: Copy + Default> Slab<T> {
     /// Frees a slot; its content becomes the default.
     pub(crate) fn remove(&mut self, slot: u32) -> T {
         let value = std::mem::take(self.get_mut(slot));
-        self.chunks[slot as usize / CHUNK_SLOTS].free_place();
+        self.chunks[slot as usize / CHUNK_SLOTS].free_slot();
         self.free.push(slot);
         value
     }
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_chunk_goes_back_with_its_last_slot_and_comes_again() {
+    fn a_chunk_is_freed_with_its_last_slot_and_allocated_again() {
         let mut slab = Slab::new();
         let slots: Vec<u32> = (0..3 * CHUNK_SLOTS).map(|_| slab.insert(7_u8)).collect();
         for slot in &slots[1..] {

@@ -47,7 +47,7 @@ pub(crate) struct Texts {
     /// The capacity of one class, in strings.
     class_texts_max: usize,
     /// Whether any class has allocated its last chunk.
-    crowded: bool,
+    nearly_full: bool,
 }
 
 impl Text {
@@ -100,18 +100,18 @@ impl Texts {
         Texts {
             classes: vec![class; SHORT_CLASSES + LONG_TEXTS.len()],
             class_texts_max,
-            crowded: false,
+            nearly_full: false,
         }
     }
 
     /// Whether the strings of one more record fit, whatever their lengths. Order ids, pins and
     /// addresses of the same length share a class, so a class can fill up before the shard reaches
     /// its order limit.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         let room = |class: &Class| {
             self.class_texts_max - class.used as usize + class.free.len() >= RECORD_TEXTS_MAX
         };
-        !self.crowded || self.classes.iter().all(room)
+        !self.nearly_full || self.classes.iter().all(room)
     }
 
     /// Stores `bytes`, which must be no longer than an id.
@@ -123,7 +123,7 @@ impl Texts {
         let index = class.free.pop().unwrap_or_else(|| {
             if class.used as usize == class.chunks.len() * CHUNK_TEXTS {
                 class.chunks.push(Chunk::default());
-                self.crowded |= class.chunks.len() * CHUNK_TEXTS >= self.class_texts_max;
+                self.nearly_full |= class.chunks.len() * CHUNK_TEXTS >= self.class_texts_max;
             }
             assert!(
                 (class.used as usize) < self.class_texts_max,
@@ -135,7 +135,7 @@ impl Texts {
         let at = index as usize;
         let mut offset = at % CHUNK_TEXTS * width;
         let chunk = &mut class.chunks[at / CHUNK_TEXTS];
-        chunk.take_place(CHUNK_TEXTS * width);
+        chunk.take_slot(CHUNK_TEXTS * width);
         let chunk = &mut chunk.items;
         let (class, padding) = match number.checked_sub(SHORT_CLASSES) {
             None => (number, width - bytes.len()),
@@ -164,11 +164,11 @@ impl Texts {
         let width = width_of(class);
         let offset = text.index() % CHUNK_TEXTS * width;
         let chunk = &self.classes[class].chunks[text.index() / CHUNK_TEXTS];
-        let place = &chunk.items[offset..][..width];
+        let stored = &chunk.items[offset..][..width];
         if class < SHORT_CLASSES {
-            &place[..width - text.padding()]
+            &stored[..width - text.padding()]
         } else {
-            &place[1..=usize::from(place[0])]
+            &stored[1..=usize::from(stored[0])]
         }
     }
 
@@ -176,7 +176,7 @@ impl Texts {
     pub(crate) fn remove(&mut self, text: Text) {
         let index = u32::try_from(text.index()).expect("an index has 26 bits");
         let class = &mut self.classes[text.class()];
-        class.chunks[text.index() / CHUNK_TEXTS].free_place();
+        class.chunks[text.index() / CHUNK_TEXTS].free_slot();
         class.free.push(index);
     }
 }
@@ -208,17 +208,17 @@ mod tests {
     fn a_full_class_is_noticed_while_a_record_still_fits() {
         let mut texts = Texts::of_size(2 * CHUNK_TEXTS);
         let mut kept = Vec::new();
-        while texts.has_room() {
+        while texts.has_capacity() {
             kept.push(texts.insert(b"a-pin-of-14-by"));
         }
         assert_eq!(kept.len(), 2 * CHUNK_TEXTS - RECORD_TEXTS_MAX + 1);
         for _ in 1..RECORD_TEXTS_MAX {
             kept.push(texts.insert(b"order-000000014"));
         }
-        assert!(!texts.has_room());
+        assert!(!texts.has_capacity());
         assert_eq!(texts.get(kept[0]), b"a-pin-of-14-by");
         kept.drain(..RECORD_TEXTS_MAX)
             .for_each(|text| texts.remove(text));
-        assert!(texts.has_room());
+        assert!(texts.has_capacity());
     }
 }

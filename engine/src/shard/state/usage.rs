@@ -10,7 +10,7 @@ use std::hash::{BuildHasher, Hasher};
 use foldhash::SharedSeed;
 use foldhash::quality::SeedableRandomState;
 
-use super::index::{Index, PARTS, Search, Vacancy};
+use super::index::{Index, PARTITIONS, Search, Vacancy};
 use super::orders::NONE;
 use super::slab::Slab;
 use super::texts::{Text, Texts};
@@ -65,7 +65,7 @@ impl Usages {
     pub(crate) fn new() -> Self {
         Usages {
             slots: Slab::new(),
-            index: Index::new(PARTS),
+            index: Index::new(PARTITIONS),
         }
     }
 

@@ -38,7 +38,7 @@ fn task() -> SequencerTask {
 }
 
 #[tokio::test]
-async fn who_cannot_read_an_entry_when_it_starts_does_not_lead() {
+async fn a_node_that_cannot_decode_an_entry_at_startup_does_not_lead() {
     let (_dir, groups) = crate::testing::groups();
     let mut task = SequencerTask {
         group: groups.shards.clone(),
@@ -79,12 +79,12 @@ fn create(id: &str) -> Command {
 }
 
 /// A sequencer whose leader period started at entry 1 of term 1, with one pending batch.
-fn actor_with_a_pending_batch(task: &mut SequencerTask) -> Sequencer<ReplySender> {
-    actor_with_pending(task, 1)
+fn sequencer_with_a_pending_batch(task: &mut SequencerTask) -> Sequencer<ReplySender> {
+    sequencer_with_pending(task, 1)
 }
 
 /// The same, with `records` records in the pending batch.
-fn actor_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer<ReplySender> {
+fn sequencer_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer<ReplySender> {
     let mut sequencer = Sequencer::new(
         Replica::new(1, 0),
         0,
@@ -107,9 +107,9 @@ fn actor_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer<Rep
 }
 
 #[tokio::test]
-async fn a_further_blank_of_the_same_leadership_leaves_what_is_pending_alone() {
+async fn another_blank_entry_of_the_same_term_keeps_pending_batches() {
     let mut task = task();
-    let mut sequencer = actor_with_a_pending_batch(&mut task);
+    let mut sequencer = sequencer_with_a_pending_batch(&mut task);
     task.handle_blank_entry(&mut sequencer, 2, Some(own_blank(1, 2)))
         .expect("a blank");
     assert_eq!(
@@ -123,18 +123,18 @@ async fn a_further_blank_of_the_same_leadership_leaves_what_is_pending_alone() {
 }
 
 #[tokio::test]
-async fn a_blank_of_a_later_leadership_of_this_node_ends_what_was_pending() {
+async fn an_own_blank_entry_of_a_later_term_aborts_pending_batches() {
     let mut task = task();
-    let mut sequencer = actor_with_a_pending_batch(&mut task);
+    let mut sequencer = sequencer_with_a_pending_batch(&mut task);
     task.handle_blank_entry(&mut sequencer, 2, Some(own_blank(2, 2)))
         .expect("a blank");
     assert_eq!((sequencer.deciding(), sequencer.pending()), (true, 0));
 }
 
 #[tokio::test]
-async fn a_blank_of_another_node_ends_what_was_pending_and_the_deciding() {
+async fn another_nodes_blank_entry_aborts_pending_batches_and_the_leader_period() {
     let mut task = task();
-    let mut sequencer = actor_with_a_pending_batch(&mut task);
+    let mut sequencer = sequencer_with_a_pending_batch(&mut task);
     task.handle_blank_entry(&mut sequencer, 2, None)
         .expect("a blank");
     assert_eq!((sequencer.deciding(), sequencer.pending()), (false, 0));
@@ -156,14 +156,14 @@ fn proposed(sequencer: &mut Sequencer<ReplySender>) -> Bytes {
 }
 
 #[tokio::test]
-async fn who_sees_that_a_stint_has_begun_finds_all_that_was_before_on_the_board() {
+async fn the_read_view_is_current_before_a_leader_period_is_announced() {
     const PROMOTIONS: usize = 20_000;
-    let mut before = actor_with_pending(&mut task(), PROMOTIONS);
+    let mut before = sequencer_with_pending(&mut task(), PROMOTIONS);
     let bytes = proposed(&mut before);
 
     let mut task = task();
     let (group, read_view) = (task.group.clone(), task.context.read_view.clone());
-    let looking = thread::spawn(move || {
+    let reader = thread::spawn(move || {
         while group.leader_term().is_none() {
             thread::yield_now();
         }
@@ -174,16 +174,19 @@ async fn who_sees_that_a_stint_has_begun_finds_all_that_was_before_on_the_board(
     mailbox.push_log(LogEvent::Batch { index: 1, bytes });
     let leader = Some(own_blank(1, 2));
     mailbox.push_log(LogEvent::Blank { index: 2, leader });
-    while !looking.is_finished() {
+    while !reader.is_finished() {
         task.run_iteration().await;
     }
-    assert!(looking.join().expect("it looks"), "the board was behind");
+    assert!(
+        reader.join().expect("the reader finishes"),
+        "the read view was stale"
+    );
 }
 
 #[tokio::test]
-async fn what_waits_beside_many_records_is_decided_when_it_is_half_as_many_or_the_log_has_spoken() {
+async fn commands_wait_for_half_of_the_uncommitted_changes_or_for_a_commit() {
     let mut task = task();
-    let mut sequencer = actor_with_pending(&mut task, 20);
+    let mut sequencer = sequencer_with_pending(&mut task, 20);
     let deadline = Instant::now() + Duration::from_mins(1);
     let execute = |number: usize| {
         let mailbox = task.group.mailbox.clone();
@@ -220,9 +223,9 @@ async fn what_waits_beside_many_records_is_decided_when_it_is_half_as_many_or_th
 }
 
 #[tokio::test]
-async fn a_turn_has_one_search_and_all_else_that_waits() {
+async fn a_turn_takes_one_search_and_all_other_queued_commands() {
     let mut task = task();
-    let mut sequencer = actor_with_a_pending_batch(&mut task);
+    let mut sequencer = sequencer_with_a_pending_batch(&mut task);
     let search = || {
         Command::FindOrders(Box::new(OrderSearch {
             filter: OrderFilter::default(),

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use qiang_engine::limits::REPEATED_WITHIN_MS;
+use qiang_engine::limits::GRAB_RETRY_WINDOW_MS;
 use qiang_engine::sequencer::Sequencer;
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::{Fatal, UnixMs};
@@ -96,7 +96,7 @@ impl SequencerTask {
         let is_behind = sequencer.run_maintenance(Retention {
             closed_ms: retention_ms.saturating_add(ahead_ms),
             while_open_ms: retention_ms
-                .max(REPEATED_WITHIN_MS)
+                .max(GRAB_RETRY_WINDOW_MS)
                 .saturating_add(ahead_ms),
         })?;
         if is_behind {

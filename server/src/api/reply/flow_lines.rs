@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use qiang_engine::order::{CartPart, CartRole, GrantedItem, Item, Order, OrderState, Told};
 use qiang_engine::promotion::{CloseReason, Promotion};
-use qiang_engine::record::{Granted, PromotionChanged, ReturnedFrom};
+use qiang_engine::record::{GrantRecord, PromotionChanged, ReturnedFrom};
 use qiang_engine::{OrderId, Pin, PromotionId, Record, TryId};
 use qiang_raft::Flow;
 use serde::{Serialize, Serializer};
@@ -313,7 +313,7 @@ fn changed_json(changed: &PromotionChanged) -> ChangedJson<'_> {
     }
 }
 
-fn granted_json(granted: &Granted) -> GrantedJson<'_> {
+fn granted_json(granted: &GrantRecord) -> GrantedJson<'_> {
     GrantedJson {
         order_id: &granted.order_id,
         pin: &granted.pin,
@@ -327,8 +327,8 @@ fn granted_json(granted: &Granted) -> GrantedJson<'_> {
 
 fn cart_json(part: &CartPart) -> CartJson<'_> {
     let (role, order_items, home_promotion_id) = match &part.role {
-        CartRole::Home { items, .. } => ("home", Some(items_json(items)), None),
-        CartRole::Guest { home } => ("guest", None, Some(home)),
+        CartRole::Primary { items, .. } => ("home", Some(items_json(items)), None),
+        CartRole::Secondary { primary } => ("guest", None, Some(primary)),
     };
     CartJson {
         try_id: Hex(part.try_id.0),

@@ -65,7 +65,7 @@ fn part(role: CartRole) -> CartPart {
 }
 
 fn granted(cart: Option<CartPart>) -> Record {
-    Record::Granted(Granted {
+    Record::Granted(GrantRecord {
         order_id: id("o-1"),
         pin: id("alice"),
         ip: "203.0.113.9".parse().unwrap(),
@@ -159,12 +159,14 @@ fn grants_show_the_buyer_the_items_and_the_part_in_a_cart() {
         "items": [{"promotion_id": "A", "quantity": 2}], "pay_within_ms": 60000,
     });
     assert_eq!(body(granted(None)), plain);
-    let guest = body(granted(Some(part(CartRole::Guest { home: id("B") }))));
+    let guest = body(granted(Some(part(CartRole::Secondary {
+        primary: id("B"),
+    }))));
     let expected = json!({"try_id": "00000000000000ab", "tentative_until": "1970-01-01T00:00:02.000Z",
                           "role": "guest", "home_promotion_id": "B"});
     assert_eq!(guest["cart"], expected);
     let items = [granted_item(2, 0)].into_iter().collect();
-    let home = body(granted(Some(part(CartRole::Home {
+    let home = body(granted(Some(part(CartRole::Primary {
         items,
         told: Told::Nothing,
     }))));

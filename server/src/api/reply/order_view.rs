@@ -225,7 +225,7 @@ mod tests {
     fn a_cart_shows_the_items_of_every_shard() {
         let mut cart = order(OrderState::Held);
         let items = [item("A", 2, 98), item("B", 1, 0)].into_iter().collect();
-        let role = CartRole::Home {
+        let role = CartRole::Primary {
             items,
             told: Told::Sealed,
         };

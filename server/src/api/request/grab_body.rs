@@ -115,7 +115,7 @@ fn grab_of(body: GrabBody) -> Result<Grab, Problem> {
         ip: body.ip.to_canonical(),
         channel: body.channel.0,
         items,
-        within: CallerLimits::default(),
+        caller_limits: CallerLimits::default(),
     })
 }
 

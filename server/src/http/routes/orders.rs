@@ -209,7 +209,7 @@ fn parse_cancel(
 
 fn parse_change(
     order_id: OrderId,
-    lead: Option<PromotionId>,
+    promotion_hint: Option<PromotionId>,
     body: &[u8],
 ) -> Result<OrderChange, Problem> {
     let Object(body) = parse::<Object<ChangeOrderBody>>(body)?;
@@ -234,7 +234,7 @@ fn parse_change(
     }
     Ok(OrderChange {
         order_id,
-        lead,
+        promotion_hint,
         items,
         reason: ReturnReason::User,
         refund: body.refund,

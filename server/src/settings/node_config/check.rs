@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::path::PathBuf;
 
-use qiang_engine::routing::{SHARDS, Sharing};
+use qiang_engine::routing::{LogLayout, SHARDS};
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 
 use super::effective::{EffectiveConfig, Error};
@@ -84,7 +84,7 @@ impl EffectiveConfig {
             ],
             "TLS between nodes needs a certificate, its key and a certificate authority: set all three files, or none",
         )?;
-        if storage.logs != 0 && Sharing::over(storage.logs).is_none() {
+        if storage.logs != 0 && LogLayout::over(storage.logs).is_none() {
             let detail = "must be 0, 1, 2, 4, 8 or 16; it has no effect";
             return Err(wrong("storage.logs", &storage.logs, detail));
         }

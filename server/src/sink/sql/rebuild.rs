@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, HashMap};
 
 use jiff::Timestamp;
 use qiang_engine::order::{
-    CartPart, CartRole, DECIDED_WHOLE, GrantedItem, GrantedItems, Item, Items, OrderState,
+    ATOMIC_TRY, CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, OrderState,
     ReturnReason, Told,
 };
 use qiang_engine::promotion::{Channel, CloseReason, Counters, Promotion};
-use qiang_engine::record::{Granted, OrderChanged, PromotionChanged, ReturnedFrom};
+use qiang_engine::record::{GrantRecord, OrderChanged, PromotionChanged, ReturnedFrom};
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{OrderId, Pin, PromotionId, Record, Replica, ShardId, UnixMs};
 use serde_json::Value;
@@ -153,7 +153,7 @@ pub(in crate::sink) fn read(
 }
 
 fn apply(state: &mut Replica, shard: u16, record: &Record) -> Result<(), Failure> {
-    let applied = state.shard_mut(ShardId(shard).place()).apply(record);
+    let applied = state.shard_mut(ShardId(shard).shard_index()).apply(record);
     applied.map_err(|error| Failure::Check(format!("the tables contradict themselves: {error}")))
 }
 
@@ -338,21 +338,23 @@ fn put(state: &mut Replica, order: &StoredOrder) -> Result<(), Failure> {
     for (shard, grabbed) in by_shard(&order.grabbed) {
         let is_home = shard == shard_of(home).0;
         let role = if is_home {
-            CartRole::Home {
+            CartRole::Primary {
                 items: all_items(state, &order.grabbed),
                 told: Told::Nothing,
             }
         } else {
-            CartRole::Guest { home: home.clone() }
+            CartRole::Secondary {
+                primary: home.clone(),
+            }
         };
         let cart = is_cart.then(|| {
             Box::new(CartPart {
-                try_id: DECIDED_WHOLE,
+                try_id: ATOMIC_TRY,
                 tentative_until: granted_at,
                 role,
             })
         });
-        let granted = Granted {
+        let granted = GrantRecord {
             order_id: order.order_id.clone(),
             pin: grabbed_by.clone(),
             ip,
@@ -404,7 +406,7 @@ fn by_shard(items: &[Item]) -> BTreeMap<u16, Items> {
 /// All items of a multi-shard order, with each promotion's remaining units.
 fn all_items(state: &Replica, items: &[Item]) -> GrantedItems {
     let granted = items.iter().map(|item| {
-        let shard = state.shard(shard_of(&item.promotion_id).place());
+        let shard = state.shard(shard_of(&item.promotion_id).shard_index());
         let remaining = shard.promotion(&item.promotion_id);
         GrantedItem {
             promotion_id: item.promotion_id.clone(),

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::order::{DECIDED_WHOLE, Order, OrderState};
-use qiang_engine::record::Granted;
+use qiang_engine::order::{ATOMIC_TRY, Order, OrderState};
+use qiang_engine::record::GrantRecord;
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::shard::Shard;
 use qiang_engine::{OrderId, PromotionId, Record, ShardId};
@@ -272,14 +272,14 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
 /// multi-shard order, but such orders are decided atomically and have none.
 fn as_decided(record: &Record) -> Record {
     let mut record = record.clone();
-    if let Record::Granted(Granted {
+    if let Record::Granted(GrantRecord {
         cart: Some(cart),
         at,
         ..
     }) = &mut record
         && cart.tentative_until == *at
     {
-        cart.try_id = DECIDED_WHOLE;
+        cart.try_id = ATOMIC_TRY;
     }
     record
 }

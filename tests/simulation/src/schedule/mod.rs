@@ -175,7 +175,7 @@ async fn grab(process: &Process, promotion: &PromotionId, order: &str) -> Result
         ip: [203, 0, 113, 9].into(),
         channel: Channel::App,
         items: [item].into_iter().collect(),
-        within: CallerLimits::default(),
+        caller_limits: CallerLimits::default(),
     };
     let service = process.service.clone();
     let granting = process.life.spawn(async move { service.grab(grab).await });

@@ -107,7 +107,7 @@ async fn check_uses_true_time(
 async fn read_first(process: &Process, promotion: &PromotionId) -> Result<Answer, Refusal> {
     let read = Command::GetOrder {
         order_id: order_id("first"),
-        lead: None,
+        promotion_hint: None,
     };
     let (node, shard) = (process.node.clone(), shard_of(promotion));
     let request = async move {

@@ -381,7 +381,7 @@ fn begin<'o>(sim: &Sim, order: &'o str) -> (PendingGrab<'o>, Grab) {
         ip: [203, 0, 113, ip].into(),
         channel: Channel::App,
         items: observed.items.iter().map(item).collect::<Items>(),
-        within: CallerLimits::default(),
+        caller_limits: CallerLimits::default(),
     };
     let alone = alone(sim, &observed);
     let call = alone.map(|(offer, units)| sim.stock().begin(order, &offer.id, units));
@@ -514,7 +514,7 @@ pub async fn keep_one(sim: &Arc<Sim>, order: &str) {
     };
     let change = OrderChange {
         order_id: order_id(order),
-        lead: lead(&observed),
+        promotion_hint: promotion_hint(&observed),
         items: observed.items.iter().map(kept).collect(),
         reason: ReturnReason::User,
         refund: true,
@@ -541,7 +541,7 @@ async fn send_cancel(sim: &Arc<Sim>, order: &str, refund: bool) -> Option<Result
         reason: ReturnReason::User,
         refund,
         promotion_ids: observed.items.iter().map(|(id, _)| id.clone()).collect(),
-        promotion_id: lead(&observed),
+        promotion_id: promotion_hint(&observed),
     };
     let response = call_any_node(sim, move |service| async move {
         service.cancel_order(request).await
@@ -561,9 +561,9 @@ async fn send_cancel(sim: &Arc<Sim>, order: &str, refund: bool) -> Option<Result
 pub async fn confirm(sim: &Arc<Sim>, order: &str) {
     let observed = sim.observed(order);
     sim.update_observed(order, |observed| observed.confirm.begin());
-    let (id, lead) = (order_id(order), lead(&observed));
+    let (id, promotion_hint) = (order_id(order), promotion_hint(&observed));
     let response = call_any_node(sim, move |service| async move {
-        service.confirm_order(&id, lead.as_ref()).await
+        service.confirm_order(&id, promotion_hint.as_ref()).await
     })
     .await;
     sim.trace.note(format_args!(
@@ -576,8 +576,8 @@ pub async fn confirm(sim: &Arc<Sim>, order: &str) {
 /// Reads an order. On any node, the read must reflect everything that was acknowledged before it.
 async fn read_order(sim: &Arc<Sim>, order: &str) {
     let observed = sim.observed(order);
-    let (id, lead) = (order_id(order), lead(&observed));
-    let requested = lead.clone();
+    let (id, promotion_hint) = (order_id(order), promotion_hint(&observed));
+    let requested = promotion_hint.clone();
     let response = call_any_node(sim, move |service| async move {
         service.get_order(&id, requested.as_ref()).await
     })
@@ -597,7 +597,7 @@ async fn read_order(sim: &Arc<Sim>, order: &str) {
         Some(Err(Refusal::Rejected(_))) => {
             let now = sim.observed(order);
             let first = now.items.first().map(|(id, _)| id);
-            let mut requested = lead.iter().chain(first);
+            let mut requested = promotion_hint.iter().chain(first);
             observed.granted.is_none() || requested.any(|id| sim.may_be_purged_at(id, &now))
         }
         _ => true,
@@ -610,7 +610,7 @@ async fn read_order(sim: &Arc<Sim>, order: &str) {
 }
 
 /// A random routing hint for the order, or none.
-fn lead(observed: &ObservedOrder) -> Option<PromotionId> {
+fn promotion_hint(observed: &ObservedOrder) -> Option<PromotionId> {
     let index = match Random.random_range(0..HINTS_OTHERWISE_ONE_IN) {
         0 => return None,
         1 => Random.random_range(0..observed.items.len()),

@@ -185,7 +185,7 @@ impl TicketSale {
         for action in actions {
             let mut change = OrderChange {
                 order_id: self.order.clone(),
-                lead: None,
+                promotion_hint: None,
                 items: [].into_iter().collect(),
                 reason: ReturnReason::User,
                 refund: true,
@@ -330,7 +330,7 @@ impl TicketSale {
             ip: [198, 51, 100, host].into(),
             channel: Channel::App,
             items: items.iter().cloned().collect(),
-            within: CallerLimits::default(),
+            caller_limits: CallerLimits::default(),
         };
         let pending = self.retry(
             grab,

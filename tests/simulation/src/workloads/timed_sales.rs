@@ -325,7 +325,7 @@ pub fn allows(shard: &Shard, record: &Record) -> bool {
             ..
         } => shard.order(order_id).is_some_and(|order| {
             let role = order.cart.map(|cart| cart.role);
-            matches!(role, Some(CartRole::Guest { .. })) || *at >= order.pay_by
+            matches!(role, Some(CartRole::Secondary { .. })) || *at >= order.pay_by
         }),
         _ => true,
     }

@@ -14,7 +14,7 @@ const GRANTED: u64 = 3;
 
 /// A record, possibly only partly decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Skimmed<'a> {
+pub enum ScannedRecord<'a> {
     /// An order of this one item was granted at this time.
     Grant(&'a Item, UnixMs),
     /// Any other record.
@@ -22,17 +22,20 @@ pub enum Skimmed<'a> {
 }
 
 /// Calls `visit` for each record of an encoded batch.
-pub fn skim(batch: &[u8], mut visit: impl FnMut(Skimmed<'_>)) -> Result<(), DecodeError> {
+pub fn scan_batch(
+    batch: &[u8],
+    mut visit: impl FnMut(ScannedRecord<'_>),
+) -> Result<(), DecodeError> {
     Batch::peek(batch)?;
     for part in parts_in(batch) {
         let (_, mut bytes) = part?;
         for _ in 0..codec::take::<usize>(&mut bytes)? {
-            let mut rest = Rest(bytes);
+            let mut rest = ByteReader(bytes);
             if let Some((item, at)) = rest.take_grant() {
                 bytes = rest.0;
-                visit(Skimmed::Grant(&item, at));
+                visit(ScannedRecord::Grant(&item, at));
             } else {
-                visit(Skimmed::Record(&codec::take(&mut bytes)?));
+                visit(ScannedRecord::Record(&codec::take(&mut bytes)?));
             }
         }
     }
@@ -40,9 +43,9 @@ pub fn skim(batch: &[u8], mut visit: impl FnMut(Skimmed<'_>)) -> Result<(), Deco
 }
 
 /// Bytes that are still to be read.
-struct Rest<'a>(&'a [u8]);
+struct ByteReader<'a>(&'a [u8]);
 
-impl<'a> Rest<'a> {
+impl<'a> ByteReader<'a> {
     fn take_grant(&mut self) -> Option<(Item, UnixMs)> {
         self.take_number().filter(|kind| *kind == GRANTED)?;
         let (_order_id, _pin) = (self.take_text()?, self.take_text()?);
@@ -88,7 +91,7 @@ mod tests {
     use crate::ids::{ShardIndex, TryId};
     use crate::order::{CartPart, CartRole};
     use crate::promotion::Channel;
-    use crate::record::Granted;
+    use crate::record::GrantRecord;
 
     fn grants() -> impl Strategy<Value = (ShardIndex, Record)> {
         let id = "[a-z抢]{1,40}";
@@ -103,13 +106,13 @@ mod tests {
         )
             .prop_map(|(id, items, rest)| {
                 let (ip, at, pay_within_ms, is_cart) = rest;
-                let home = id.parse().unwrap();
+                let primary = id.parse().unwrap();
                 let cart = Box::new(CartPart {
                     try_id: TryId(at),
                     tentative_until: UnixMs(at),
-                    role: CartRole::Guest { home },
+                    role: CartRole::Secondary { primary },
                 });
-                let granted = Granted {
+                let granted = GrantRecord {
                     order_id: id.parse().unwrap(),
                     pin: id.parse().unwrap(),
                     ip,
@@ -125,16 +128,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn skimming_finds_what_decoding_finds(decided in vec(grants(), 0..8)) {
+        fn the_scan_agrees_with_decoding(decided in vec(grants(), 0..8)) {
             let bytes = Batch::of(Tag::default(), Tag::default(), &decided).encode();
             let batch = Batch::decode(&bytes).unwrap();
             let mut expected = batch.records().map(|(_, record)| match record {
                 Record::Granted(one) if one.items.len() == 1 && one.cart.is_none() => {
-                    Skimmed::Grant(&one.items[0], one.at)
+                    ScannedRecord::Grant(&one.items[0], one.at)
                 }
-                other => Skimmed::Record(other),
+                other => ScannedRecord::Record(other),
             });
-            skim(&bytes, |found| assert_eq!(Some(found), expected.next())).unwrap();
+            scan_batch(&bytes, |found| assert_eq!(Some(found), expected.next())).unwrap();
             assert_eq!(expected.next(), None);
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use qiang_engine::batch::{Batch, Part, Tag};
+use qiang_engine::batch::{Batch, BatchPart, Tag};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::replica::Applied;
@@ -17,11 +17,11 @@ use qiang_engine::sequencer::{Effect, Sequencer};
 use qiang_engine::shard::{Decision, DecisionContext, Retention, ShardSet, Visibility};
 use qiang_engine::{Record, Replica, ShardIndex};
 
-use crate::script::{self, BEGINNING, Words};
-use crate::support::OneByOne;
+use crate::script::{self, BEGINNING, ScriptLine};
+use crate::support::SingleStep;
 use crate::transcripts::Script;
 
-pub struct ActorScript {
+pub struct SequencerScript {
     sequencer: Sequencer<String>,
     context: DecisionContext,
     lease: bool,
@@ -31,9 +31,9 @@ pub struct ActorScript {
     index: u64,
 }
 
-impl ActorScript {
+impl SequencerScript {
     pub fn new() -> Self {
-        ActorScript {
+        SequencerScript {
             sequencer: Sequencer::new(
                 Replica::new(1, 1),
                 0,
@@ -61,7 +61,7 @@ impl ActorScript {
             .filter(|command| !command.trim().is_empty())
         {
             let (caller, command) = command.split_once(':').expect("caller: command");
-            let command = Words::of(command.trim()).command();
+            let command = ScriptLine::of(command.trim()).command();
             self.sequencer
                 .handle_command(ShardIndex(0), &command, caller.trim().to_owned())
                 .unwrap();
@@ -84,18 +84,18 @@ impl ActorScript {
     }
 
     /// Another node decides a command on the committed state.
-    fn foreign(&self, me: Tag, command: &str) -> Bytes {
-        let command = Words::of(command).command();
+    fn foreign(&self, tag: Tag, command: &str) -> Bytes {
+        let command = ScriptLine::of(command).command();
         let all = ShardSet::new(self.follower.shards());
         let records = match all.decide(ShardIndex(0), &command, &self.context) {
             Ok(Decision::Records(records)) => records,
             other => panic!("the other node accepts only: {other:?}"),
         };
         Batch {
-            me,
-            prev: self.follower.tail,
-            parts: vec![Part {
-                place: ShardIndex(0),
+            tag,
+            prev_tag: self.follower.tail,
+            parts: vec![BatchPart {
+                shard_index: ShardIndex(0),
                 records: records.into_iter().map(|(_, record)| record).collect(),
             }],
         }
@@ -131,18 +131,18 @@ impl ActorScript {
                 let records: Vec<_> = records.map(Record::type_name).collect();
                 format!(
                     "propose {} after {}: {}",
-                    say_tag(batch.me),
-                    say_tag(batch.prev),
+                    format_tag(batch.tag),
+                    format_tag(batch.prev_tag),
                     records.join(", ")
                 )
             }
             Effect::Publish(changes) => {
                 let changes = changes.into_iter().map(|change| {
-                    let (shown, counters) = change.promotion();
-                    let mut said = format!("{} {} remaining", shown.id(), counters.remaining);
-                    change.publish(|shown, showing| {
+                    let (published, counters) = change.promotion();
+                    let mut said = format!("{} {} remaining", published.id(), counters.remaining);
+                    change.publish(|published, showing| {
                         if showing == Visibility::Ends {
-                            said = format!("{} gone", shown.id());
+                            said = format!("{} gone", published.id());
                         }
                     });
                     said
@@ -165,9 +165,9 @@ impl ActorScript {
     }
 }
 
-impl Script for ActorScript {
+impl Script for SequencerScript {
     fn play(&mut self, line: &str) -> Vec<String> {
-        let words = Words::of(line);
+        let words = ScriptLine::of(line);
         let mut said = Vec::new();
         match words.verb {
             "turn" => self.turn(line["turn".len()..].trim()),
@@ -255,13 +255,13 @@ impl Script for ActorScript {
 
 /// `7.2` is the second batch of leader period 7.
 fn tag(name: &str) -> Tag {
-    let (period, seq) = name.split_once('.').expect("stint.seq");
+    let (period, seq) = name.split_once('.').expect("period.seq");
     Tag {
         period: period.parse().unwrap(),
         seq: seq.parse().unwrap(),
     }
 }
 
-fn say_tag(tag: Tag) -> String {
+fn format_tag(tag: Tag) -> String {
     format!("{}.{}", tag.period, tag.seq)
 }

@@ -11,21 +11,21 @@ use qiang_engine::batch::Batch;
 use qiang_engine::command::Code;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
-use qiang_engine::limits::FORGET_BITE;
+use qiang_engine::limits::PURGE_BUDGET;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Limits, Terms};
 use qiang_engine::sequencer::{Effect, Sequencer};
 use qiang_engine::shard::{DecisionContext, PublishedPromotion, Retention, Visibility};
 use qiang_engine::{Command, PromotionId, Replica, Shard, ShardIndex, UnixMs};
 
-use crate::support::OneByOne;
-use crate::support::{Driven, create, grab, order_id, pin, promotion_id};
+use crate::support::SingleStep;
+use crate::support::{DrivenShard, create, grab, order_id, pin, promotion_id};
 
 /// A sequencer for one shard, with its read view and its proposals.
 struct Host {
     sequencer: Sequencer<()>,
     known_keys: KnownKeys,
-    shown: BTreeMap<PromotionId, Arc<PublishedPromotion>>,
+    published: BTreeMap<PromotionId, Arc<PublishedPromotion>>,
     proposed: VecDeque<Bytes>,
     context: DecisionContext,
 }
@@ -41,7 +41,7 @@ impl Host {
                 Arc::new(SingleThread),
             ),
             known_keys,
-            shown: BTreeMap::new(),
+            published: BTreeMap::new(),
             proposed: VecDeque::new(),
             context: DecisionContext::at(UnixMs(1_000)),
         }
@@ -49,12 +49,12 @@ impl Host {
 
     fn leader() -> Self {
         let mut host = Self::follower();
-        host.begin_stint();
+        host.begin_period();
         host
     }
 
     /// Starts a new leader period, which reverts all pending batches.
-    fn begin_stint(&mut self) {
+    fn begin_period(&mut self) {
         let index = self.sequencer.applied_index() + 1;
         self.sequencer.handle_blank(index, Some(index)).unwrap();
         self.proposed.clear();
@@ -83,7 +83,7 @@ impl Host {
         has_more
     }
 
-    fn hear(&mut self, bytes: &[u8]) {
+    fn handle_entry(&mut self, bytes: &[u8]) {
         let index = self.sequencer.applied_index() + 1;
         self.sequencer.handle_batch(index, bytes).unwrap();
         self.act();
@@ -91,7 +91,7 @@ impl Host {
 
     fn commit_all(&mut self) {
         while let Some(bytes) = self.proposed.pop_front() {
-            self.hear(&bytes);
+            self.handle_entry(&bytes);
         }
     }
 
@@ -103,7 +103,7 @@ impl Host {
                 Effect::Propose { bytes, .. } => self.proposed.push_back(bytes),
                 Effect::Publish(changes) => {
                     for change in changes {
-                        change.publish(|shown, showing| self.show(shown, showing));
+                        change.publish(|published, showing| self.show(published, showing));
                     }
                 }
                 Effect::Reply { .. } => {}
@@ -111,22 +111,27 @@ impl Host {
         }
     }
 
-    fn show(&mut self, shown: &Arc<PublishedPromotion>, showing: Visibility) {
+    fn show(&mut self, published: &Arc<PublishedPromotion>, showing: Visibility) {
         match showing {
-            Visibility::Begins => drop(self.shown.insert(shown.id().clone(), shown.clone())),
-            Visibility::Ends => self.shown.retain(|_, there| !Arc::ptr_eq(there, shown)),
+            Visibility::Begins => drop(
+                self.published
+                    .insert(published.id().clone(), published.clone()),
+            ),
+            Visibility::Ends => self
+                .published
+                .retain(|_, there| !Arc::ptr_eq(there, published)),
         }
     }
 
     fn shows(&self, committed: &Shard) {
-        assert_eq!(self.shown.len(), committed.promotion_count());
-        for (id, shown) in &self.shown {
-            assert_eq!(Some(&shown.promotion()), committed.promotion(id));
+        assert_eq!(self.published.len(), committed.promotion_count());
+        for (id, published) in &self.published {
+            assert_eq!(Some(&published.promotion()), committed.promotion(id));
             if self.shard().promotion(id).is_none() {
-                assert!(shown.is_unsettled(), "{id} is about to go");
+                assert!(published.is_unsettled(), "{id} is about to go");
             }
             assert!(
-                self.sequencer.pending() > 0 || !shown.is_unsettled(),
+                self.sequencer.pending() > 0 || !published.is_unsettled(),
                 "{id}"
             );
         }
@@ -161,7 +166,7 @@ fn cancel(order: &str) -> Command {
         reason: ReturnReason::User,
         refund: false,
         promotion_ids: Vec::new(),
-        lead: None,
+        promotion_hint: None,
     }
 }
 
@@ -201,7 +206,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn readers_see_what_is_committed_while_ids_go_and_come_again(events in events()) {
+    fn readers_see_committed_state_while_ids_are_purged_and_reused(events in events()) {
         let (mut leader, mut follower) = (Host::leader(), Host::follower());
         let mut late = Host::follower();
         for event in events {
@@ -211,11 +216,11 @@ proptest! {
                 }
                 Event::Commit => {
                     if let Some(bytes) = leader.proposed.pop_front() {
-                        leader.hear(&bytes);
-                        follower.hear(&bytes);
+                        leader.handle_entry(&bytes);
+                        follower.handle_entry(&bytes);
                     }
                 }
-                Event::TakeBack => leader.begin_stint(),
+                Event::TakeBack => leader.begin_period(),
                 Event::Snapshot => {
                     let mut saved = Vec::new();
                     follower.sequencer.replica().clone().save(&mut saved, &SingleThread).unwrap();
@@ -233,7 +238,7 @@ proptest! {
 }
 
 #[test]
-fn no_promotion_is_forgotten_before_every_node_can_read_that() {
+fn no_promotion_is_purged_before_all_nodes_support_the_record() {
     let mut host = Host::leader();
     host.context.protocol = 12;
     host.turn([Some(create("A", 1)), Some(delete("A")), None]);
@@ -244,7 +249,7 @@ fn no_promotion_is_forgotten_before_every_node_can_read_that() {
 }
 
 #[test]
-fn a_cancelled_order_is_forgotten_amid_the_sale_and_counters_and_its_buyers_limit_stay() {
+fn purging_a_cancelled_order_during_a_sale_keeps_counters_and_limits() {
     let by_alice = |order: &str, units: u32| {
         Command::Grab(grab(order, "alice", "203.0.113.9", &[("A", units)]))
     };
@@ -261,16 +266,16 @@ fn a_cancelled_order_is_forgotten_amid_the_sale_and_counters_and_its_buyers_limi
     };
     let pay = Command::Confirm {
         order_id: order_id("paid"),
-        lead: None,
+        promotion_hint: None,
     };
-    let mut driven = Driven::new(1);
+    let mut driven = DrivenShard::new(1);
     let (paid, cancelled) = (by_alice("paid", 2), by_alice("cancelled", 1));
     for command in [limited, paid, pay, cancelled, cancel("cancelled")] {
         driven.at(1_000, &command).unwrap();
     }
 
     let (all, kept) = (driven.alone(), Retention::of(10_000));
-    let (records, _) = all.forgettable(ShardIndex(0), 0, UnixMs(11_000), kept, FORGET_BITE);
+    let (records, _) = all.purge_records(ShardIndex(0), 0, UnixMs(11_000), kept, PURGE_BUDGET);
     driven.apply_all(records);
     assert!(driven.shard.order(&order_id("cancelled")).is_none());
     assert!(driven.shard.order(&order_id("paid")).is_some());
@@ -284,9 +289,9 @@ fn a_cancelled_order_is_forgotten_amid_the_sale_and_counters_and_its_buyers_limi
 }
 
 #[test]
-fn chores_ask_to_go_on_until_all_is_forgotten_and_take_it_in_bites() {
+fn maintenance_purges_everything_in_bounded_steps() {
     let mut host = Host::leader();
-    host.close_orders(5 * FORGET_BITE);
+    host.close_orders(5 * PURGE_BUDGET);
     let names = (0..4_000).map(|number| format!("P-{number}"));
     host.turn(
         names
@@ -298,12 +303,12 @@ fn chores_ask_to_go_on_until_all_is_forgotten_and_take_it_in_bites() {
     assert_eq!(host.shard().order_count(), 0);
     assert_eq!(host.shard().promotion_count(), 1);
     for bytes in &host.proposed {
-        assert!(Batch::decode(bytes).unwrap().records().count() <= FORGET_BITE);
+        assert!(Batch::decode(bytes).unwrap().records().count() <= PURGE_BUDGET);
     }
 }
 
 #[test]
-fn filters_lose_forgotten_orders_once_that_is_committed_and_no_others() {
+fn filters_drop_only_orders_whose_purge_is_committed() {
     let mut host = Host::leader();
     host.close_orders(20_000);
     host.turn([Some(buy("held-0", "A"))]);

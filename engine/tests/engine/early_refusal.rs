@@ -6,24 +6,24 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
-use qiang_engine::early::{self, Refused};
+use qiang_engine::early_refusal::{self, EarlyRefusal};
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, Command, PromotionId, Rejection, Shard, ShardIndex};
 
-use crate::story::{self, Listener};
+use crate::scenario::{self, Listener};
 
 /// Refuses grabs early where possible, and compares that with the shard's decision.
 #[derive(Default)]
-struct Early {
-    refused: Option<Refused>,
+struct EarlyRefusalChecker {
+    refused: Option<EarlyRefusal>,
     /// The requested promotion, and its attempt count before the command.
     attempts: Option<(PromotionId, u64)>,
     /// Early refusals by code.
     reached: BTreeMap<String, u32>,
 }
 
-impl Listener for Early {
+impl Listener for EarlyRefusalChecker {
     fn before_command(&mut self, command: &Command, context: &DecisionContext, shard: &Shard) {
         self.refused = None;
         let Command::Grab(grab) = command else { return };
@@ -31,16 +31,18 @@ impl Listener for Early {
             return;
         };
         let mut shard_shown = shard.clone();
-        let mut shown = shard_shown
+        let mut published = shard_shown
             .publish_all()
             .into_iter()
             .map(|change| change.promotion().0.clone());
-        let Some(shown) = shown.find(|shown| *shown.id() == item.promotion_id) else {
+        let Some(published) = published.find(|published| *published.id() == item.promotion_id)
+        else {
             return;
         };
         let known_keys = KnownKeys::new(1, 1);
         shard_shown.register_keys(&known_keys, ShardIndex(0));
-        self.refused = early::refuse(&shown, grab, (&known_keys, ShardIndex(0)), context);
+        self.refused =
+            early_refusal::refuse(&published, grab, (&known_keys, ShardIndex(0)), context);
         let attempts = shard.view(&item.promotion_id, context).unwrap().attempts;
         self.attempts = Some((item.promotion_id.clone(), attempts));
     }
@@ -58,7 +60,11 @@ impl Listener for Early {
             (self.refused.take(), self.attempts.take())
         {
             let after = shard.view(&promotion_id, context).unwrap().attempts;
-            assert_eq!(after, before + u64::from(refused.counts), "{refused:?}");
+            assert_eq!(
+                after,
+                before + u64::from(refused.counts_as_attempt),
+                "{refused:?}"
+            );
         }
     }
 }
@@ -67,21 +73,21 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_refused_early_the_shard_refuses_with_the_same_code(
-        steps in story::steps(),
-        default_rate in story::default_rate(),
+    fn an_early_refusal_has_the_same_code_as_the_shards_decision(
+        steps in scenario::steps(),
+        default_rate in scenario::default_rate(),
     ) {
-        story::tell(&steps, default_rate, &mut Early::default());
+        scenario::run(&steps, default_rate, &mut EarlyRefusalChecker::default());
     }
 }
 
 #[test]
-fn every_code_that_can_be_is_refused_early() {
+fn scenarios_cover_every_early_refusal_code() {
     let mut runner = TestRunner::deterministic();
-    let mut early = Early::default();
+    let mut early = EarlyRefusalChecker::default();
     for _ in 0..4_000 {
-        let steps = story::steps().new_tree(&mut runner).unwrap().current();
-        story::tell(&steps, None, &mut early);
+        let steps = scenario::steps().new_tree(&mut runner).unwrap().current();
+        scenario::run(&steps, None, &mut early);
     }
     let all = "RateLimited NotStarted Ended Stopped Deleted ChannelClosed OrderLimit PinLimit IpLimit SoldOut";
     for name in all.split_whitespace() {

@@ -9,7 +9,7 @@ use qiang_engine::command::{
     CallerLimits, Grab, OrderChange, OrderFilter, OrderSearch, OrderStage, PromotionChange,
     sum_items,
 };
-use qiang_engine::limits::FORGET_BITE;
+use qiang_engine::limits::PURGE_BUDGET;
 use qiang_engine::order::{Item, Items, Order, ReturnReason};
 use qiang_engine::promotion::{Channel, Channels, Limits, Price, PromotionState, Rate, Terms};
 use qiang_engine::shard::{DecisionContext, Retention};
@@ -17,7 +17,7 @@ use qiang_engine::{
     Answer, Command, OrderId, PromotionId, Record, Rejection, Shard, ShardIndex, UnixMs,
 };
 
-use crate::support::{self, Driven};
+use crate::support::{self, DrivenShard};
 
 /// When a scenario starts, in milliseconds of Unix time.
 const BEGINS_AT: u64 = 1_750_000_000_000;
@@ -31,7 +31,7 @@ const IPS: [&str; 4] = ["1.2.3.4", "2001:db8::1", "2001:db8::2", "2001:db8:1::1"
 const ORDERS: [&str; 7] = ["o-1", "o-2", "o-3", "order-4", "order-000005", "o:6", "o.7"];
 
 /// Generated items: indexes into `PROMOTIONS`, with quantities. A promotion may appear twice.
-type Drawn = Vec<(usize, u32)>;
+type GeneratedItems = Vec<(usize, u32)>;
 
 /// One step of a scenario. Numbers are indexes into the lists above.
 #[derive(Debug, Clone)]
@@ -41,11 +41,11 @@ pub enum Step {
         pin: usize,
         ip: usize,
         channel: usize,
-        items: Drawn,
-        within: CallerLimits,
+        items: GeneratedItems,
+        caller_limits: CallerLimits,
     },
     /// A retry of a recent grab.
-    Again {
+    Retry {
         back: usize,
     },
     Confirm {
@@ -112,7 +112,7 @@ pub enum Step {
         ms: u64,
     },
     /// Closed orders and promotions past their retention are purged.
-    Forget,
+    Purge,
     /// The digest is recorded.
     Checkpoint,
 }
@@ -120,12 +120,12 @@ pub enum Step {
 /// Observes a scenario as it runs.
 pub trait Listener {
     /// A command is about to be executed.
-    fn before_command(&mut self, _command: &Command, _moment: &DecisionContext, _shard: &Shard) {}
+    fn before_command(&mut self, _command: &Command, _context: &DecisionContext, _shard: &Shard) {}
     /// A command was executed.
     fn on_command(
         &mut self,
         _command: &Command,
-        _moment: &DecisionContext,
+        _context: &DecisionContext,
         _answer: &Result<Answer, Rejection>,
     ) {
     }
@@ -136,19 +136,23 @@ pub trait Listener {
     /// All time-driven changes up to `now` are done.
     fn on_time(&mut self, _now: UnixMs) {}
     /// These orders were purged. The list may be empty.
-    fn on_forgotten(&mut self, _orders: Vec<Order>, _now: UnixMs) {}
+    fn on_orders_purged(&mut self, _orders: Vec<Order>, _now: UnixMs) {}
     /// These promotions were purged, after the orders.
-    fn on_promotions_forgotten(&mut self, _ids: Vec<PromotionId>, _now: UnixMs) {}
+    fn on_promotions_purged(&mut self, _ids: Vec<PromotionId>, _now: UnixMs) {}
     /// A record was applied.
     fn on_record(&mut self, _record: &Record, _after: &Shard) {}
     /// A step is over.
-    fn on_step(&mut self, _shard: &Shard, _moment: &DecisionContext) {}
+    fn on_step(&mut self, _shard: &Shard, _context: &DecisionContext) {}
 }
 
 /// Runs a scenario on a new shard and returns the shard.
-pub fn tell(steps: &[Step], default_rate: Option<Rate>, listener: &mut impl Listener) -> Driven {
-    let mut told = Telling {
-        driven: Driven::new(7),
+pub fn run(
+    steps: &[Step],
+    default_rate: Option<Rate>,
+    listener: &mut impl Listener,
+) -> DrivenShard {
+    let mut told = ScenarioRunner {
+        driven: DrivenShard::new(7),
         context: DecisionContext {
             default_rate,
             ..DecisionContext::at(UnixMs(BEGINS_AT))
@@ -163,22 +167,22 @@ pub fn tell(steps: &[Step], default_rate: Option<Rate>, listener: &mut impl List
     told.driven
 }
 
-struct Telling<'l, L> {
-    driven: Driven,
+struct ScenarioRunner<'l, L> {
+    driven: DrivenShard,
     context: DecisionContext,
     /// Earlier grabs, for retries.
     grabs: Vec<Command>,
     listener: &'l mut L,
 }
 
-impl<L: Listener> Telling<'_, L> {
+impl<L: Listener> ScenarioRunner<'_, L> {
     fn step(&mut self, step: &Step) {
         match step {
             Step::Wait { ms } => {
                 self.context.now = self.context.now.plus_ms(*ms);
                 self.pass_time();
             }
-            Step::Forget => self.forget(),
+            Step::Purge => self.purge(),
             Step::Checkpoint => {
                 let digest = self.driven.shard.digest();
                 self.apply(Record::Checkpoint {
@@ -186,9 +190,9 @@ impl<L: Listener> Telling<'_, L> {
                     at: self.context.now,
                 });
             }
-            Step::Again { back } => {
-                if let Some(place) = self.grabs.len().checked_sub(back + 1) {
-                    let command = self.grabs[place].clone();
+            Step::Retry { back } => {
+                if let Some(position) = self.grabs.len().checked_sub(back + 1) {
+                    let command = self.grabs[position].clone();
                     self.execute(&command);
                 }
             }
@@ -232,10 +236,10 @@ impl<L: Listener> Telling<'_, L> {
     fn pass_time(&mut self) {
         let now = self.context.now;
         while let Some(slot) = self.driven.shard.first_due(now) {
-            let records = self.driven.alone().end_due(ShardIndex(0), slot, now);
+            let records = self.driven.alone().expiry_records(ShardIndex(0), slot, now);
             for (_, record) in records {
                 let Record::Returned { order_id, .. } = &record else {
-                    panic!("not what time brings about: {record:?}")
+                    panic!("not a time-driven record: {record:?}")
                 };
                 self.listener.on_due(order_id, now);
                 self.apply(record);
@@ -250,33 +254,33 @@ impl<L: Listener> Telling<'_, L> {
         self.listener.on_time(now);
     }
 
-    fn forget(&mut self) {
+    fn purge(&mut self) {
         let now = self.context.now;
         let retention = Retention::of(RETENTION_MS);
         let all = self.driven.alone();
-        let (records, _) = all.forgettable(ShardIndex(0), 0, now, retention, FORGET_BITE);
-        let mut forgotten = Vec::new();
+        let (records, _) = all.purge_records(ShardIndex(0), 0, now, retention, PURGE_BUDGET);
+        let mut purged = Vec::new();
         for (_, record) in records {
             if let Record::Forgotten { orders, .. } = &record {
-                forgotten.extend(orders.clone());
+                purged.extend(orders.clone());
             }
             self.apply(record);
         }
-        self.listener.on_forgotten(forgotten, now);
+        self.listener.on_orders_purged(purged, now);
         let mut ids = Vec::new();
-        while let Some(record) = self.driven.shard.forgettable_promotion(now, retention) {
+        while let Some(record) = self.driven.shard.promotion_purge_record(now, retention) {
             if let Record::PromotionForgotten { promotion, .. } = &record {
                 ids.push(promotion.id.clone());
             }
             self.apply(record);
         }
-        self.listener.on_promotions_forgotten(ids, now);
+        self.listener.on_promotions_purged(ids, now);
     }
 
     /// The command of a step, if the step makes sense now.
     fn command(&self, step: &Step) -> Option<Command> {
-        let order_at = |place: &usize| support::order_id(ORDERS[*place]);
-        let promotion_at = |place: &usize| support::promotion_id(PROMOTIONS[*place]);
+        let order_at = |position: &usize| support::order_id(ORDERS[*position]);
+        let promotion_at = |position: &usize| support::promotion_id(PROMOTIONS[*position]);
         let command = match step {
             Step::Grab {
                 order,
@@ -284,18 +288,18 @@ impl<L: Listener> Telling<'_, L> {
                 ip,
                 channel,
                 items,
-                within,
+                caller_limits,
             } => Command::Grab(Grab {
                 order_id: order_at(order),
                 pin: support::pin(PINS[*pin]),
                 ip: support::ip(IPS[*ip]),
                 channel: Channel::ALL[*channel],
                 items: items_of(items),
-                within: *within,
+                caller_limits: *caller_limits,
             }),
             Step::Confirm { order } => Command::Confirm {
                 order_id: order_at(order),
-                lead: None,
+                promotion_hint: None,
             },
             Step::Cancel {
                 order,
@@ -307,11 +311,11 @@ impl<L: Listener> Telling<'_, L> {
                 reason: *reason,
                 refund: *refund,
                 promotion_ids: promotion.iter().map(promotion_at).collect(),
-                lead: None,
+                promotion_hint: None,
             },
             Step::GetOrder { order } => Command::GetOrder {
                 order_id: order_at(order),
-                lead: None,
+                promotion_hint: None,
             },
             Step::ChangeOrder {
                 order,
@@ -321,19 +325,19 @@ impl<L: Listener> Telling<'_, L> {
                 pay_by,
                 pin,
             } => {
-                let item = |(place, quantity): (&usize, &u32)| Item {
-                    promotion_id: promotion_at(place),
+                let item = |(position, quantity): (&usize, &u32)| Item {
+                    promotion_id: promotion_at(position),
                     quantity: *quantity,
                 };
                 Command::ChangeOrder(Box::new(OrderChange {
                     order_id: order_at(order),
-                    lead: None,
+                    promotion_hint: None,
                     items: items.iter().map(item).collect(),
                     reason: ReturnReason::User,
                     refund: *refund,
                     restock: *restock,
                     pay_by: pay_by.map(|ms| self.context.now.plus_ms(ms)),
-                    pin: pin.map(|place| support::pin(PINS[place])),
+                    pin: pin.map(|position| support::pin(PINS[position])),
                 }))
             }
             Step::Create {
@@ -375,7 +379,7 @@ impl<L: Listener> Telling<'_, L> {
             } => Command::FindOrders(Box::new(OrderSearch {
                 filter: OrderFilter {
                     promotion_id: promotion.as_ref().map(promotion_at),
-                    pin: pin.map(|place| support::pin(PINS[place])),
+                    pin: pin.map(|position| support::pin(PINS[position])),
                     state: *state,
                     pay_before: pay_before.map(|ms| self.context.now.plus_ms(ms)),
                 },
@@ -400,7 +404,7 @@ impl<L: Listener> Telling<'_, L> {
                 after: after.as_ref().map(promotion_at),
                 limit: *limit,
             },
-            Step::Again { .. } | Step::Wait { .. } | Step::Forget | Step::Checkpoint => {
+            Step::Retry { .. } | Step::Wait { .. } | Step::Purge | Step::Checkpoint => {
                 return None;
             }
         };
@@ -417,18 +421,18 @@ fn from_now(terms: &Terms, now: UnixMs) -> Terms {
     }
 }
 
-fn items_of(items: &Drawn) -> Items {
+fn items_of(items: &GeneratedItems) -> Items {
     let named = items
         .iter()
-        .map(|(place, quantity)| (support::promotion_id(PROMOTIONS[*place]), *quantity));
+        .map(|(position, quantity)| (support::promotion_id(PROMOTIONS[*position]), *quantity));
     sum_items(named).unwrap()
 }
 
 // Scenario generators.
 
-fn drawn_items() -> impl Strategy<Value = Drawn> {
-    let place = prop_oneof![6 => 0..3usize, 1 => Just(3usize)];
-    prop::collection::vec((place, 1..=3u32), 1..=3)
+fn generated_items() -> impl Strategy<Value = GeneratedItems> {
+    let position = prop_oneof![6 => 0..3usize, 1 => Just(3usize)];
+    prop::collection::vec((position, 1..=3u32), 1..=3)
 }
 
 fn limit() -> impl Strategy<Value = Option<u32>> {
@@ -576,11 +580,11 @@ fn step() -> impl Strategy<Value = Step> {
     let promotion = || 0..PROMOTIONS.len();
     let channel = prop_oneof![3 => Just(0usize), 1 => 0..4usize];
     prop_oneof![
-        20 => (order(), 0..PINS.len(), 0..IPS.len(), channel, drawn_items(), caller_limits())
-            .prop_map(|(order, pin, ip, channel, items, within)| {
-                Step::Grab { order, pin, ip, channel, items, within }
+        20 => (order(), 0..PINS.len(), 0..IPS.len(), channel, generated_items(), caller_limits())
+            .prop_map(|(order, pin, ip, channel, items, caller_limits)| {
+                Step::Grab { order, pin, ip, channel, items, caller_limits }
             }),
-        8 => (0..6usize).prop_map(|back| Step::Again { back }),
+        8 => (0..6usize).prop_map(|back| Step::Retry { back }),
         6 => order().prop_map(|order| Step::Confirm { order }),
         8 => (order(), reason(), any::<bool>(), prop::option::of(promotion()))
             .prop_map(|(order, reason, refund, promotion)| Step::Cancel { order, reason, refund, promotion }),
@@ -598,7 +602,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (prop::option::of(state()), prop::option::of(promotion()), 0..4usize)
             .prop_map(|(state, after, limit)| Step::List { state, after, limit }),
         8 => wait_ms().prop_map(|ms| Step::Wait { ms }),
-        2 => Just(Step::Forget),
+        2 => Just(Step::Purge),
         1 => Just(Step::Checkpoint),
     ]
 }

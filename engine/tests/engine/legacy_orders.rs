@@ -16,13 +16,13 @@ use qiang_engine::order::{
     CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, OrderState, ReturnReason, Told,
 };
 use qiang_engine::promotion::Channel;
-use qiang_engine::record::{Granted, ReturnedFrom};
+use qiang_engine::record::{GrantRecord, ReturnedFrom};
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::sequencer::{Effect, Sequencer};
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
 use qiang_engine::{Command, OrderId, Record, Replica, Shard, ShardIndex, Tag, TryId, UnixMs};
 
-use crate::support::OneByOne;
+use crate::support::SingleStep;
 use crate::support::{create, ip, order_id, pin, promotion_id};
 
 /// Each on a shard of its own.
@@ -55,33 +55,33 @@ const STAGES: [Stage; 5] = [
 
 /// The primary's progress on one order, and how far each secondary lags.
 #[derive(Debug, Clone)]
-struct Left {
-    home: usize,
+struct LegacyOrder {
+    primary: usize,
     guests: [usize; 2],
 }
 
-fn left() -> impl Strategy<Value = Vec<Left>> {
+fn left() -> impl Strategy<Value = Vec<LegacyOrder>> {
     let one = (0..STAGES.len(), [0..STAGES.len(), 0..STAGES.len()]);
-    let one = one.prop_map(|(home, guests)| Left { home, guests });
+    let one = one.prop_map(|(primary, guests)| LegacyOrder { primary, guests });
     proptest::collection::vec(one, CARTS.len())
 }
 
-impl Left {
-    fn home(&self) -> Stage {
-        STAGES[self.home]
+impl LegacyOrder {
+    fn primary(&self) -> Stage {
+        STAGES[self.primary]
     }
 
     /// A secondary's stage. The primary commits only after every secondary has reserved its units.
-    fn guest(&self, number: usize) -> Stage {
+    fn secondary(&self, number: usize) -> Stage {
         let drawn = STAGES[self.guests[number]];
-        match self.home() {
+        match self.primary() {
             Stage::Absent | Stage::Tentative => drawn.min(Stage::Tentative),
-            home => drawn.clamp(Stage::Tentative, home),
+            primary => drawn.clamp(Stage::Tentative, primary),
         }
     }
 }
 
-fn place_of(promotion: usize) -> ShardIndex {
+fn shard_index_of(promotion: usize) -> ShardIndex {
     let shard = shard_of(&promotion_id(PROMOTIONS[promotion]));
     ShardIndex(u8::try_from(shard.0).unwrap())
 }
@@ -109,13 +109,13 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<Record> {
         quantity: 1,
     }]);
     let role = if is_home {
-        CartRole::Home {
+        CartRole::Primary {
             items: items_of(order),
             told: Told::Nothing,
         }
     } else {
-        CartRole::Guest {
-            home: promotion_id(PROMOTIONS[CARTS[order][0]]),
+        CartRole::Secondary {
+            primary: promotion_id(PROMOTIONS[CARTS[order][0]]),
         }
     };
     let cart = CartPart {
@@ -124,7 +124,7 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<Record> {
         role,
     };
     let all = [
-        Record::Granted(Granted {
+        Record::Granted(GrantRecord {
             order_id: order_id.clone(),
             pin: pin("alice"),
             ip: ip("1.2.3.4"),
@@ -164,24 +164,24 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<Record> {
 }
 
 /// All shards, loaded with the legacy orders.
-fn shards(left: &[Left]) -> Vec<Shard> {
+fn shards(left: &[LegacyOrder]) -> Vec<Shard> {
     let mut shards = vec![Shard::new(1); usize::from(SHARDS)];
     for (number, name) in PROMOTIONS.iter().enumerate() {
         let created = create(name, OFFERED);
         let all = ShardSet::new(&shards);
-        let decided = all.decide(place_of(number), &created, &DecisionContext::at(AT));
+        let decided = all.decide(shard_index_of(number), &created, &DecisionContext::at(AT));
         let Ok(Decision::Records(records)) = decided else {
             panic!("it is new: {decided:?}")
         };
-        for (place, record) in records {
-            shards[place.index()].apply(&record).unwrap();
+        for (shard_index, record) in records {
+            shards[shard_index.index()].apply(&record).unwrap();
         }
     }
     for (order, left) in left.iter().enumerate() {
-        let guests = (1..CARTS[order].len()).map(|guest| left.guest(guest - 1));
-        let stages = std::iter::once(left.home()).chain(guests);
+        let guests = (1..CARTS[order].len()).map(|secondary| left.secondary(secondary - 1));
+        let stages = std::iter::once(left.primary()).chain(guests);
         for (at, stage) in stages.enumerate() {
-            let shard = &mut shards[place_of(CARTS[order][at]).index()];
+            let shard = &mut shards[shard_index_of(CARTS[order][at]).index()];
             for record in records(order, at, stage) {
                 shard.apply(&record).unwrap();
             }
@@ -202,12 +202,12 @@ fn end_turn(sequencer: &mut Sequencer<()>) -> Option<(Tag, Bytes)> {
 }
 
 #[test]
-fn what_was_settled_or_decided_since_no_later_leader_looks_at_again() {
-    let held = Left {
-        home: Stage::Held as usize,
+fn later_leaders_do_not_settle_an_order_again() {
+    let held = LegacyOrder {
+        primary: Stage::Held as usize,
         guests: [Stage::Tentative as usize; 2],
     };
-    let left: Vec<Left> = std::iter::repeat_n(held, CARTS.len()).collect();
+    let left: Vec<LegacyOrder> = std::iter::repeat_n(held, CARTS.len()).collect();
     let before = Replica::from_shards(shards(&left));
     let known_keys = KnownKeys::new(usize::from(SHARDS), 1);
     let mut sequencer: Sequencer<()> =
@@ -221,8 +221,11 @@ fn what_was_settled_or_decided_since_no_later_leader_looks_at_again() {
         sequencer.begin_turn(DecisionContext::at(AT.plus_ms(index)));
         assert!(sequencer.settle().unwrap());
         for order in (0..CARTS.len()).filter(|_| confirms) {
-            let (order_id, lead) = (id(order), None);
-            let confirm = Command::Confirm { order_id, lead };
+            let (order_id, promotion_hint) = (id(order), None);
+            let confirm = Command::Confirm {
+                order_id,
+                promotion_hint,
+            };
             sequencer
                 .handle_command(ShardIndex(0), &confirm, ())
                 .unwrap();
@@ -238,11 +241,11 @@ fn what_was_settled_or_decided_since_no_later_leader_looks_at_again() {
 
 #[test]
 fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
-    let paid = Left {
-        home: Stage::Confirmed as usize,
+    let paid = LegacyOrder {
+        primary: Stage::Confirmed as usize,
         guests: [Stage::Confirmed as usize; 2],
     };
-    let left: Vec<Left> = std::iter::repeat_n(paid, CARTS.len()).collect();
+    let left: Vec<LegacyOrder> = std::iter::repeat_n(paid, CARTS.len()).collect();
     let before = Replica::from_shards(shards(&left));
     let mut follower = before.clone();
     let known_keys = KnownKeys::new(usize::from(SHARDS), 1);
@@ -261,7 +264,7 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
             for (back, restock, to) in [(0, true, Some("bob")), (1, true, None), (3, false, None)] {
                 let change = Command::ChangeOrder(Box::new(OrderChange {
                     order_id: id(order),
-                    lead: None,
+                    promotion_hint: None,
                     items: promotions.iter().take(back).map(nothing).collect(),
                     reason: ReturnReason::User,
                     refund: true,
@@ -294,7 +297,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_was_left_undecided_is_settled_before_anything_else(left in left()) {
+    fn in_doubt_orders_are_settled_before_any_command(left in left()) {
         let before = Replica::from_shards(shards(&left));
         // Save and load the state, as a restart does.
         let mut saved = Vec::new();
@@ -318,14 +321,14 @@ proptest! {
         prop_assert!(sequencer.replica().shards().eq(follower.shards()));
         let mut live = BTreeMap::new();
         for (order, left) in left.iter().enumerate() {
-            let expected = match left.home() {
+            let expected = match left.primary() {
                 Stage::Absent | Stage::Tentative => None,
                 Stage::Held => Some("held"),
                 Stage::Confirmed => Some("confirmed"),
                 Stage::Refunded => Some("returned"),
             };
             for promotion in CARTS[order] {
-                let shard = follower.shard(place_of(*promotion));
+                let shard = follower.shard(shard_index_of(*promotion));
                 let found = shard.order(&id(order));
                 prop_assert_eq!(found.as_ref().map(|order| order.state.as_str()), expected);
                 let is_live = found.is_some_and(|order| order.state.live());
@@ -333,7 +336,7 @@ proptest! {
             }
         }
         for (promotion, live) in live {
-            let shard = follower.shard(place_of(promotion));
+            let shard = follower.shard(shard_index_of(promotion));
             let counters = shard.promotions().next().unwrap().counters;
             prop_assert!(counters.balanced());
             prop_assert_eq!(counters.remaining, OFFERED - live);

@@ -2,14 +2,14 @@
 //! order can match.
 
 use qiang_engine::command::{OrderFilter, OrderSearch, Position};
-use qiang_engine::limits::ORDERS_LOOKED_AT;
+use qiang_engine::limits::SEARCH_SCAN_BUDGET;
 use qiang_engine::{Answer, Command, ShardIndex, UnixMs};
 
-use crate::support::{Driven, create, grab};
+use crate::support::{DrivenShard, create, grab};
 
 /// The order ids on one page, and the position at which to continue.
 fn find(
-    driven: &mut Driven,
+    driven: &mut DrivenShard,
     from: Option<Position>,
     pay_before: Option<UnixMs>,
 ) -> (Vec<String>, Option<Position>) {
@@ -33,29 +33,29 @@ fn find(
 }
 
 #[test]
-fn a_search_from_where_nothing_is_finds_nothing_and_ends() {
-    let mut driven = Driven::new(1);
+fn a_search_from_an_invalid_position_ends_without_results() {
+    let mut driven = DrivenShard::new(1);
     driven.at(1_000, &create("A", 10)).unwrap();
     let held = Command::Grab(grab("held", "alice", "1.2.3.4", &[("A", 1)]));
     driven.at(1_000, &held).unwrap();
-    for place in [0, 1, 16, 255].map(ShardIndex) {
+    for shard_index in [0, 1, 16, 255].map(ShardIndex) {
         for (bucket, slot) in [(u64::MAX, None), (u64::MAX, Some(u32::MAX))] {
             let due = Position::Due {
                 bucket,
-                place,
+                shard_index,
                 slot,
             };
             assert_eq!(find(&mut driven, Some(due), None), (vec![], None));
         }
         let slot = u32::MAX;
-        let last = Position::Slot { place, slot };
+        let last = Position::Slot { shard_index, slot };
         assert_eq!(find(&mut driven, Some(last), None), (vec![], None));
     }
 }
 
 #[test]
-fn a_search_for_what_is_to_be_paid_soon_does_not_look_at_what_has_time() {
-    let mut driven = Driven::new(1);
+fn a_search_for_near_deadlines_does_not_scan_later_ones() {
+    let mut driven = DrivenShard::new(1);
     driven.at(1_000, &create("A", 100_000)).unwrap();
     let mut grab_at = |now: u64, order: &str| {
         let grab = Command::Grab(grab(order, "alice", "1.2.3.4", &[("A", 1)]));
@@ -65,7 +65,7 @@ fn a_search_for_what_is_to_be_paid_soon_does_not_look_at_what_has_time() {
         }
     };
     let soon = grab_at(1_000, "soon");
-    for number in 0..=ORDERS_LOOKED_AT {
+    for number in 0..=SEARCH_SCAN_BUDGET {
         grab_at(1_000_000, &format!("later-{number}"));
     }
     let found = find(&mut driven, None, Some(soon.plus_ms(1)));

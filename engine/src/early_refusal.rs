@@ -12,11 +12,11 @@ use crate::shard::{DecisionContext, PublishedPromotion, ip_bytes};
 
 /// A grab that was refused early.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refused {
+pub struct EarlyRefusal {
     /// The response to the client.
     pub rejection: Rejection,
     /// Whether it counts as an attempt in the promotion's current rate window.
-    pub counts: bool,
+    pub counts_as_attempt: bool,
 }
 
 /// Checks a grab against the promotion of its first item, in the same order as
@@ -25,45 +25,48 @@ pub struct Refused {
 /// Returns `None` if the shard actor must decide. That is always so while an uncommitted batch
 /// could change the outcome. This function does not count attempts.
 pub fn refuse(
-    shown: &PublishedPromotion,
+    published: &PublishedPromotion,
     grab: &Grab,
-    (known_keys, place): (&KnownKeys, ShardIndex),
+    (known_keys, shard_index): (&KnownKeys, ShardIndex),
     context: &DecisionContext,
-) -> Option<Refused> {
+) -> Option<EarlyRefusal> {
     let known_keys = known_keys.filters();
     // Leave a possible retry to the shard actor, which replays the original response.
-    if shown.is_unsettled()
+    if published.is_unsettled()
         || known_keys
             .orders()
             .may_have(known_keys.orders().order(&grab.order_id))
     {
         return None;
     }
-    let (terms, attempts) = (shown.terms(), shown.attempts());
+    let (terms, attempts) = (published.terms(), published.attempts());
     let item = grab.items.first()?;
-    let refused = |code, counts| {
+    let refused = |code, counts_as_attempt| {
         let promotion_id = Some(item.promotion_id.clone());
         let rejection = Rejection::new(code, promotion_id);
-        Some(Refused { rejection, counts })
+        Some(EarlyRefusal {
+            rejection,
+            counts_as_attempt,
+        })
     };
-    if let Some(code) = shown.closed_to(grab.channel, context.now) {
+    if let Some(code) = published.sale_rejection(grab.channel, context.now) {
         return refused(code, false);
     }
-    if let Some(retry_after_ms) = attempts.used_up(terms, grab.within.attempts, context) {
+    if let Some(retry_after_ms) = attempts.used_up(terms, grab.caller_limits.attempts, context) {
         return refused(Code::RateLimited { retry_after_ms }, false);
     }
-    let remaining = shown.counters().remaining;
+    let remaining = published.counters().remaining;
     // Only the shard actor starts a new rate window.
     if remaining >= u64::from(item.quantity) || attempts.has_passed(terms, context) {
         return None;
     }
-    let buyers = known_keys.buyers(place);
+    let buyers = known_keys.buyers(shard_index);
     let limits = &terms.limits;
     let over = |limit: Option<u32>| limit.is_some_and(|limit| item.quantity > limit);
     if over(limits.per_order) {
         return refused(Code::OrderLimit, true);
     }
-    let per_pin = lower_of(limits.per_pin, grab.within.per_pin);
+    let per_pin = lower_of(limits.per_pin, grab.caller_limits.per_pin);
     let is_pin_limited = per_pin.is_some() || limits.unpaid_per_pin.is_some();
     if is_pin_limited && buyers.may_have(buyers.pin(&grab.pin)) {
         return None;
@@ -71,7 +74,7 @@ pub fn refuse(
     if over(per_pin) {
         return refused(Code::PinLimit, true);
     }
-    let per_ip = lower_of(limits.per_ip, grab.within.per_ip);
+    let per_ip = lower_of(limits.per_ip, grab.caller_limits.per_ip);
     if per_ip.is_some() {
         let key = if let Some(network) = limits.network_of(grab.ip) {
             buyers.network(network)

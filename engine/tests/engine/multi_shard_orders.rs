@@ -20,7 +20,7 @@ use qiang_engine::sequencer::{Effect, Sequencer};
 use qiang_engine::shard::{DecisionContext, Retention, ShardSet};
 use qiang_engine::{Answer, Command, Record, Refusal, Replica, ShardIndex, UnixMs};
 
-use crate::support::OneByOne;
+use crate::support::SingleStep;
 use crate::support::{self, create, grab, order_id, promotion_id};
 
 /// The promotions are on four shards. The first two share one.
@@ -43,41 +43,44 @@ const PINS: [&str; 2] = ["alice", "bob"];
 /// How a deadline is rounded up, in milliseconds.
 const BUCKET_MS: u64 = 64;
 
-fn place_of(promotion: &str) -> ShardIndex {
+fn shard_index_of(promotion: &str) -> ShardIndex {
     ShardIndex(u8::try_from(shard_of(&promotion_id(promotion)).0).unwrap())
 }
 
 /// Generated items: distinct indexes into `PROMOTIONS`, with quantities.
-type Drawn = Vec<(usize, u32)>;
+type GeneratedItems = Vec<(usize, u32)>;
 
 #[derive(Debug, Clone)]
 enum Step {
-    Grab(usize, usize, Drawn),
+    Grab(usize, usize, GeneratedItems),
     Confirm(usize),
     Cancel(usize, bool, Vec<usize>),
     Read(usize),
     /// Reduces some items of an order, and may transfer it to another pin.
-    Change(usize, Drawn, bool, Option<usize>),
+    Change(usize, GeneratedItems, bool, Option<usize>),
     Wait(u64),
     Delete(usize),
     /// The log refuses the next batch.
     Refuse,
 }
 
-fn items() -> impl Strategy<Value = Drawn> {
+fn items() -> impl Strategy<Value = GeneratedItems> {
     let all: Vec<usize> = (0..PROMOTIONS.len()).collect();
     let some = proptest::sample::subsequence(all, 1..=4).prop_shuffle();
     (some, proptest::collection::vec(1..=2u32, 4))
-        .prop_map(|(places, quantities)| places.into_iter().zip(quantities).collect())
+        .prop_map(|(shard_indexes, quantities)| shard_indexes.into_iter().zip(quantities).collect())
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let named = proptest::collection::vec(0..PROMOTIONS.len(), 0..3);
     let all: Vec<usize> = (0..PROMOTIONS.len()).collect();
-    let kept = (proptest::sample::subsequence(all, 0..=2), 0..=1u32).prop_map(|(places, keeps)| {
-        let kept = places.into_iter().map(|place| (place, keeps));
-        kept.collect::<Drawn>()
-    });
+    let kept =
+        (proptest::sample::subsequence(all, 0..=2), 0..=1u32).prop_map(|(shard_indexes, keeps)| {
+            let kept = shard_indexes
+                .into_iter()
+                .map(|shard_index| (shard_index, keeps));
+            kept.collect::<GeneratedItems>()
+        });
     let step = prop_oneof![
         8 => (0..ORDERS, 0..PINS.len(), items())
             .prop_map(|(order, pin, items)| Step::Grab(order, pin, items)),
@@ -96,11 +99,11 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// What the model knows of an order.
 #[derive(Debug, Clone)]
-struct Known {
+struct ModelOrder {
     pin: usize,
-    items: Drawn,
+    items: GeneratedItems,
     /// What was granted, and to whom.
-    granted: (usize, Drawn),
+    granted: (usize, GeneratedItems),
     state: OrderState,
     pay_by: u64,
 }
@@ -112,7 +115,7 @@ struct Shop {
     period: u64,
     now: u64,
     refuses: bool,
-    orders: BTreeMap<usize, Known>,
+    orders: BTreeMap<usize, ModelOrder>,
     left: [u32; PROMOTIONS.len()],
     deleted: BTreeMap<usize, u64>,
 }
@@ -136,7 +139,7 @@ impl Shop {
             left: [OFFERED; PROMOTIONS.len()],
             deleted: BTreeMap::new(),
         };
-        shop.begin_stint();
+        shop.begin_period();
         for name in PROMOTIONS {
             let mut terms = Terms {
                 payment_timeout_ms: PAY_MS,
@@ -148,12 +151,12 @@ impl Shop {
                 quantity: OFFERED.into(),
                 terms: Box::new(terms),
             };
-            shop.ask(place_of(name), &create).unwrap();
+            shop.ask(shard_index_of(name), &create).unwrap();
         }
         shop
     }
 
-    fn begin_stint(&mut self) {
+    fn begin_period(&mut self) {
         self.index += 1;
         self.period += 1;
         self.sequencer
@@ -165,8 +168,10 @@ impl Shop {
     fn turn(&mut self, command: Option<(ShardIndex, &Command)>) -> Option<Result<Answer, Refusal>> {
         self.sequencer
             .begin_turn(DecisionContext::at(UnixMs(self.now)));
-        if let Some((place, command)) = command {
-            self.sequencer.handle_command(place, command, ()).unwrap();
+        if let Some((shard_index, command)) = command {
+            self.sequencer
+                .handle_command(shard_index, command, ())
+                .unwrap();
         } else {
             self.sequencer.expire_orders(0).unwrap();
             self.sequencer
@@ -183,7 +188,7 @@ impl Shop {
         if let Some((tag, bytes)) = proposed {
             if std::mem::take(&mut self.refuses) {
                 self.sequencer.handle_refused(tag).unwrap();
-                self.begin_stint();
+                self.begin_period();
             } else {
                 self.index += 1;
                 self.sequencer.handle_batch(self.index, &bytes).unwrap();
@@ -204,9 +209,12 @@ impl Shop {
         self.sequencer
             .begin_turn(DecisionContext::at(UnixMs(self.now)));
         for grab in grabs {
-            let home = ShardIndex(u8::try_from(shard_of(&grab.items[0].promotion_id).0).unwrap());
+            let primary =
+                ShardIndex(u8::try_from(shard_of(&grab.items[0].promotion_id).0).unwrap());
             let command = Command::Grab(grab);
-            self.sequencer.handle_command(home, &command, ()).unwrap();
+            self.sequencer
+                .handle_command(primary, &command, ())
+                .unwrap();
         }
         self.sequencer.expire_orders(0).unwrap();
         self.sequencer.end_turn(true);
@@ -220,8 +228,8 @@ impl Shop {
         }
     }
 
-    fn ask(&mut self, place: ShardIndex, command: &Command) -> Result<Answer, Refusal> {
-        self.turn(Some((place, command))).expect("an answer")
+    fn ask(&mut self, shard_index: ShardIndex, command: &Command) -> Result<Answer, Refusal> {
+        self.turn(Some((shard_index, command))).expect("an answer")
     }
 
     fn step(&mut self, step: &Step) {
@@ -231,7 +239,10 @@ impl Shop {
             Step::Delete(at) => {
                 let name = PROMOTIONS[*at];
                 let promotion_id = promotion_id(name);
-                let deleted = self.ask(place_of(name), &Command::DeletePromotion { promotion_id });
+                let deleted = self.ask(
+                    shard_index_of(name),
+                    &Command::DeletePromotion { promotion_id },
+                );
                 if deleted.is_ok() {
                     self.deleted.entry(*at).or_insert(self.now);
                 }
@@ -244,13 +255,13 @@ impl Shop {
                     .collect();
                 let command = Command::Grab(grab(&id(*order), PINS[*pin], "1.2.3.4", &named));
                 let refuses = self.refuses;
-                let answer = self.ask(place_of(named[0].0), &command);
+                let answer = self.ask(shard_index_of(named[0].0), &command);
                 self.take_grab((*order, *pin, items), expected, answer, refuses);
             }
             Step::Confirm(order) => {
                 let command = Command::Confirm {
                     order_id: order_id(&id(*order)),
-                    lead: None,
+                    promotion_hint: None,
                 };
                 let expected = match self.orders.get(order).map(|known| known.state) {
                     None => Err(Code::OrderNotFound),
@@ -266,7 +277,7 @@ impl Shop {
             Step::Read(order) => {
                 let command = Command::GetOrder {
                     order_id: order_id(&id(*order)),
-                    lead: None,
+                    promotion_hint: None,
                 };
                 match (self.ask(ShardIndex(3), &command), self.orders.get(order)) {
                     (Ok(Answer::Order(found)), Some(known)) => {
@@ -293,9 +304,9 @@ impl Shop {
     }
 
     /// Whether it is a replay, or why it is refused.
-    fn expect_grab(&self, order: usize, pin: usize, items: &Drawn) -> Result<bool, Code> {
+    fn expect_grab(&self, order: usize, pin: usize, items: &GeneratedItems) -> Result<bool, Code> {
         if let Some(known) = self.orders.get(&order) {
-            let sorted = |items: &Drawn| {
+            let sorted = |items: &GeneratedItems| {
                 let mut items = items.clone();
                 items.sort_unstable();
                 items
@@ -310,7 +321,7 @@ impl Shop {
             };
         }
         for (at, quantity) in items {
-            if self.is_forgotten(*at) {
+            if self.is_purged(*at) {
                 return Err(Code::PromotionNotFound);
             }
             if self.deleted.contains_key(at) {
@@ -336,7 +347,7 @@ impl Shop {
 
     fn take_grab(
         &mut self,
-        (order, pin, items): (usize, usize, &Drawn),
+        (order, pin, items): (usize, usize, &GeneratedItems),
         expected: Result<bool, Code>,
         answer: Result<Answer, Refusal>,
         refuses: bool,
@@ -352,7 +363,7 @@ impl Shop {
                     assert_eq!(granted.promotion_id.as_str(), PROMOTIONS[*at]);
                     assert_eq!(granted.remaining, u64::from(self.left[*at]));
                 }
-                let known = Known {
+                let known = ModelOrder {
                     pin,
                     items: items.clone(),
                     granted: (pin, items.clone()),
@@ -376,7 +387,7 @@ impl Shop {
                 .iter()
                 .map(|at| promotion_id(PROMOTIONS[*at]))
                 .collect(),
-            lead: None,
+            promotion_hint: None,
         };
         let returned = OrderState::Returned {
             at: UnixMs(self.now),
@@ -386,7 +397,7 @@ impl Shop {
             if named.is_empty() {
                 return self.close(order, &command, Err(Code::OrderNotFound));
             }
-            if named.iter().any(|at| self.is_forgotten(*at)) {
+            if named.iter().any(|at| self.is_purged(*at)) {
                 return self.close(order, &command, Err(Code::PromotionNotFound));
             }
             let refuses = self.refuses;
@@ -395,7 +406,7 @@ impl Shop {
                 Err(Refusal::Unavailable) if refuses => return,
                 other => panic!("{other:?}"),
             }
-            let tombstone = Known {
+            let tombstone = ModelOrder {
                 pin: 0,
                 items: vec![(named[0], 0)],
                 granted: (0, Vec::new()),
@@ -416,7 +427,7 @@ impl Shop {
         self.close(order, &command, expected);
     }
 
-    fn change(&mut self, order: usize, kept: &Drawn, restock: bool, pin: Option<usize>) {
+    fn change(&mut self, order: usize, kept: &GeneratedItems, restock: bool, pin: Option<usize>) {
         let named = kept
             .iter()
             .map(|(at, quantity)| (PROMOTIONS[*at], *quantity));
@@ -447,19 +458,19 @@ impl Shop {
     fn expect_change(
         &self,
         order: usize,
-        kept: &Drawn,
+        kept: &GeneratedItems,
         restock: bool,
         pin: Option<usize>,
-    ) -> Result<Known, Code> {
+    ) -> Result<ModelOrder, Code> {
         let mut known = self.orders.get(&order).ok_or(Code::OrderNotFound)?.clone();
         if !known.state.live() {
             let mut had = known.items.iter().filter(|(_, quantity)| *quantity > 0);
-            let never_came = known.granted.1.is_empty();
+            let is_tombstone = known.granted.1.is_empty();
             let has_none = |(at, wanted): &(usize, u32)| {
                 let mut items = known.items.iter().filter(|(other, _)| other == at);
                 let is_back = |(_, quantity): &(usize, u32)| restock || *quantity == 0;
                 *wanted == 0
-                    && if never_came {
+                    && if is_tombstone {
                         restock
                     } else {
                         items.any(is_back)
@@ -494,7 +505,7 @@ impl Shop {
             return Ok(known);
         }
         if let Some(pin) = pin.filter(|pin| *pin != known.pin) {
-            let of_last = |known: &Known| {
+            let of_last = |known: &ModelOrder| {
                 let items = known.items.iter();
                 let items = items.filter(|(at, _)| PROMOTIONS[*at] == "E");
                 items.map(|(_, quantity)| quantity).sum::<u32>()
@@ -568,7 +579,7 @@ impl Shop {
     }
 
     /// Whether a deleted promotion is past its retention and has no orders.
-    fn is_forgotten(&self, at: usize) -> bool {
+    fn is_purged(&self, at: usize) -> bool {
         let mut items = self.orders.values().flat_map(|known| &known.items);
         let deleted = self.deleted.get(&at);
         deleted.is_some_and(|since| self.now >= since + RETENTION_MS)
@@ -586,15 +597,18 @@ impl Shop {
         }
         assert_eq!(parts.len(), self.orders.len());
         for (order, known) in &self.orders {
-            let shards = known.items.iter().map(|(at, _)| place_of(PROMOTIONS[*at]));
+            let shards = known
+                .items
+                .iter()
+                .map(|(at, _)| shard_index_of(PROMOTIONS[*at]));
             let shards: std::collections::BTreeSet<ShardIndex> = shards.collect();
             let states = &parts[&order_id(&id(*order))];
             assert_eq!(*states, vec![known.state; shards.len()]);
         }
         for (at, name) in PROMOTIONS.iter().enumerate() {
-            let shard = self.follower.shard(place_of(name));
+            let shard = self.follower.shard(shard_index_of(name));
             let promotion = shard.promotion(&promotion_id(name));
-            assert_eq!(promotion.is_none(), self.is_forgotten(at), "{name}");
+            assert_eq!(promotion.is_none(), self.is_purged(at), "{name}");
             if let Some(promotion) = promotion {
                 assert!(promotion.counters.balanced());
                 assert_eq!(promotion.counters.remaining, u64::from(self.left[at]));
@@ -611,7 +625,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
 
     #[test]
-    fn an_order_over_several_shards_is_what_it_would_be_on_one(steps in steps()) {
+    fn a_multi_shard_order_behaves_like_a_single_shard_order(steps in steps()) {
         let mut shop = Shop::new();
         for step in &steps {
             shop.step(step);
@@ -621,18 +635,21 @@ proptest! {
 
 #[test]
 fn the_promotions_of_these_tests_are_on_four_shards() {
-    assert_eq!(PROMOTIONS.map(|name| place_of(name).0), [4, 4, 5, 8, 9]);
+    assert_eq!(
+        PROMOTIONS.map(|name| shard_index_of(name).0),
+        [4, 4, 5, 8, 9]
+    );
 }
 
 #[test]
-fn by_a_promotion_that_it_does_not_have_no_order_is_found() {
+fn an_order_is_not_found_by_a_promotion_that_it_does_not_have() {
     let mut shop = Shop::new();
     let order_id = order_id(&id(0));
     let of_a = Command::Grab(grab(&id(0), "alice", "1.2.3.4", &[("A", 1)]));
-    shop.ask(place_of("A"), &of_a).unwrap();
+    shop.ask(shard_index_of("A"), &of_a).unwrap();
     let read = |name: &str| Command::GetOrder {
         order_id: order_id.clone(),
-        lead: Some(promotion_id(name)),
+        promotion_hint: Some(promotion_id(name)),
     };
     // One on the same shard, and one on another.
     for other in ["B", "C"] {
@@ -641,11 +658,11 @@ fn by_a_promotion_that_it_does_not_have_no_order_is_found() {
             reason: ReturnReason::User,
             refund: true,
             promotion_ids: named.iter().map(|name| promotion_id(name)).collect(),
-            lead: Some(promotion_id(other)),
+            promotion_hint: Some(promotion_id(other)),
         };
         let confirm = Command::Confirm {
             order_id: order_id.clone(),
-            lead: Some(promotion_id(other)),
+            promotion_hint: Some(promotion_id(other)),
         };
         for (command, code) in [
             (read(other), Code::OrderNotFound),
@@ -673,13 +690,13 @@ fn a_cancel_that_came_first_is_found_by_each_promotion_that_it_named() {
         reason: ReturnReason::User,
         refund: false,
         promotion_ids: vec![promotion_id("A"), promotion_id("C")],
-        lead: None,
+        promotion_hint: None,
     };
     shop.ask(ShardIndex(0), &cancel).unwrap();
     for name in ["A", "C"] {
         let read = Command::GetOrder {
             order_id: order_id(&id(0)),
-            lead: Some(promotion_id(name)),
+            promotion_hint: Some(promotion_id(name)),
         };
         match shop.ask(ShardIndex(0), &read) {
             Ok(Answer::Order(found)) => assert!(!found.state.live()),
@@ -696,7 +713,7 @@ fn change(order: usize, kept: &[(&str, u32)], restock: bool, pin: Option<&str>) 
     };
     Command::ChangeOrder(Box::new(OrderChange {
         order_id: order_id(&id(order)),
-        lead: None,
+        promotion_hint: None,
         items: kept.iter().map(item).collect(),
         reason: ReturnReason::User,
         refund: true,
@@ -707,13 +724,13 @@ fn change(order: usize, kept: &[(&str, u32)], restock: bool, pin: Option<&str>) 
 }
 
 #[test]
-fn of_an_order_that_went_back_otherwise_nothing_is_taken_out_of_sale() {
+fn units_of_an_already_returned_order_cannot_be_withdrawn_from_sale() {
     let mut shop = Shop::new();
     let none_left = [("A", 0), ("C", 0)];
     for order in 0..4 {
         let items = [("A", 1), ("C", 1)];
         let cart = Command::Grab(grab(&id(order), "alice", "1.2.3.4", &items));
-        shop.ask(place_of("A"), &cart).unwrap();
+        shop.ask(shard_index_of("A"), &cart).unwrap();
     }
     let broken = |order| change(order, &none_left, false, None);
     shop.ask(ShardIndex(0), &broken(0)).unwrap();
@@ -731,19 +748,19 @@ fn of_an_order_that_went_back_otherwise_nothing_is_taken_out_of_sale() {
         }
     }
     for name in ["A", "C"] {
-        let shard = shop.follower.shard(place_of(name));
+        let shard = shop.follower.shard(shard_index_of(name));
         let counters = shard.promotion(&promotion_id(name)).unwrap().counters;
         assert_eq!(counters.remaining, u64::from(OFFERED) - 1);
     }
 }
 
 #[test]
-fn a_change_that_left_nothing_is_answered_again_whatever_else_it_wanted() {
+fn a_change_that_emptied_the_order_can_be_retried() {
     let mut shop = Shop::new();
     for (order, restock) in [true, false].into_iter().enumerate() {
         let items = [("A", 1), ("C", 1)];
         let cart = Command::Grab(grab(&id(order), "alice", "1.2.3.4", &items));
-        shop.ask(place_of("A"), &cart).unwrap();
+        shop.ask(shard_index_of("A"), &cart).unwrap();
         let all_back = change(order, &[("A", 0), ("C", 0)], restock, Some("bob"));
         let first = shop.ask(ShardIndex(0), &all_back).unwrap();
         assert_eq!(shop.ask(ShardIndex(0), &all_back), Ok(first));
@@ -753,11 +770,11 @@ fn a_change_that_left_nothing_is_answered_again_whatever_else_it_wanted() {
 }
 
 #[test]
-fn a_change_is_answered_again_when_the_rest_of_the_order_went_back_since() {
+fn a_change_can_be_retried_after_the_rest_of_the_order_was_returned() {
     let mut shop = Shop::new();
     let items = [("A", 1), ("C", 1)];
     let cart = Command::Grab(grab(&id(0), "alice", "1.2.3.4", &items));
-    shop.ask(place_of("A"), &cart).unwrap();
+    shop.ask(shard_index_of("A"), &cart).unwrap();
     let without = |name, restock| change(0, &[(name, 0)], restock, None);
     shop.ask(ShardIndex(0), &without("A", false)).unwrap();
     let returned = shop.ask(ShardIndex(0), &cancel(0, &[])).unwrap();
@@ -768,14 +785,14 @@ fn a_change_is_answered_again_when_the_rest_of_the_order_went_back_since() {
 }
 
 /// How many order parts a scan of `A`'s shard purges after `ms` milliseconds.
-fn forgotten_after(shop: &Shop, ms: u64, orders_max: usize) -> usize {
+fn purged_after(shop: &Shop, ms: u64, orders_max: usize) -> usize {
     let retention = Retention {
         closed_ms: 1_000,
         while_open_ms: 10_000,
     };
     let all = ShardSet::new(shop.sequencer.replica().shards());
     let now = UnixMs(shop.now + ms);
-    let (records, _) = all.forgettable(place_of("A"), 0, now, retention, orders_max);
+    let (records, _) = all.purge_records(shard_index_of("A"), 0, now, retention, orders_max);
     let orders = records.iter().map(|(_, record)| match record {
         Record::Forgotten { orders, .. } => orders.len(),
         other => panic!("{other:?}"),
@@ -790,7 +807,7 @@ fn cancel(order: usize, promotions: &[&str]) -> Command {
         reason: ReturnReason::User,
         refund: false,
         promotion_ids: promotions.iter().map(|id| promotion_id(id)).collect(),
-        lead: None,
+        promotion_hint: None,
     }
 }
 
@@ -798,7 +815,7 @@ fn cancel(order: usize, promotions: &[&str]) -> Command {
 fn the_id_of_a_cancelled_order_is_kept_for_longer_while_its_promotion_sells() {
     let mut shop = Shop::new();
     let of_a = Command::Grab(grab(&id(0), "alice", "1.2.3.4", &[("A", 1)]));
-    shop.ask(place_of("A"), &of_a).unwrap();
+    shop.ask(shard_index_of("A"), &of_a).unwrap();
     // The second order's grab has not arrived yet.
     for order in [0, 1] {
         shop.ask(ShardIndex(0), &cancel(order, &["A"])).unwrap();
@@ -808,62 +825,68 @@ fn the_id_of_a_cancelled_order_is_kept_for_longer_while_its_promotion_sells() {
         promotion_id: promotion_id.clone(),
     };
     let delete = Command::DeletePromotion { promotion_id };
-    assert_eq!(forgotten_after(&shop, 9_999, 10), 0);
-    assert_eq!(forgotten_after(&shop, 10_000, 10), 2);
+    assert_eq!(purged_after(&shop, 9_999, 10), 0);
+    assert_eq!(purged_after(&shop, 10_000, 10), 2);
     // An ended promotion can be reopened.
-    shop.ask(place_of("A"), &end).unwrap();
-    assert_eq!(forgotten_after(&shop, 9_999, 10), 0);
-    assert_eq!(forgotten_after(&shop, 10_000, 10), 2);
-    shop.ask(place_of("A"), &delete).unwrap();
-    assert_eq!(forgotten_after(&shop, 999, 10), 0);
-    assert_eq!(forgotten_after(&shop, 1_000, 10), 2);
+    shop.ask(shard_index_of("A"), &end).unwrap();
+    assert_eq!(purged_after(&shop, 9_999, 10), 0);
+    assert_eq!(purged_after(&shop, 10_000, 10), 2);
+    shop.ask(shard_index_of("A"), &delete).unwrap();
+    assert_eq!(purged_after(&shop, 999, 10), 0);
+    assert_eq!(purged_after(&shop, 1_000, 10), 2);
 }
 
 #[test]
-fn the_id_of_a_paid_order_is_kept_for_longer_while_its_promotion_may_go_on() {
+fn the_id_of_a_paid_order_is_kept_for_longer_while_its_promotion_can_be_reopened() {
     let mut shop = Shop::new();
     let of_a = Command::Grab(grab(&id(0), "alice", "1.2.3.4", &[("A", 1)]));
-    shop.ask(place_of("A"), &of_a).unwrap();
-    let (order_id, lead) = (order_id(&id(0)), None);
-    shop.ask(ShardIndex(0), &Command::Confirm { order_id, lead })
-        .unwrap();
+    shop.ask(shard_index_of("A"), &of_a).unwrap();
+    let (order_id, promotion_hint) = (order_id(&id(0)), None);
+    shop.ask(
+        ShardIndex(0),
+        &Command::Confirm {
+            order_id,
+            promotion_hint,
+        },
+    )
+    .unwrap();
     let promotion_id = promotion_id("A");
     let end = Command::EndPromotion {
         promotion_id: promotion_id.clone(),
     };
-    shop.ask(place_of("A"), &end).unwrap();
-    assert_eq!(forgotten_after(&shop, 9_999, 10), 0);
-    assert_eq!(forgotten_after(&shop, 10_000, 10), 1);
+    shop.ask(shard_index_of("A"), &end).unwrap();
+    assert_eq!(purged_after(&shop, 9_999, 10), 0);
+    assert_eq!(purged_after(&shop, 10_000, 10), 1);
     let delete = Command::DeletePromotion { promotion_id };
-    shop.ask(place_of("A"), &delete).unwrap();
-    assert_eq!(forgotten_after(&shop, 999, 10), 0);
-    assert_eq!(forgotten_after(&shop, 1_000, 10), 1);
+    shop.ask(shard_index_of("A"), &delete).unwrap();
+    assert_eq!(purged_after(&shop, 999, 10), 0);
+    assert_eq!(purged_after(&shop, 1_000, 10), 1);
 }
 
 #[test]
-fn all_parts_of_an_order_count_when_it_is_forgotten() {
+fn all_parts_of_an_order_count_towards_the_purge_budget() {
     let mut shop = Shop::new();
     for order in 0..3 {
         let items = [("A", 1), ("C", 1), ("D", 1)];
         let cart = Command::Grab(grab(&id(order), "alice", "1.2.3.4", &items));
-        shop.ask(place_of("A"), &cart).unwrap();
+        shop.ask(shard_index_of("A"), &cart).unwrap();
         shop.ask(ShardIndex(0), &cancel(order, &["A", "C", "D"]))
             .unwrap();
     }
-    for (orders_max, forgotten) in [(0, 0), (1, 3), (3, 3), (4, 6), (100, 9)] {
-        assert_eq!(forgotten_after(&shop, 10_000, orders_max), forgotten);
+    for (orders_max, purged) in [(0, 0), (1, 3), (3, 3), (4, 6), (100, 9)] {
+        assert_eq!(purged_after(&shop, 10_000, orders_max), purged);
     }
 }
 
 #[test]
-fn what_is_asked_at_once_and_is_too_much_for_one_entry_comes_to_two() {
+fn commands_that_overfill_one_entry_are_split_into_two() {
     let mut shop = Shop::new();
     let create = Command::CreatePromotion {
         promotion_id: promotion_id("F"),
         quantity: 100_000,
         terms: Box::default(),
     };
-    shop.ask(place_of("F"), &create).unwrap();
+    shop.ask(shard_index_of("F"), &create).unwrap();
     shop.sequencer
         .begin_turn(DecisionContext::at(UnixMs(shop.now)));
     for order in 0..=BATCH_RECORDS_MAX {
@@ -873,7 +896,7 @@ fn what_is_asked_at_once_and_is_too_much_for_one_entry_comes_to_two() {
             shop.sequencer.end_turn(true);
         }
         shop.sequencer
-            .handle_command(place_of("F"), &of_f, ())
+            .handle_command(shard_index_of("F"), &of_f, ())
             .unwrap();
     }
     shop.sequencer.end_turn(true);
@@ -890,7 +913,7 @@ fn what_is_asked_at_once_and_is_too_much_for_one_entry_comes_to_two() {
 fn changes_of_many_items_fill_an_entry_as_their_grabs_do() {
     let mut shop = Shop::new();
     let names = (0..).map(|number| format!("N{number}"));
-    let on_one_shard = names.filter(|name| place_of(name) == ShardIndex(0));
+    let on_one_shard = names.filter(|name| shard_index_of(name) == ShardIndex(0));
     let names: Vec<String> = on_one_shard.take(ITEMS_MAX).collect();
     for name in &names {
         shop.ask(ShardIndex(0), &create(name, 100_000)).unwrap();
@@ -910,7 +933,7 @@ fn changes_of_many_items_fill_an_entry_as_their_grabs_do() {
 }
 
 #[test]
-fn carts_expire_as_fast_as_others_buy() {
+fn cart_expiry_keeps_up_with_new_grabs() {
     const CARTS: usize = 1_000;
     const BUYERS: usize = 4_096;
     let mut shop = Shop::new();
@@ -929,9 +952,10 @@ fn carts_expire_as_fast_as_others_buy() {
             quantity: CARTS as u64,
             terms: Box::new(terms),
         };
-        shop.ask(place_of(name), &create).unwrap();
+        shop.ask(shard_index_of(name), &create).unwrap();
     }
-    shop.ask(place_of("Z"), &create("Z", 1_000_000)).unwrap();
+    shop.ask(shard_index_of("Z"), &create("Z", 1_000_000))
+        .unwrap();
     let items: Vec<(&str, u32)> = names.iter().map(|name| (name.as_str(), 1)).collect();
     for half in [0, CARTS / 2] {
         let carts = (half..half + CARTS / 2).map(|cart| format!("cart-{cart}"));

@@ -14,13 +14,15 @@ use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::limits::BATCH_TERMS_BYTES;
 use qiang_engine::promotion::{Promotion, Terms};
 use qiang_engine::replica::Head;
-use qiang_engine::routing::{SHARDS, Sharing};
+use qiang_engine::routing::{LogLayout, SHARDS};
 use qiang_engine::sequencer::{Effect, Sequencer};
 use qiang_engine::shard::{ApplyError, DecisionContext, PublishedPromotion, Retention, ViewUpdate};
-use qiang_engine::{Command, PromotionId, Record, Replica, ShardId, ShardIndex, UnixMs, early};
+use qiang_engine::{
+    Command, PromotionId, Record, Replica, ShardId, ShardIndex, UnixMs, early_refusal,
+};
 
-use crate::support::OneByOne;
-use crate::support::{Driven, create, grab, promotion_id};
+use crate::support::SingleStep;
+use crate::support::{DrivenShard, create, grab, promotion_id};
 
 const SHARED_BY: usize = 4;
 
@@ -40,12 +42,12 @@ enum Event {
 }
 
 fn events() -> impl Strategy<Value = Vec<Event>> {
-    let place = 0..u8::try_from(SHARED_BY).unwrap();
-    let turn = proptest::collection::vec((place.clone(), 0..6u8, 1..4u32), 1..8);
-    let stop = (place, any::<bool>());
+    let shard_index = 0..u8::try_from(SHARED_BY).unwrap();
+    let turn = proptest::collection::vec((shard_index.clone(), 0..6u8, 1..4u32), 1..8);
+    let stop = (shard_index, any::<bool>());
     let event = prop_oneof![
         4 => turn.prop_map(Event::Turn),
-        1 => stop.prop_map(|(place, stopped)| Event::Stop(place, stopped)),
+        1 => stop.prop_map(|(shard_index, stopped)| Event::Stop(shard_index, stopped)),
         4 => Just(Event::Commit),
         1 => Just(Event::Refuse),
         1 => (1..900_000u64).prop_map(Event::Wait),
@@ -63,11 +65,11 @@ struct Shared {
     proposed: Vec<Bytes>,
     committed: Vec<(u64, Bytes)>,
     follower: Replica,
-    apart: Vec<Driven>,
+    apart: Vec<DrivenShard>,
     /// What readers see.
-    shown: BTreeMap<PromotionId, Arc<PublishedPromotion>>,
+    published: BTreeMap<PromotionId, Arc<PublishedPromotion>>,
     /// For each pending proposal, the resulting version and remaining units of every promotion.
-    grounds: Vec<BTreeMap<PromotionId, (u64, u64)>>,
+    refusal_bases: Vec<BTreeMap<PromotionId, (u64, u64)>>,
 }
 
 impl Shared {
@@ -87,18 +89,18 @@ impl Shared {
             proposed: Vec::new(),
             committed: Vec::new(),
             follower: Replica::new(SHARED_BY, 2),
-            apart: (3..).take(SHARED_BY).map(Driven::new).collect(),
-            shown: BTreeMap::new(),
-            grounds: Vec::new(),
+            apart: (3..).take(SHARED_BY).map(DrivenShard::new).collect(),
+            published: BTreeMap::new(),
+            refusal_bases: Vec::new(),
         };
-        shared.begin_stint();
-        let sales = (0..SHARED_BY).map(|place| (place, create(&name(place), 20)));
+        shared.begin_period();
+        let sales = (0..SHARED_BY).map(|shard_index| (shard_index, create(&name(shard_index), 20)));
         shared.turn(sales.collect());
         shared.commit();
         shared
     }
 
-    fn begin_stint(&mut self) {
+    fn begin_period(&mut self) {
         self.index += 1;
         self.period += 1;
         let period = Some(self.period);
@@ -108,9 +110,11 @@ impl Shared {
     fn turn(&mut self, commands: Vec<(usize, Command)>) {
         self.sequencer
             .begin_turn(DecisionContext::at(UnixMs(self.now)));
-        for (place, command) in commands {
-            let place = ShardIndex(u8::try_from(place).unwrap());
-            self.sequencer.handle_command(place, &command, ()).unwrap();
+        for (shard_index, command) in commands {
+            let shard_index = ShardIndex(u8::try_from(shard_index).unwrap());
+            self.sequencer
+                .handle_command(shard_index, &command, ())
+                .unwrap();
         }
         self.sequencer.expire_orders(0).unwrap();
         self.sequencer
@@ -118,11 +122,12 @@ impl Shared {
             .unwrap();
         self.sequencer.end_turn(true);
         self.take_effects();
-        if self.grounds.len() < self.proposed.len() {
+        if self.refusal_bases.len() < self.proposed.len() {
             let shards = self.sequencer.replica().shards();
             let promotions = shards.flat_map(qiang_engine::Shard::promotions);
-            let grounds = promotions.map(|promotion| (promotion.id.clone(), ground(promotion)));
-            self.grounds.push(grounds.collect());
+            let refusal_bases =
+                promotions.map(|promotion| (promotion.id.clone(), refusal_basis(promotion)));
+            self.refusal_bases.push(refusal_bases.collect());
         }
     }
 
@@ -143,21 +148,26 @@ impl Shared {
     }
 
     fn show(&mut self, change: ViewUpdate) {
-        change.publish(|shown, _| {
-            self.shown.insert(shown.id().clone(), shown.clone());
+        change.publish(|published, _| {
+            self.published
+                .insert(published.id().clone(), published.clone());
         });
     }
 
     /// A promotion is settled exactly when no pending batch makes it differ from the read view.
     fn check_settled(&self) {
-        for (id, shown) in &self.shown {
-            let mut before = ground(&shown.promotion());
-            let mut changes = self.grounds.iter().filter_map(|grounds| {
-                let after = grounds[id];
+        for (id, published) in &self.published {
+            let mut before = refusal_basis(&published.promotion());
+            let mut changes = self.refusal_bases.iter().filter_map(|refusal_bases| {
+                let after = refusal_bases[id];
                 (std::mem::replace(&mut before, after) != after).then_some(after)
             });
             let change = changes.next();
-            assert_eq!(shown.is_unsettled(), change.is_some(), "{id}: {change:?}");
+            assert_eq!(
+                published.is_unsettled(),
+                change.is_some(),
+                "{id}: {change:?}"
+            );
         }
     }
 
@@ -166,14 +176,14 @@ impl Shared {
             return;
         }
         let bytes = self.proposed.remove(0);
-        self.grounds.remove(0);
+        self.refusal_bases.remove(0);
         self.index += 1;
         self.sequencer.handle_batch(self.index, &bytes).unwrap();
         let batch = Batch::decode(&bytes).unwrap();
         self.follower.apply_batch(self.index, &batch).unwrap();
-        for (place, apart) in self.apart.iter_mut().enumerate() {
-            let place = ShardIndex(u8::try_from(place).unwrap());
-            for record in Batch::records_of(place, &bytes).unwrap() {
+        for (shard_index, apart) in self.apart.iter_mut().enumerate() {
+            let shard_index = ShardIndex(u8::try_from(shard_index).unwrap());
+            for record in Batch::records_of(shard_index, &bytes).unwrap() {
                 apart.apply(record);
             }
         }
@@ -185,37 +195,37 @@ impl Shared {
         let Some(bytes) = self.proposed.pop() else {
             return;
         };
-        let (me, _) = Batch::peek(&bytes).unwrap();
-        self.grounds.pop();
-        self.sequencer.handle_refused(me).unwrap();
+        let (tag, _) = Batch::peek(&bytes).unwrap();
+        self.refusal_bases.pop();
+        self.sequencer.handle_refused(tag).unwrap();
         self.check_settled();
         while !self.proposed.is_empty() {
             self.commit();
         }
-        self.begin_stint();
+        self.begin_period();
     }
 
     fn happen(&mut self, event: Event) {
         match event {
             Event::Turn(grabs) if self.sequencer.ready() => {
-                let commands = grabs.into_iter().map(|(place, buyer, units)| {
+                let commands = grabs.into_iter().map(|(shard_index, buyer, units)| {
                     self.orders += 1;
                     let (order, buyer) = (format!("o-{}", self.orders), format!("b-{buyer}"));
-                    let items = [(&*name(usize::from(place)), units)];
+                    let items = [(&*name(usize::from(shard_index)), units)];
                     let command = Command::Grab(grab(&order, &buyer, "203.0.113.9", &items));
-                    (usize::from(place), command)
+                    (usize::from(shard_index), command)
                 });
                 let commands = commands.collect();
                 self.turn(commands);
             }
-            Event::Stop(place, stopped) if self.sequencer.ready() => {
-                let place = usize::from(place);
-                let promotion_id = promotion_id(&name(place));
+            Event::Stop(shard_index, stopped) if self.sequencer.ready() => {
+                let shard_index = usize::from(shard_index);
+                let promotion_id = promotion_id(&name(shard_index));
                 let command = Command::StopPromotion {
                     promotion_id,
                     stopped,
                 };
-                self.turn(vec![(place, command)]);
+                self.turn(vec![(shard_index, command)]);
             }
             Event::Turn(_) | Event::Stop(..) | Event::Commit => self.commit(),
             Event::Refuse => self.refuse(),
@@ -231,25 +241,25 @@ impl Shared {
         }
         let committed = self.apart.iter().flat_map(|apart| apart.shard.promotions());
         for promotion in committed {
-            assert_eq!(self.shown[&promotion.id].promotion(), *promotion);
+            assert_eq!(self.published[&promotion.id].promotion(), *promotion);
         }
         self.check_settled();
     }
 }
 
-fn ground(promotion: &Promotion) -> (u64, u64) {
+fn refusal_basis(promotion: &Promotion) -> (u64, u64) {
     (promotion.version, promotion.counters.remaining)
 }
 
-fn name(place: usize) -> String {
-    format!("P-{place}")
+fn name(shard_index: usize) -> String {
+    format!("P-{shard_index}")
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn each_shard_is_what_its_own_records_make_of_it(events in events()) {
+    fn each_shard_equals_a_replay_of_its_own_records(events in events()) {
         let mut shared = Shared::new();
         for event in events {
             shared.happen(event);
@@ -276,7 +286,7 @@ proptest! {
     /// Mirrors how a snapshot is built: a few shards at a time, each set with all entries since the
     /// last snapshot.
     #[test]
-    fn a_state_that_is_made_part_by_part_is_the_state_made_at_once(
+    fn replaying_a_few_shards_at_a_time_equals_replaying_all(
         events in events(),
         share in 0..=100_usize,
         at_once in 1..=SHARED_BY,
@@ -298,8 +308,8 @@ proptest! {
         let head = Head::read(&mut input).unwrap();
         let mut next = Vec::new();
         for first in (0..SHARED_BY).step_by(at_once) {
-            let places = first..SHARED_BY.min(first + at_once);
-            let mut part = Replica::load_part(&head, places, &mut input, 5, &SingleThread).unwrap();
+            let shard_indexes = first..SHARED_BY.min(first + at_once);
+            let mut part = Replica::load_part(&head, shard_indexes, &mut input, 5, &SingleThread).unwrap();
             for (index, bytes) in since {
                 let batch = part.decode(bytes).unwrap();
                 part.apply_batch(*index, &batch).unwrap();
@@ -320,8 +330,8 @@ proptest! {
 #[test]
 fn every_shard_gets_a_checkpoint_of_its_own() {
     let mut shared = Shared::new();
-    let checkpoints = |bytes: &[u8], place| {
-        let records = Batch::records_of(ShardIndex(place), bytes).unwrap();
+    let checkpoints = |bytes: &[u8], shard_index| {
+        let records = Batch::records_of(ShardIndex(shard_index), bytes).unwrap();
         let is_checkpoint = |record: &&Record| matches!(record, Record::Checkpoint { .. });
         records.iter().filter(is_checkpoint).count()
     };
@@ -343,7 +353,7 @@ fn every_shard_gets_a_checkpoint_of_its_own() {
 }
 
 #[test]
-fn nobody_is_refused_early_for_what_may_have_changed() {
+fn an_unsettled_promotion_is_not_refused_early() {
     let mut shared = Shared::new();
     let stop = |stopped| Command::StopPromotion {
         promotion_id: promotion_id(&name(0)),
@@ -352,10 +362,10 @@ fn nobody_is_refused_early_for_what_may_have_changed() {
     shared.turn(vec![(0, stop(true))]);
     shared.commit();
     let refuse = |shared: &Shared| {
-        let shown = &shared.shown[&promotion_id(&name(0))];
+        let published = &shared.published[&promotion_id(&name(0))];
         let grab = grab("o", "b", "203.0.113.9", &[(&*name(0), 1)]);
-        let refused = early::refuse(
-            shown,
+        let refused = early_refusal::refuse(
+            published,
             &grab,
             (&KnownKeys::new(1, 1), ShardIndex(0)),
             &DecisionContext::at(UnixMs(shared.now)),
@@ -378,7 +388,7 @@ fn nobody_is_refused_early_for_what_may_have_changed() {
 }
 
 #[test]
-fn a_part_of_a_shard_that_is_not_there_stops_the_replica() {
+fn records_for_an_unknown_shard_stop_the_replica() {
     let mut replica = Replica::new(1, 0);
     let decided = [(ShardIndex(1), crate::records::examples().remove(0).1)];
     let bytes = Batch::of(
@@ -393,22 +403,22 @@ fn a_part_of_a_shard_that_is_not_there_stops_the_replica() {
 }
 
 #[test]
-fn every_shard_has_one_place_in_one_log() {
-    let even = |logs: &u16| Sharing::over(*logs).is_some();
+fn every_shard_has_one_index_in_one_log() {
+    let even = |logs: &u16| LogLayout::over(*logs).is_some();
     let all: Vec<u16> = (0..=SHARDS + 1).filter(even).collect();
     assert_eq!(all, [1, 2, 4, 8, 16]);
-    for sharing in all.into_iter().filter_map(Sharing::over) {
+    for log_layout in all.into_iter().filter_map(LogLayout::over) {
         let mut found = Vec::new();
-        for log in 0..sharing.logs() {
-            let shards: Vec<ShardId> = sharing.shards_of(log).collect();
-            assert_eq!(shards.len(), sharing.shards_per_log());
-            for (place, shard) in shards.iter().enumerate() {
-                let place = ShardIndex(u8::try_from(place).unwrap());
+        for log in 0..log_layout.logs() {
+            let shards: Vec<ShardId> = log_layout.shards_of(log).collect();
+            assert_eq!(shards.len(), log_layout.shards_per_log());
+            for (shard_index, shard) in shards.iter().enumerate() {
+                let shard_index = ShardIndex(u8::try_from(shard_index).unwrap());
                 assert_eq!(
-                    (sharing.log_of(*shard), sharing.place_of(*shard)),
-                    (log, place)
+                    (log_layout.log_of(*shard), log_layout.shard_index_of(*shard)),
+                    (log, shard_index)
                 );
-                assert_eq!(sharing.shard_at(log, place), *shard);
+                assert_eq!(log_layout.shard_at(log, shard_index), *shard);
             }
             assert_eq!(shards[0], ShardId(log), "the first has the log's number");
             found.extend(shards);
