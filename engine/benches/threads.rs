@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use qiang_engine::command::{CallerLimits, CommandSlice, Grab};
+use qiang_engine::command::{CallerLimits, CommandResults, CommandSlice, Grab};
 use qiang_engine::executor::{Executor, Job};
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::order::Item;
@@ -224,17 +224,30 @@ impl Row {
         let commands = turns.len() * options.turn;
         let node = if self.is_follower { &follower } else { &leader };
         let executor = node.executor.clone();
-        // The clone keeps the commands alive. In a node, the thread that parsed them frees them.
-        let entries = turns
-            .clone()
-            .into_iter()
-            .map(|slices| leader.promotion_hint(slices));
-        let (took, parallel) = if self.is_follower {
-            let log: Vec<Bytes> = entries.collect();
-            executor.measured(|| log.into_iter().for_each(|entry| follower.follow(entry)))
-        } else {
-            executor.measured(|| entries.for_each(drop))
+        let (mut took, mut parallel) = (Duration::ZERO, Duration::ZERO);
+        let mut time = |work: &mut dyn FnMut()| {
+            let (total, in_jobs) = executor.measured(work);
+            (took, parallel) = (took + total, parallel + in_jobs);
         };
+        // Commands and replies are freed outside the stopwatch. In a node, the thread of the
+        // client's connection frees them.
+        let mut log = Vec::new();
+        for slices in &turns {
+            let mut slices = slices.clone();
+            if self.is_follower {
+                log.push(leader.lead(slices));
+            } else {
+                time(&mut || drop(leader.lead(std::mem::take(&mut slices))));
+            }
+            let mut outcomes = leader.replies.drain(..).flatten();
+            assert!(
+                outcomes.all(|outcome| outcome.is_ok()),
+                "all commands succeed"
+            );
+        }
+        for entry in log {
+            time(&mut || follower.follow(entry.clone()));
+        }
         Measured {
             per_second: commands as f64 / took.as_secs_f64(),
             serial_share: 1.0 - parallel.as_secs_f64() / took.as_secs_f64(),
@@ -267,6 +280,7 @@ struct Node {
     sequencer: Sequencer<()>,
     executor: Arc<TimedPool>,
     effects: Vec<Effect<()>>,
+    replies: Vec<CommandResults>,
 }
 
 impl Node {
@@ -281,6 +295,7 @@ impl Node {
             sequencer: Sequencer::new(replica, 0, known_keys, executor.clone()),
             executor,
             effects: Vec::new(),
+            replies: Vec::new(),
         }
     }
 
@@ -307,14 +322,14 @@ impl Node {
         self.perform_effects();
     }
 
-    /// Publishes changes and checks replies. Returns the proposal, if there is one.
+    /// Publishes changes and keeps replies. Returns the proposal, if there is one.
     fn perform_effects(&mut self) -> Option<Bytes> {
         self.sequencer.take_effects(&mut self.effects);
         let mut proposal = None;
         for effect in self.effects.drain(..) {
             match effect {
                 Effect::Propose { bytes, .. } => proposal = Some(bytes),
-                Effect::Reply { outcomes, .. } => assert!(outcomes.iter().all(Result::is_ok)),
+                Effect::Reply { outcomes, .. } => self.replies.push(outcomes),
                 Effect::Publish(changes) => {
                     for change in changes {
                         change.publish(|_, _| {});

@@ -21,8 +21,8 @@ use qiang_engine::ShardIndex;
 use qiang_engine::executor::{Executor, Job, Step};
 use qiang_engine::routing::SHARDS;
 
-/// How long a worker polls for the next job before it sleeps. The jobs of one turn follow each
-/// other within this time, and waking a thread takes about as long.
+/// How long a thread polls for work before it sleeps. The jobs of one turn follow each other within
+/// this time, and waking a thread takes about as long.
 const POLL_FOR: Duration = Duration::from_micros(100);
 
 /// For each shard, how long threads have been running its actor.
@@ -134,22 +134,27 @@ fn next_invitation(invitations: &Receiver<Invitation>) -> Option<Invitation> {
     invitations.recv().ok()
 }
 
-/// Steps a job until it is done or has had nothing ready for a few microseconds.
+/// Steps a job until it is done or has had nothing ready for [`POLL_FOR`]. With many carts, actors
+/// often wait for each other briefly, and a thread that left at once would not come back.
 fn step_until_idle(job: &dyn Job, preferred: ShardIndex, busy: &BusyTimes) -> Step {
     let backoff = Backoff::new();
-    let mut started = Instant::now();
+    let mut now = Instant::now();
+    let mut last_worked_at = now;
     loop {
-        let step = job.step(preferred);
-        match step {
-            Step::Done => return step,
-            Step::Idle if backoff.is_completed() => return step,
-            Step::Idle => backoff.snooze(),
-            Step::Ran(_) => backoff.reset(),
+        let (started, step) = (now, job.step(preferred));
+        if step == Step::Done || step == Step::Idle && now - last_worked_at > POLL_FOR {
+            return step;
         }
-        let ended = Instant::now();
-        if let Step::Ran(Some(shard)) = step {
-            busy.add(shard, ended - started);
+        if step == Step::Idle {
+            backoff.snooze();
         }
-        started = ended;
+        now = Instant::now();
+        if let Step::Ran(shard) = step {
+            backoff.reset();
+            last_worked_at = now;
+            if let Some(shard) = shard {
+                busy.add(shard, now - started);
+            }
+        }
     }
 }
