@@ -206,7 +206,7 @@ impl Row {
             let promotion_id = self.promotion_id(number);
             let shard = shard_of(&promotion_id).shard_index();
             let slices = CommandSlice::split(Arc::new([create(promotion_id)]), Some(shard));
-            follower.follow(leader.promotion_hint(slices.collect()));
+            follower.follow(leader.lead(slices.collect()));
         }
         // A cart costs about as much as a grab of each of its items.
         let Command::Grab(sample) = (self.command)(self, 1) else {
@@ -300,7 +300,7 @@ impl Node {
     }
 
     /// Decides and commits one turn, and returns its log entry.
-    fn promotion_hint(&mut self, slices: Vec<CommandSlice>) -> Bytes {
+    fn lead(&mut self, slices: Vec<CommandSlice>) -> Bytes {
         self.sequencer
             .begin_turn(DecisionContext::at(UnixMs(1_750_000_000_000)));
         for slice in slices {
