@@ -60,10 +60,14 @@ pub(crate) enum PromoCommand {
     /// Create the promotions of a spreadsheet, or of a file of JSON
     #[command(
         after_help = "Example:\n  qiang promo import sale.xlsx --time-zone Asia/Shanghai --dry-run\n  \
-        qiang promo import sale.csv --time-zone +08:00\n  qiang promo import promotions.ndjson\n\n\
-        A spreadsheet needs the headings 活动编号 (promotion_id) and 数量 (quantity); `promo list -o csv` shows all.\n\
-        Nothing of it is created while a row is refused; of JSON a wrong promotion is refused alone. The exit code\n\
-        is 1 then. Importing a file again is harmless: what is there already stays as it is."
+        qiang promo import sale.csv --time-zone +08:00 --column quantity=C --ignore-column D\n  \
+        qiang promo import promotions.ndjson\n\n\
+        A spreadsheet needs the headings 活动编号 (promotion_id) and 数量 (quantity). `promo list -o csv` \
+        prints all headings. A column or note that is not understood stops the import if it could change \
+        money, time or stock.\n\n\
+        If any row of a spreadsheet is refused, nothing is created. In a JSON file, only the invalid \
+        promotions are refused. In both cases the exit code is 1. It is safe to import a file again: \
+        existing promotions stay unchanged."
     )]
     Import(import::ImportArgs),
     /// Close a promotion permanently; its held orders remain until they are paid or expire

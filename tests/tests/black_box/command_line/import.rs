@@ -1,21 +1,20 @@
-//! Promotions by the file: every line has a result of its own, and a file can
-//! be imported any number of times.
+//! Bulk import of JSON lines. Each line has its own result, and an import is safe to repeat.
 //!
-//! Invariant: a line that is refused changes nothing, and no other line.
+//! Invariant: a refused line changes nothing and does not affect other lines.
 
 use qiang_tests::{Node, binary, run};
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
 
-/// Imports `lines`; the results.
+/// Imports `lines` and returns the results.
 #[track_caller]
 fn import(node: &Node, query: &str, lines: &str) -> Vec<Value> {
-    let answer = node.post_text(&format!("/v1/promotions/import{query}"), lines);
-    assert_eq!(answer.status, 200, "{answer}");
-    let media = answer.header("content-type");
-    assert_eq!(media, Some("application/x-ndjson"), "{answer}");
-    let results = answer.text.lines().map(serde_json::from_str);
+    let response = node.post_text(&format!("/v1/promotions/import{query}"), lines);
+    assert_eq!(response.status, 200, "{response}");
+    let media = response.header("content-type");
+    assert_eq!(media, Some("application/x-ndjson"), "{response}");
+    let results = response.text.lines().map(serde_json::from_str);
     results
         .collect::<Result<_, _>>()
         .expect("a line of JSON for each")
@@ -25,15 +24,15 @@ fn offer(id: &str, quantity: u64) -> String {
     json!({"promotion_id": id, "quantity": quantity}).to_string()
 }
 
-/// Line numbers and what became of each: the outcome, or the code of the refusal.
-fn told(results: &[Value]) -> Vec<(u64, &str)> {
-    let mut told = Vec::new();
+/// Each line number with its outcome or error code.
+fn summary(results: &[Value]) -> Vec<(u64, &str)> {
+    let mut summary = Vec::new();
     for result in results {
         let outcome = result["outcome"].as_str().or(result["code"].as_str());
         let line = result["line"].as_u64().expect("a line number");
-        told.push((line, outcome.expect("an outcome or a code")));
+        summary.push((line, outcome.expect("an outcome or a code")));
     }
-    told
+    summary
 }
 
 #[test]
@@ -57,7 +56,7 @@ fn a_wrong_line_fails_alone_and_is_named_by_its_number() {
         (5, "invalid_request"),
         (6, "created"),
     ];
-    assert_eq!(told(&results), expected, "{results:?}");
+    assert_eq!(summary(&results), expected, "{results:?}");
     let named = [&results[1]["field"], &results[2]["promotion_id"]];
     assert_eq!(named, ["quantity", "taken"], "{results:?}");
     let statuses: Vec<&Value> = results.iter().map(|result| &result["status"]).collect();
@@ -73,13 +72,13 @@ fn importing_the_same_again_leaves_everything_as_it_is() {
     let node = Node::start();
     let lines = format!("{}\n{}\n", offer("A", 5), offer("B", 5));
     assert_eq!(
-        told(&import(&node, "", &lines)),
+        summary(&import(&node, "", &lines)),
         [(1, "created"), (2, "created")]
     );
     node.grab("o-1", "alice").of("A", 2).granted();
     let before = node.promotion_by_id("A").view();
     assert_eq!(
-        told(&import(&node, "", &lines)),
+        summary(&import(&node, "", &lines)),
         [(1, "exists"), (2, "exists")]
     );
     assert_eq!(node.promotion_by_id("A").view(), before);
@@ -101,7 +100,7 @@ fn a_dry_run_says_what_an_import_would_and_changes_nothing() {
         offer("a ", 1),
     ]
     .join("\n");
-    let foreseen = import(&node, "?dry_run=true", &lines);
+    let predicted = import(&node, "?dry_run=true", &lines);
     let expected = [
         (1, "valid"),
         (2, "exists"),
@@ -111,14 +110,14 @@ fn a_dry_run_says_what_an_import_would_and_changes_nothing() {
         (6, "promotion_exists"),
         (7, "invalid_request"),
     ];
-    assert_eq!(told(&foreseen), expected, "{foreseen:?}");
+    assert_eq!(summary(&predicted), expected, "{predicted:?}");
     node.promotion_by_id("new")
         .response()
         .refused(404, "promotion_not_found");
     let imported = import(&node, "", &lines);
     let refusals = |results: &[Value]| results[2..].to_vec();
-    assert_eq!(told(&imported)[0], (1, "created"));
-    assert_eq!(refusals(&imported), refusals(&foreseen), "word for word");
+    assert_eq!(summary(&imported)[0], (1, "created"));
+    assert_eq!(refusals(&imported), refusals(&predicted), "word for word");
 }
 
 #[test]
@@ -152,7 +151,10 @@ fn a_promotion_named_import_is_one_like_others() {
     let sale = node.promotion("import").quantity(3).create();
     assert_eq!(sale.view()["remaining"], 3);
     sale.patch(&json!({"add_quantity": 1})).expect(200);
-    assert_eq!(told(&import(&node, "", &offer("A", 1))), [(1, "created")]);
+    assert_eq!(
+        summary(&import(&node, "", &offer("A", 1))),
+        [(1, "created")]
+    );
     sale.delete().expect(200);
 }
 
@@ -161,7 +163,7 @@ fn the_command_imports_a_file_of_any_length_and_exits_with_1_where_a_line_is_ref
     let node = Node::start();
     let file = node.scratch("promotions.ndjson");
     let name = file.to_str().expect("a path in ASCII");
-    // More than one request takes.
+    // More lines than one request accepts.
     let mut lines: Vec<String> = (0..9000)
         .map(|number| offer(&format!("P-{number}"), 1))
         .collect();
@@ -192,7 +194,7 @@ fn the_command_imports_a_file_of_any_length_and_exits_with_1_where_a_line_is_ref
         .map(|line| serde_json::from_str(line).expect("a line of JSON"))
         .filter(|result: &Value| result["code"] == "promotion_exists")
         .collect();
-    assert_eq!(told(&refused), [(8501, "promotion_exists")]);
+    assert_eq!(summary(&refused), [(8501, "promotion_exists")]);
 }
 
 #[test]
@@ -200,15 +202,15 @@ fn the_command_imports_the_whole_file_also_when_nobody_reads_the_results() {
     let node = Node::start();
     let file = node.scratch("promotions.ndjson");
     let name = file.to_str().expect("a path in ASCII");
-    // More than one request takes, and a wrong line in the last.
+    // More lines than one request accepts, with an invalid line in the last request.
     let mut lines: Vec<String> = (0..9000)
         .map(|number| offer(&format!("P-{number}"), 1))
         .collect();
     lines[8500] = "no JSON".to_owned();
     fs::write(&file, lines.join("\n")).expect("a scratch file");
-    for (format, told) in [("table", "8999 created"), ("json", "8999 there already")] {
+    for (format, summary) in [("table", "8999 created"), ("json", "8999 there already")] {
         let unread = node.cli_with_closed_stdout(&["promo", "import", name, "-o", format]);
-        unread.fails_naming(1, &[told, "1 refused"]);
+        unread.fails_naming(1, &[summary, "1 refused"]);
     }
     assert_eq!(node.promotion_by_id("P-8999").view()["remaining"], 1);
 }

@@ -1,22 +1,26 @@
-//! What people write into cells is read as they mean it, or refused with the name of the cell.
+//! A cell is read as its author means it, or is refused with the name of the cell.
 
 use qiang_tests::Node;
 use serde_json::{Value, json};
 
 use super::{MIDNIGHT, preview, rows};
 
-/// Puts each of the cells, which have `|` between them, below the heading. It must come to the
-/// value at `place` in the promotion, or be refused with that code.
+/// Imports each of the `|`-separated cells under `heading`. The expected value is either the value
+/// at `pointer` in the promotion or the code of the refusal.
 #[track_caller]
-fn check(node: &Node, heading: &str, place: &str, cases: &[(&str, Value)]) {
-    let other = if place.starts_with("/price") { "1" } else { "" };
+fn check(node: &Node, heading: &str, pointer: &str, cases: &[(&str, Value)]) {
+    let other = if pointer.starts_with("/price") {
+        "1"
+    } else {
+        ""
+    };
     for (cells, expected) in cases {
         for cell in cells.split('|') {
             let quoted = cell.replace('"', "\"\"");
             let file = format!("活动编号,数量,{heading},活动价\nA,1,\"{quoted}\",{other}");
             let read = match rows(&preview(node, file))[0][1].take() {
                 Value::String(problem) => json!(problem.strip_prefix("C2 ").expect("the cell")),
-                promotion => promotion.pointer(place).cloned().unwrap_or_default(),
+                promotion => promotion.pointer(pointer).cloned().unwrap_or_default(),
             };
             assert_eq!(read, *expected, "{heading}: {cell:?}");
         }
@@ -24,7 +28,7 @@ fn check(node: &Node, heading: &str, place: &str, cases: &[(&str, Value)]) {
 }
 
 #[test]
-fn counts_and_lengths_of_time() {
+fn counts_and_durations() {
     let node = Node::start();
     let counts = [
         (
@@ -254,8 +258,8 @@ fn an_end_that_leaves_its_last_day_out_is_warned_of() {
         ("开始日期,结束日期", "2127/11/1,2127/11/11 0:00", false),
         ("开始时间,结束时间", "2127/11/1,2127年11月11日0点", false),
     ] {
-        let answer = preview(&node, format!("id,qty,limit,{headings}\nA,1,1,{cells}"));
-        let row = &answer.expect(200)["rows"][0];
+        let response = preview(&node, format!("id,qty,limit,{headings}\nA,1,1,{cells}"));
+        let row = &response.expect(200)["rows"][0];
         assert_eq!(row["promotion"]["ends_at"], MIDNIGHT);
         let warnings = Vec::from_iter(is_warned.then_some("ends_as_day_begins"));
         assert_eq!(row["warnings"], json!(warnings), "{cells}");
@@ -263,7 +267,7 @@ fn an_end_that_leaves_its_last_day_out_is_warned_of() {
 }
 
 #[test]
-fn the_note_of_a_heading_says_whose_limit_it_is() {
+fn a_qualifier_in_the_heading_selects_the_kind_of_limit() {
     let node = Node::start();
     for (headings, member) in [
         (
@@ -324,7 +328,7 @@ fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
     let file = "活动编号,数量,开始时间,结束时间,每人限购,原价,活动价\n\
         good,1,2127-11-11,,1,2,1\nhasty,1,,,,1,2\nlate,1,2020-01-01,2020-01-02,1\nsame,5\n\
         other,6\ngood,x,2127-11-11,2127-11-10\n,1\nslipped,1,,,1,4,999,\n小计,3";
-    let answer = preview(&node, file);
+    let response = preview(&node, file);
     let refused = json!([
         [6, "- promotion_exists"],
         [7, "B7 not_a_number, A7 duplicate_id, D7 ends_before_start"],
@@ -332,10 +336,13 @@ fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
         [9, "- extra_cells"],
         [10, "A10 not_an_id"]
     ]);
-    assert_eq!(json!(rows(&answer).as_array().expect("rows")[4..]), refused);
-    assert!(!answer.text.contains("PATCH"), "{answer}");
-    let rows = &answer.json()["rows"];
-    let told = [0, 1, 2, 3].map(|at| json!([rows[at]["outcome"], rows[at]["warnings"]]));
+    assert_eq!(
+        json!(rows(&response).as_array().expect("rows")[4..]),
+        refused
+    );
+    assert!(!response.text.contains("PATCH"), "{response}");
+    let rows = &response.json()["rows"];
+    let results = [0, 1, 2, 3].map(|at| json!([rows[at]["outcome"], rows[at]["warnings"]]));
     let expected = [
         json!(["valid", []]),
         json!([
@@ -348,7 +355,7 @@ fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
         ]),
         json!(["exists", []]),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(results, expected);
     node.promotion_by_id("good")
         .response()
         .refused(404, "promotion_not_found");

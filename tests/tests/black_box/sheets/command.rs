@@ -1,4 +1,4 @@
-//! A sale is prepared on the command line: by a script, which is never asked, and by a person.
+//! Preparing a sale on the command line. A person gets confirmation prompts, and a script does not.
 
 use std::process::Command;
 
@@ -17,13 +17,13 @@ fn shell(node: &Node, line: &str) -> Run {
         .env("TZ", "Asia/Shanghai"))
 }
 
-/// `qiang ARGUMENTS` in a script on a machine in Shanghai.
+/// Runs `qiang ARGUMENTS` without a terminal, in the time zone Asia/Shanghai.
 #[track_caller]
 pub(super) fn in_shanghai(node: &Node, arguments: &str) -> Run {
     shell(node, &format!("\"$BINARY\" {arguments}"))
 }
 
-/// The same at a terminal, where a person types `answer`. All that is shown is in stdout.
+/// Runs `qiang ARGUMENTS` in a terminal and types `answer`. All output goes to stdout.
 #[track_caller]
 fn typed(node: &Node, arguments: &str, answer: &str) -> Run {
     shell(
@@ -87,7 +87,7 @@ fn a_row_that_only_the_node_refuses_holds_the_others_back_too() {
 }
 
 #[test]
-fn what_is_wrong_with_a_whole_file_is_said_once() {
+fn an_error_about_the_whole_file_is_reported_once() {
     let node = Node::start();
     let import = |content| node.cli(&["promo", "import", &saved(&node, content)]);
     let pdf = import("%PDF-1.7\n1 0 obj\n2 0 obj\n");

@@ -1,4 +1,4 @@
-//! Text files as programs save them, and files that are something else.
+//! Encodings, separators and JSON layouts, and files of unsupported types.
 
 use qiang_tests::Node;
 use serde_json::json;
@@ -46,10 +46,10 @@ fn headings_are_known_by_many_names_and_the_others_are_named() {
         ("*活动ＩＤ,活动库存（件）,限购,限购（每单）", "库存"),
         ("活动编号 Promotion ID,数量/件,单人限购,单笔限购", "备注"),
     ] {
-        let answer = preview(&node, format!("{ignored},{headings}\n7,A,9,2,1"));
-        assert_eq!(rows(&answer)[0][1], expected, "{headings}");
+        let response = preview(&node, format!("{ignored},{headings}\n7,A,9,2,1"));
+        assert_eq!(rows(&response)[0][1], expected, "{headings}");
         assert_eq!(
-            answer.json()["ignored"],
+            response.json()["ignored"],
             json!([{"cell": "A1", "heading": ignored}])
         );
     }
@@ -102,9 +102,9 @@ fn a_file_that_cannot_be_read_is_named_as_what_it_is() {
         (long.as_bytes(), "file_too_large", "8192 rows"),
     ];
     for (file, code, named) in cases {
-        let answer = node.post_bytes("/v1/sheets/preview", file);
-        answer.refused(400, code);
-        assert!(answer.text.contains(named), "{answer}");
+        let response = node.post_bytes("/v1/sheets/preview", file);
+        response.refused(400, code);
+        assert!(response.text.contains(named), "{response}");
     }
     node.post_text("/v1/sheets/preview?time_zone=Mars", "")
         .invalid_field("time_zone");

@@ -1,4 +1,4 @@
-//! Spreadsheets in and out: their files, their cells, the command that imports them, and CSV.
+//! Spreadsheet import and CSV export.
 
 mod cells;
 mod command;
@@ -19,19 +19,20 @@ fn preview(node: &Node, file: impl AsRef<[u8]>) -> Response {
     node.post_bytes("/v1/sheets/preview?time_zone=Asia/Shanghai", file.as_ref())
 }
 
-/// Of each row its number, and its promotion or else `"CELL code"` for each of its problems.
+/// For each row, its number and either its promotion or `"CELL code"` for each problem.
 #[track_caller]
-fn rows(answer: &Response) -> Value {
+fn rows(response: &Response) -> Value {
     let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
-    let told = |problem: &Value| format!("{} {}", text(&problem["cell"]), text(&problem["code"]));
+    let describe =
+        |problem: &Value| format!("{} {}", text(&problem["cell"]), text(&problem["code"]));
     let row = |row: &Value| match row["problems"].as_array().expect("problems").as_slice() {
         [] => json!([row["row"], row["promotion"]]),
         problems => json!([
             row["row"],
-            problems.iter().map(told).collect::<Vec<_>>().join(", ")
+            problems.iter().map(describe).collect::<Vec<_>>().join(", ")
         ]),
     };
-    answer.expect(200)["rows"]
+    response.expect(200)["rows"]
         .as_array()
         .expect("rows")
         .iter()
@@ -39,7 +40,7 @@ fn rows(answer: &Response) -> Value {
         .collect()
 }
 
-/// The path of a new file.
+/// Writes a scratch file and returns its path.
 fn saved(node: &Node, content: impl AsRef<[u8]>) -> String {
     let file = node.scratch("双11 (2).csv");
     std::fs::write(&file, content).expect("a scratch file");

@@ -1,5 +1,5 @@
-//! XLSX: dates, numbers, formulas, merged cells and several sheets; and small files that would grow
-//! huge.
+//! XLSX dates, numbers, formulas, merged cells and sheets, and small files that expand to a huge
+//! size.
 
 use std::io::{Cursor, Write};
 
@@ -13,7 +13,7 @@ use super::{MIDNIGHT, preview, rows};
 pub(super) const RELATIONS: &str =
     "http://schemas.openxmlformats.org/officeDocument/2006/relationships";
 
-/// The headings, as shared texts.
+/// The headings, as shared strings.
 const HEAD: &str = r#"<row><c t="s"><v>0</v></c><c t="s"><v>1</v></c><c t="s"><v>3</v></c></row>"#;
 
 pub(super) fn archive(parts: &[(&str, &str)]) -> Vec<u8> {
@@ -26,7 +26,7 @@ pub(super) fn archive(parts: &[(&str, &str)]) -> Vec<u8> {
     archive.finish().expect("an archive").into_inner()
 }
 
-/// A workbook of one sheet, whose shared text 2 is `text`.
+/// A workbook with one sheet. Its shared string 2 is `text`.
 fn workbook(rows: &str, text: &str, styles: &str) -> Vec<u8> {
     let relation = |kind: &str, target: &str| {
         let attributes = format!(r#"Id="r" Type="{RELATIONS}/{kind}" Target="{target}""#);
@@ -70,7 +70,7 @@ fn a_workbook_is_read_as_it_is_seen() {
     let file = include_bytes!("../../../data/sale.xlsx");
     let unchosen = preview(&node, file).refused(400, "sheet_needed");
     assert_eq!(unchosen["sheets"], json!(["双11", "双12"]));
-    let answer = node.post_bytes(
+    let response = node.post_bytes(
         "/v1/sheets/preview?time_zone=+08:00&sheet=%E5%8F%8C11",
         file,
     );
@@ -85,7 +85,7 @@ fn a_workbook_is_read_as_it_is_seen() {
         [6, case],
         [8, "C8 error_cell, H8 mangled_number"]
     ]);
-    assert_eq!(rows(&answer), expected);
+    assert_eq!(rows(&response), expected);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn an_end_typed_as_24_o_clock_is_that_of_the_day() {
 }
 
 #[test]
-fn a_small_file_cannot_make_a_node_hold_much() {
+fn a_small_file_cannot_exhaust_the_memory_of_a_node() {
     let node = Node::start();
     let row = r#"<row><c t="s"><v>2</v></c><c><v>1</v></c></row>"#;
     let corner = format!(r#"{row}<row><c r="XFD1048576"><v>1</v></c></row>"#);
@@ -154,9 +154,9 @@ fn a_small_file_cannot_make_a_node_hold_much() {
             "zip archive",
         ),
     ] {
-        let answer = preview(&node, file);
-        answer.refused(400, code);
-        assert!(answer.text.contains(named), "{answer}");
+        let response = preview(&node, file);
+        response.refused(400, code);
+        assert!(response.text.contains(named), "{response}");
     }
 }
 
