@@ -27,7 +27,7 @@ use crate::shard::ShardMask;
 pub(super) struct Submitted<R> {
     slices: Vec<CommandSlice>,
     /// For each slice, where to send its reply and how many commands it has.
-    caller_limit: Vec<(R, usize)>,
+    callers: Vec<(R, usize)>,
     /// The most that they can add to the turn.
     pub(super) size_max: BatchSize,
 }
@@ -36,7 +36,7 @@ impl<R> Default for Submitted<R> {
     fn default() -> Self {
         Submitted {
             slices: Vec::new(),
-            caller_limit: Vec::new(),
+            callers: Vec::new(),
             size_max: BatchSize::default(),
         }
     }
@@ -56,7 +56,7 @@ impl<R> Sequencer<R> {
     pub fn submit(&mut self, slice: CommandSlice, reply_to: R) {
         self.submitted.size_max += slice.size_max();
         let commands = slice.positions().len();
-        self.submitted.caller_limit.push((reply_to, commands));
+        self.submitted.callers.push((reply_to, commands));
         self.submitted.slices.push(slice);
     }
 
@@ -98,7 +98,7 @@ impl<R> Sequencer<R> {
 
     /// Replies `unavailable` to the submitted slices.
     pub(super) fn refuse_submitted(&mut self) {
-        for (to, commands) in std::mem::take(&mut self.submitted).caller_limit {
+        for (to, commands) in std::mem::take(&mut self.submitted).callers {
             let outcomes = CommandResults::from_elem(Err(Refusal::Unavailable), commands);
             self.effects.push(Effect::Reply { to, outcomes });
         }
@@ -156,7 +156,7 @@ impl<R> Sequencer<R> {
         }
         self.submitted.size_max = BatchSize::default();
         let mut holders = outcome_holders.iter();
-        for (slice, (to, commands)) in self.submitted.caller_limit.drain(..).enumerate() {
+        for (slice, (to, commands)) in self.submitted.callers.drain(..).enumerate() {
             let mut outcomes = CommandResults::with_capacity(commands);
             for shard in holders.by_ref().take(commands) {
                 let outcome = actors[shard.index()].outcomes.pop_front();

@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use self::list::ListArgs;
 use self::terms::{CreateArgs, UpdateArgs, merged};
 use super::output::Output;
-use super::values::{Prompt as Ask, TimeArg};
-use crate::client::url::url_encode as in_url;
-use crate::client::{Client, ClientResponse as Answer};
+use super::values::{Prompt, TimeArg};
+use crate::client::url::url_encode;
+use crate::client::{Client, ClientResponse};
 use crate::program::Failure;
 
 /// The subcommands of `qiang promo`.
@@ -96,22 +96,22 @@ pub(crate) struct CallOffArgs {
 /// Runs the command.
 pub(crate) async fn run(
     command: PromoCommand,
-    ask: Ask,
+    prompt: Prompt,
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
     let answer = match command {
-        PromoCommand::Create(args) => create(&args, ask, client).await?,
+        PromoCommand::Create(args) => create(&args, prompt, client).await?,
         PromoCommand::Get(arg) => client.get(&arg.path("")).await?,
         PromoCommand::List(args) => return list::run(&args, client, out).await,
-        PromoCommand::Import(args) => return import::run(&args, ask, client, out).await,
-        PromoCommand::Update(args) => update(&args, ask, client).await?,
+        PromoCommand::Import(args) => return import::run(&args, prompt, client, out).await,
+        PromoCommand::Update(args) => update(&args, prompt, client).await?,
         PromoCommand::Stop(arg) => client.post(&arg.path("/stop"), None).await?,
         PromoCommand::Resume(arg) => client.post(&arg.path("/resume"), None).await?,
         PromoCommand::CallOff(args) => {
             let PromotionArg { promotion } = &args.promotion;
             let whose = if args.refund { "all" } else { "held" };
-            ask.confirm(&format!(
+            prompt.confirm(&format!(
                 "End promotion {promotion} and give {whose} orders back?"
             ))?;
             let body = json!({"refund": args.refund});
@@ -120,7 +120,7 @@ pub(crate) async fn run(
                 .await?
         }
         PromoCommand::Delete(arg) => {
-            ask.confirm(&format!("Delete promotion {} permanently?", arg.promotion))?;
+            prompt.confirm(&format!("Delete promotion {} permanently?", arg.promotion))?;
             client.delete(&arg.path("")).await?
         }
     };
@@ -134,35 +134,43 @@ impl PromotionArg {
 }
 
 fn path(promotion: &PromotionId, action: &str) -> String {
-    format!("/v1/promotions/{}{action}", in_url(promotion.as_str()))
+    format!("/v1/promotions/{}{action}", url_encode(promotion.as_str()))
 }
 
-async fn create(args: &CreateArgs, ask: Ask, client: &Client) -> Result<Answer, Failure> {
+async fn create(
+    args: &CreateArgs,
+    prompt: Prompt,
+    client: &Client,
+) -> Result<ClientResponse, Failure> {
     let model = match &args.like {
         Some(other) => client.get(&path(other, "")).await?.json()?,
         None => Value::Null,
     };
     let body = args.body(&model)?;
-    shown::ask_about(&body, None, ask)?;
+    shown::ask_about(&body, None, prompt)?;
     client.post("/v1/promotions", Some(&body)).await
 }
 
-async fn update(args: &UpdateArgs, ask: Ask, client: &Client) -> Result<Answer, Failure> {
+async fn update(
+    args: &UpdateArgs,
+    prompt: Prompt,
+    client: &Client,
+) -> Result<ClientResponse, Failure> {
     if args.terms.ends_at.is_some_and(TimeArg::is_past) {
-        ask.confirm(&format!("End promotion {} now?", args.promotion))?;
+        prompt.confirm(&format!("End promotion {} now?", args.promotion))?;
     }
     let path = path(&args.promotion, "");
-    let before = if ask.has_person() || args.terms.has_amounts() {
+    let before = if prompt.has_person() || args.terms.has_amounts() {
         client.get(&path).await?.json()?
     } else {
         Value::Null
     };
     let change = args.body(&before)?;
-    shown::ask_about(&merged(before.clone(), &change), Some(&before), ask)?;
+    shown::ask_about(&merged(before.clone(), &change), Some(&before), prompt)?;
     client.merge(&path, &change).await
 }
 
-fn print(answer: &Answer, out: &mut Output) -> Result<(), Failure> {
+fn print(answer: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     if answer.body.is_empty() {
         return Ok(());
     }

@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::client::url::with_query;
 use crate::http::{IMPORT_BYTES_MAX, IMPORT_LINES_MAX};
 use crate::program::Failure;
-use crate::program::terminal::{print_stderr as tell, printable};
+use crate::program::terminal::{print_stderr, printable};
 
 /// Imports the lines, and prints the result of each.
 pub(super) async fn import(
@@ -190,7 +190,7 @@ impl Tally {
         }
         match (*refused > 0 && !skip_bad, failed) {
             (false, 0) => {
-                tell(&told);
+                print_stderr(&told);
                 Ok(())
             }
             (false, _) => Err(Failure::Server(told)),

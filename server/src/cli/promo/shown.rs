@@ -8,9 +8,9 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use crate::cli::output::Output;
-use crate::cli::values::Prompt as Ask;
+use crate::cli::values::Prompt;
 use crate::program::Failure;
-use crate::program::terminal::{cell, print_stderr as tell};
+use crate::program::terminal::{cell, print_stderr};
 use crate::sheets::cell::money::amount;
 use crate::sheets::cell::time::{time_of, written};
 use crate::sheets::warnings::Warning;
@@ -123,7 +123,7 @@ fn distance(seconds: i64) -> String {
 pub(super) fn ask_about(
     promotion: &Value,
     before: Option<&Value>,
-    ask: Ask,
+    prompt: Prompt,
 ) -> Result<(), Failure> {
     let now = Timestamp::now();
     let mut warnings = Warning::all_of(promotion, now);
@@ -137,18 +137,18 @@ pub(super) fn ask_about(
     }
     let mut doubts: Vec<&str> = warnings.into_iter().map(Warning::words).collect();
     doubts.extend(is_dearer.then_some("costs more than before"));
-    if doubts.is_empty() || !ask.has_person() {
+    if doubts.is_empty() || !prompt.has_person() {
         return Ok(());
     }
     let (start, price) = (&promotion["starts_at"], &promotion["price"]);
     if !start.is_null() {
-        tell(format_args!("start: {}", when(start, &TimeZone::system())));
+        print_stderr(format_args!("start: {}", when(start, &TimeZone::system())));
     }
     if !price.is_null() {
-        tell(format_args!("price: {}", prices(price)));
+        print_stderr(format_args!("price: {}", prices(price)));
     }
     let id = cell(&promotion["promotion_id"]);
-    ask.confirm(&format!(
+    prompt.confirm(&format!(
         "Promotion {id} {}. Go ahead?",
         doubts.join(", and ")
     ))

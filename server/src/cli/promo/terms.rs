@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use crate::cli::grab::ChannelArg;
 use crate::cli::values::{LimitArg, TimeArg, read_json};
 use crate::program::Failure;
-use crate::program::terminal::print_stderr as tell;
+use crate::program::terminal::print_stderr;
 use crate::sheets::cell::time::time_of;
 use crate::sheets::cell::{COMMAS, money, sku_ids};
 
@@ -280,7 +280,7 @@ impl CreateArgs {
             return sku_ids(list).map_err(|fault| Failure::Usage(format!("--skus: {fault}")));
         }
         for sku in self.skus.iter().filter(|sku| sku.contains(COMMAS)) {
-            tell(format_args!(
+            print_stderr(format_args!(
                 "warning: --sku {sku:?} is one SKU; --skus takes several"
             ));
         }
