@@ -14,8 +14,8 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// Most items in one grab, counted before the same promotion is summed (the public contract).
 pub const ITEMS_MAX: usize = 32;
 
-/// Most units in one item, one promotion or one change of quantity. 2³¹ fits every client's
-/// integer and leaves room to add two of them without overflow.
+/// The most units in one item, one promotion or one change of quantity. 2³¹ fits every client's
+/// integer type, and the sum of two such values does not overflow.
 pub const QUANTITY_MAX: u64 = 1 << 31;
 
 /// Longest title in bytes; titles are shown, never searched.
@@ -93,12 +93,13 @@ pub const CHECKPOINT_RECORDS: u64 = 10_000;
 /// commands queue up in the mailbox, so batches grow with the load.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
-/// While no more changes than this are uncommitted, any queued command starts a new log entry.
-/// Above it, the sequencer waits until the new entry would hold half as many.
+/// Up to this many uncommitted changes, any queued command starts a new log entry. With more, the
+/// sequencer waits until the number of queued commands reaches half the number of uncommitted
+/// changes.
 pub const UNCOMMITTED_CHANGES_FEW: usize = 8;
 
-/// Commands that pay for waking one more thread, not counting those of the busiest shard. Below
-/// this, waking the thread and moving shards between caches costs more than it saves.
+/// The number of commands that justifies waking one more thread, not counting those of the busiest
+/// shard. With fewer, waking the thread and moving shards between caches costs more than it saves.
 pub const COMMANDS_PER_THREAD_MIN: usize = 96;
 
 /// The same threshold for applying log entries or loading a snapshot, in encoded bytes.
@@ -113,11 +114,12 @@ pub const ORDERS_PER_THREAD_MIN: usize = 1_024;
 /// Commands in one slice. A slice is never divided between log entries.
 pub const SLICE_COMMANDS_MAX: usize = 16;
 
-/// Records that one command adds at most. A change of an order may empty it and return it on every
-/// shard, note that for the former two-phase commit, and withdraw each item's units from sale.
+/// The most records that one command can add. The worst case is a change of an order. It may empty
+/// and return the order on every shard, write a record of the former two-phase commit, and withdraw
+/// each item's units from sale.
 pub const COMMAND_RECORDS_MAX: usize = 2 * SHARDS as usize + 1 + ITEMS_MAX;
 
-/// Items in those records at most.
+/// The most items in the records of one command.
 pub const COMMAND_ITEMS_MAX: usize = 4 * ITEMS_MAX + 1;
 
 /// The most records that commands may add to one log entry. It bounds the duration of a turn.

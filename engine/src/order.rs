@@ -42,7 +42,7 @@ pub struct GrantedItem {
 /// Granted items; most orders have one.
 pub type GrantedItems = SmallVec<[GrantedItem; 1]>;
 
-/// What one unit cost when it was granted.
+/// The unit price at the time of the grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UnitPrice {
     /// In minor units of the currency.
@@ -187,7 +187,7 @@ pub enum CartRole {
     Primary {
         /// The items of all shards, in request order, with their current quantities.
         items: GrantedItems,
-        /// What all secondary shards have acknowledged.
+        /// The outcome that all secondary shards have acknowledged.
         told: Told,
     },
     /// Any other shard.

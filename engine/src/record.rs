@@ -92,9 +92,9 @@ pub enum Record {
     Told {
         /// The order.
         order_id: OrderId,
-        /// What they had acknowledged before.
+        /// The outcome that the secondary shards had acknowledged before.
         before: Told,
-        /// What they have acknowledged now.
+        /// The outcome that the secondary shards have acknowledged now.
         after: Told,
         /// The time of the decision.
         at: UnixMs,

@@ -78,7 +78,7 @@ impl Timing {
     /// timeout. It is slightly below a multiple of the timer tick, because a timer that is due just
     /// after a tick waits for the next one.
     pub fn heartbeat_ms(self) -> u64 {
-        let tick_ms = u64::try_from(TICK.as_millis()).expect("a beat is short");
+        let tick_ms = u64::try_from(TICK.as_millis()).expect("a tick fits in 64 bits");
         let ticks = (self.election_ms_min * 3 / 8 / tick_ms).max(1);
         ticks * tick_ms - tick_ms / 5
     }

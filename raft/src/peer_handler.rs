@@ -344,8 +344,8 @@ fn heartbeat(node: &Node, from: u64, payload: &[u8]) -> Result<NodeHeartbeat, St
     }
 }
 
-/// Accepts commands from known members only. A node restored from a copy of its single-node days
-/// would otherwise commit them alone, and no other node would have them.
+/// Accepts commands from known members only. A node restored from a copy made when it was the only
+/// node would otherwise commit them alone, and no other node would have them.
 fn forwarded(node: &Node, from: u64, payload: &[u8], to: Responder) {
     match decode(payload) {
         Ok(_) if !node.has_member(from) => {

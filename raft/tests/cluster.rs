@@ -833,8 +833,8 @@ async fn a_forced_recovery_continues_without_the_entries_of_a_lost_majority() {
     assert_eq!(recovered.survivors, [3, 4]);
     assert_eq!(recovered.abandoned, [1, 2, WITNESS]);
     cluster.settle().await;
-    let anew = cluster.grab(3, "o-1", "A").await.expect("a grab");
-    assert!(!anew.replayed, "what was lost is lost");
+    let regrabbed = cluster.grab(3, "o-1", "A").await.expect("a grab");
+    assert!(!regrabbed.replayed, "what was lost is lost");
     cluster.agree("A", 99).await;
     // Cursors will be reused for different flows, so the history changes.
     let begun = cluster.nodes[&3].history();

@@ -188,8 +188,8 @@ fn append_for(store: &Store, pending_max: u64, duration: Duration) -> (Stats, Du
                 result.expect("a healthy disk");
                 let mut count = pending.0.lock().expect("no panics");
                 *count -= 1;
-                // Wake the producer when half of its window is free. Like the actor, it is woken
-                // once for many completions.
+                // Wake the producer when half of its window is free. Like the sequencer, it is
+                // woken once for many completions.
                 if *count <= pending_max / 2 {
                     pending.1.notify_one();
                 }

@@ -27,13 +27,13 @@ use crate::shard::{
 pub(crate) struct Task {
     /// The position of its slice in the run.
     pub(crate) slice: u32,
-    /// Its position in that slice.
+    /// The position of the command in that slice.
     pub(crate) command: u8,
-    /// The shard that it was sent to.
+    /// The shard that the command was sent to.
     pub(crate) primary: ShardIndex,
-    /// The shards that it is decided over.
+    /// The shards that are needed to decide the command.
     pub(crate) required: ShardMask,
-    /// Those of them that may hold its order id.
+    /// The required shards that may hold the command's order id.
     pub(crate) order_shards: ShardMask,
     /// The number of its rendezvous, if it requires several shards.
     pub(crate) rendezvous: u32,

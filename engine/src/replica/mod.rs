@@ -253,7 +253,7 @@ impl Replica {
         self.part.as_ref().map_or(0, |shards| shards.start)
     }
 
-    /// Has every actor note the promotions that changed since it last did.
+    /// Makes every actor collect the promotions that changed since the last call.
     pub(crate) fn note_updates(&mut self, executor: &dyn Executor) {
         let load = |actor: &ShardActor| actor.shard.touched_count();
         let note = |actor: &mut ShardActor| {

@@ -116,7 +116,10 @@ impl<R> Sequencer<R> {
             previous == self.replica.tail,
             "the oldest pending batch follows the tail"
         );
-        let committed = self.pending.pop_front().expect("the caller found it");
+        let committed = self
+            .pending
+            .pop_front()
+            .expect("the caller checked that a batch is pending");
         self.replica.tail = committed.tag;
         self.publish(committed.updates);
         self.effects

@@ -41,7 +41,7 @@ impl<R> Sequencer<R> {
         if self.period.is_none() || !self.settle()? {
             return Ok(());
         }
-        // Units come back as fast as they are sold: expiry gets as many records as commands did.
+        // Expiry may write as many records as the commands did, so that it keeps up with sales.
         let mut budget = match self.turn.size.records {
             ..FEW_RECORDS => EXPIRY_BUDGET_IDLE,
             records => records.clamp(EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE),
@@ -62,8 +62,9 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Ends promotions and purges old data, up to a budget. The host calls it within a turn, a few
-    /// times a second. Returns whether there is more to purge, so that the host calls it sooner.
+    /// Ends promotions and purges old data, up to a budget. Call it within a turn, a few times a
+    /// second. Returns whether there is more to purge, in which case the next call should come
+    /// sooner.
     pub fn run_maintenance(&mut self, retention: Retention) -> Result<bool, Fatal> {
         if self.period.is_none() || !self.settle()? {
             return Ok(false);
@@ -80,9 +81,9 @@ impl<R> Sequencer<R> {
         Ok(orders + promotions >= MANY_PURGED)
     }
 
-    /// Reopens promotions that a wrong clock has ended, while the turn has space for their terms.
+    /// Reopens promotions that a wrong clock has ended, while the turn's batch has space.
     ///
-    /// `latest` is the turn's time, or a later time that the host knows to have passed. It keeps a
+    /// `latest` is the turn's time, or a later time that is known to have passed. It prevents a
     /// clock that is far behind from reopening a sale that is over.
     pub fn undo_early_ends(&mut self, latest: UnixMs) -> Result<(), Fatal> {
         if self.period.is_none() || !self.settle()? {

@@ -1,9 +1,10 @@
 //! The sequencer: puts commands in order, has the shard actors decide them, and proposes the
 //! results to the log. It is a pure state machine.
 //!
-//! Its host feeds it two streams. The log delivers committed entries and the results of proposals
-//! (`log`). Clients send slices, which are decided a *turn* at a time (`turn`, `run`). Everything
-//! that a turn accepts becomes one batch, which is proposed as one log entry.
+//! Its host is the sequencer's task in the `raft` crate, which feeds it two streams. The log
+//! delivers committed entries and the results of proposals (`log`). Clients send commands in small
+//! slices, which are decided a *turn* at a time (`turn`, `run`). Everything that a turn accepts
+//! becomes one batch, which is proposed as one log entry.
 //!
 //! The shards are ahead of the log by the *pending* batches, so replies wait:
 //!
@@ -114,7 +115,7 @@ impl<R> Turn<R> {
 pub struct Sequencer<R> {
     replica: Replica,
     executor: Arc<dyn Executor>,
-    /// How many extra threads the last run was worth.
+    /// How many extra threads the last [`Sequencer::decide`] requested.
     extra_threads: usize,
     applied_index: u64,
     /// The random id of the current leader period. `None` while this node may not decide.
@@ -198,7 +199,7 @@ impl<R> Sequencer<R> {
     }
 
     /// For each shard, how many commands it has decided since the last call. A command over several
-    /// shards counts on each.
+    /// shards is counted on each of them.
     pub fn take_decision_counts(&mut self) -> impl Iterator<Item = u64> {
         let actors = self.replica.actors.iter_mut();
         actors.map(|actor| std::mem::take(&mut actor.decisions))

@@ -22,13 +22,13 @@ use crate::key_filter::Key;
 use crate::limits::COMMANDS_PER_THREAD_MIN;
 use crate::shard::ShardMask;
 
-/// Slices that were submitted and are not decided yet.
+/// The commands that were submitted and are not decided yet.
 #[derive(Debug)]
 pub(super) struct Submitted<R> {
     slices: Vec<CommandSlice>,
     /// For each slice, where to send its reply and how many commands it has.
     callers: Vec<(R, usize)>,
-    /// The most that they can add to the turn.
+    /// The maximum size that these commands can add to the turn's batch.
     pub(super) size_max: BatchSize,
 }
 
@@ -51,8 +51,8 @@ struct Plan {
 }
 
 impl<R> Sequencer<R> {
-    /// Adds a slice to the next run. The host stops submitting when the
-    /// [turn is full](Sequencer::turn_full).
+    /// Adds a slice of commands to the next call of [`Sequencer::decide`]. The caller must stop
+    /// submitting when the [turn is full](Sequencer::turn_full).
     pub fn submit(&mut self, slice: CommandSlice, reply_to: R) {
         self.submitted.size_max += slice.size_max();
         let commands = slice.positions().len();
@@ -60,7 +60,7 @@ impl<R> Sequencer<R> {
         self.submitted.slices.push(slice);
     }
 
-    /// Has the actors decide the submitted slices.
+    /// Runs the shard actors to decide the submitted commands.
     pub fn decide(&mut self) -> Result<(), Fatal> {
         if self.period.is_none() || self.submitted.slices.is_empty() {
             self.refuse_submitted();
@@ -68,7 +68,7 @@ impl<R> Sequencer<R> {
         }
         let slices = Arc::new(std::mem::take(&mut self.submitted.slices));
         let order_filter = self.known_keys.filters().orders().clone();
-        // How the commands are spread is not known yet, so the previous run is the estimate.
+        // The distribution over the shards is not known yet, so use as many threads as last time.
         let screened = ScreenJob::run(
             &mut self.replica.actors,
             slices.clone(),
@@ -125,7 +125,7 @@ impl<R> Sequencer<R> {
                     task.order_shards |= *earlier;
                     task.required |= task.order_shards;
                     if task.required == ShardMask::NONE {
-                        // The order does not exist. Any actor can say so.
+                        // The order does not exist. Any actor can report that.
                         task.required = ShardMask::of(task.primary);
                     }
                     *earlier |= task.required;

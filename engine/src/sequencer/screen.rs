@@ -1,7 +1,8 @@
-//! The first step of a run: finds the shards that each command requires.
+//! The first step of [`Sequencer::decide`](super::Sequencer::decide): finds the shards that each
+//! command requires.
 //!
-//! This step only reads, and does not depend on the order of the commands. So any number of
-//! threads share it, each taking a chunk of slices at a time.
+//! This step only reads, and does not depend on the order of the commands. So any number of threads
+//! share it, each taking a chunk of slices at a time.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,5 +1,5 @@
-//! A turn: the host reads the clock once, the queued requests are decided, and everything that was
-//! accepted is proposed as one batch.
+//! A turn: the sequencer's task reads the clock once, the queued commands are decided, and all
+//! accepted changes are proposed as one batch.
 
 use std::convert::Infallible;
 
@@ -50,18 +50,19 @@ impl<R> Sequencer<R> {
         &self.turn.context
     }
 
-    /// Whether the turn may hold as much as one batch should. Submitted slices count with the
-    /// most that they can add, so there may be space again after [`Sequencer::decide`].
+    /// Whether the turn may have reached the size limit of a batch. Undecided commands count with
+    /// their maximum size, so there may be space again after [`Sequencer::decide`].
     pub fn turn_full(&self) -> bool {
         let mut size = self.turn.size;
         size += self.submitted.size_max;
         size.is_full()
     }
 
-    /// Ends the turn. What it accepted becomes one batch, which is pending from now on.
+    /// Ends the turn. Its accepted changes become one batch, which is pending from now on.
     ///
-    /// `has_lease` says whether this node is certain to be the only leader now, after everything
-    /// was decided. Without a lease, a reply that no record of this turn confirms is `unavailable`.
+    /// `has_lease` is whether this node holds the leader lease, checked after all commands were
+    /// decided. Without the lease, a reply becomes `unavailable` unless a record of this turn
+    /// confirms it.
     pub fn end_turn(&mut self, has_lease: bool) {
         self.release_unconfirmed(has_lease);
         let Some(period) = self.period.filter(|_| !self.turn.is_empty()) else {
@@ -110,8 +111,8 @@ impl<R> Sequencer<R> {
         self.effects.push(Effect::Propose { tag, bytes });
     }
 
-    /// Accepts a change that no command asked for, such as an expiry. If some node could not read
-    /// its records, the change is skipped and stays due until all nodes can.
+    /// Accepts a change that the leader makes without a command, such as an expiry. If some node
+    /// could not read its records, the change is postponed until all nodes can.
     pub(super) fn accept(&mut self, records: &Records) -> Result<(), Fatal> {
         if records.is_empty() || !self.turn.context.allows(records) {
             return Ok(());

@@ -57,12 +57,15 @@ const STAGES: [Stage; 5] = [
 #[derive(Debug, Clone)]
 struct LegacyOrder {
     primary: usize,
-    guests: [usize; 2],
+    secondaries: [usize; 2],
 }
 
 fn left() -> impl Strategy<Value = Vec<LegacyOrder>> {
     let one = (0..STAGES.len(), [0..STAGES.len(), 0..STAGES.len()]);
-    let one = one.prop_map(|(primary, guests)| LegacyOrder { primary, guests });
+    let one = one.prop_map(|(primary, secondaries)| LegacyOrder {
+        primary,
+        secondaries,
+    });
     proptest::collection::vec(one, CARTS.len())
 }
 
@@ -73,7 +76,7 @@ impl LegacyOrder {
 
     /// A secondary's stage. The primary commits only after every secondary has reserved its units.
     fn secondary(&self, number: usize) -> Stage {
-        let drawn = STAGES[self.guests[number]];
+        let drawn = STAGES[self.secondaries[number]];
         match self.primary() {
             Stage::Absent | Stage::Tentative => drawn.min(Stage::Tentative),
             primary => drawn.clamp(Stage::Tentative, primary),
@@ -178,8 +181,8 @@ fn shards(left: &[LegacyOrder]) -> Vec<Shard> {
         }
     }
     for (order, left) in left.iter().enumerate() {
-        let guests = (1..CARTS[order].len()).map(|secondary| left.secondary(secondary - 1));
-        let stages = std::iter::once(left.primary()).chain(guests);
+        let secondaries = (1..CARTS[order].len()).map(|secondary| left.secondary(secondary - 1));
+        let stages = std::iter::once(left.primary()).chain(secondaries);
         for (at, stage) in stages.enumerate() {
             let shard = &mut shards[shard_index_of(CARTS[order][at]).index()];
             for record in records(order, at, stage) {
@@ -205,7 +208,7 @@ fn end_turn(sequencer: &mut Sequencer<()>) -> Option<(Tag, Bytes)> {
 fn later_leaders_do_not_settle_an_order_again() {
     let held = LegacyOrder {
         primary: Stage::Held as usize,
-        guests: [Stage::Tentative as usize; 2],
+        secondaries: [Stage::Tentative as usize; 2],
     };
     let left: Vec<LegacyOrder> = std::iter::repeat_n(held, CARTS.len()).collect();
     let before = Replica::from_shards(shards(&left));
@@ -243,7 +246,7 @@ fn later_leaders_do_not_settle_an_order_again() {
 fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
     let paid = LegacyOrder {
         primary: Stage::Confirmed as usize,
-        guests: [Stage::Confirmed as usize; 2],
+        secondaries: [Stage::Confirmed as usize; 2],
     };
     let left: Vec<LegacyOrder> = std::iter::repeat_n(paid, CARTS.len()).collect();
     let before = Replica::from_shards(shards(&left));

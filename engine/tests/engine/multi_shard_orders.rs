@@ -97,12 +97,12 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..60)
 }
 
-/// What the model knows of an order.
+/// An order in the reference model.
 #[derive(Debug, Clone)]
 struct ModelOrder {
     pin: usize,
     items: GeneratedItems,
-    /// What was granted, and to whom.
+    /// The pin and the items of the original grant.
     granted: (usize, GeneratedItems),
     state: OrderState,
     pay_by: u64,
@@ -303,7 +303,7 @@ impl Shop {
         self.check();
     }
 
-    /// Whether it is a replay, or why it is refused.
+    /// The expected result of a grab: whether it is an idempotent replay, or the rejection code.
     fn expect_grab(&self, order: usize, pin: usize, items: &GeneratedItems) -> Result<bool, Code> {
         if let Some(known) = self.orders.get(&order) {
             let sorted = |items: &GeneratedItems| {
@@ -545,7 +545,7 @@ impl Shop {
         }
     }
 
-    /// Time passes, and everything due until then happens.
+    /// Advances the clock and runs all expiry and maintenance that is due.
     fn wait(&mut self, ms: u64) {
         self.now += ms;
         self.refuses = false;
@@ -651,7 +651,7 @@ fn an_order_is_not_found_by_a_promotion_that_it_does_not_have() {
         order_id: order_id.clone(),
         promotion_hint: Some(promotion_id(name)),
     };
-    // One on the same shard, and one on another.
+    // The first of these promotions is on the same shard as A, and the second is on another.
     for other in ["B", "C"] {
         let cancel = |named: &[&str]| Command::Cancel {
             order_id: order_id.clone(),

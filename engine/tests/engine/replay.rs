@@ -65,7 +65,7 @@ impl Follower {
         }
     }
 
-    fn fold(&mut self) {
+    fn apply_waiting(&mut self) {
         self.seq += 1;
         let tag = Tag {
             period: 5,
@@ -108,7 +108,7 @@ impl Listener for Follower {
         self.waiting.push(record.clone());
         // The digest serves as a pseudo-random batch size of one to three records.
         if self.waiting.len() as u64 > after.digest() % 3 {
-            self.fold();
+            self.apply_waiting();
             assert_eq!(
                 self.replica.shard(ShardIndex(0)).digest(),
                 after.digest(),
@@ -137,15 +137,15 @@ proptest! {
     fn all_records_are_undone_newest_first(steps in scenario::steps(), every in 1..20usize) {
         let DrivenShard { mut shard, records } = scenario::run(&steps, None, &mut ());
         // The states at some points of the scenario, oldest first.
-        let mut anew = Shard::new(11);
-        let mut marks = vec![(0, anew.clone())];
+        let mut replayed_shard = Shard::new(11);
+        let mut marks = vec![(0, replayed_shard.clone())];
         for (position, record) in records.iter().enumerate() {
-            anew.apply(record).unwrap();
+            replayed_shard.apply(record).unwrap();
             if (position + 1) % every == 0 {
-                marks.push((position + 1, anew.clone()));
+                marks.push((position + 1, replayed_shard.clone()));
             }
         }
-        prop_assert!(anew == shard);
+        prop_assert!(replayed_shard == shard);
         while let Some((position, expected)) = marks.pop() {
             for record in records[position..].iter().take(every).rev() {
                 shard.revert(record).unwrap_or_else(|error| panic!("{error}: {record:?}"));

@@ -32,10 +32,10 @@ const READING_TTL: Duration = Duration::from_secs(10);
 
 /// The agreed time. Clones share the state.
 #[derive(Debug, Clone)]
-pub struct AgreedTime(Arc<Shared>);
+pub struct AgreedTime(Arc<AgreedTimeState>);
 
 #[derive(Debug)]
-struct Shared {
+struct AgreedTimeState {
     node_id: u64,
     wall: Clock,
     began: Instant,
@@ -65,7 +65,7 @@ impl AgreedTime {
     /// Starts with the local clock only.
     pub fn new(node_id: u64, wall: Clock) -> Self {
         let own = wall.now().0.cast_signed();
-        AgreedTime(Arc::new(Shared {
+        AgreedTime(Arc::new(AgreedTimeState {
             node_id,
             wall,
             began: Instant::now(),

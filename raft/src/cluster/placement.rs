@@ -20,7 +20,7 @@ const VOTERS_ALONE: usize = 3;
 
 /// Which nodes vote, and which should lead. All other nodes are learners.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(from = "Stored", into = "Stored")]
+#[serde(from = "StoredPlacement", into = "StoredPlacement")]
 pub struct Placement {
     /// The voters of both groups, ascending.
     pub voters: Vec<u64>,
@@ -31,22 +31,22 @@ pub struct Placement {
 /// The stored form of a placement. The format dates from when there were several logs: the voters
 /// and leader of each log, then the voters of the meta group. Only the first log is used now.
 #[derive(Clone, Serialize, Deserialize)]
-struct Stored {
+struct StoredPlacement {
     logs: Vec<(Vec<u64>, Option<u64>)>,
     meta: Vec<u64>,
 }
 
-impl From<Stored> for Placement {
-    fn from(stored: Stored) -> Self {
+impl From<StoredPlacement> for Placement {
+    fn from(stored: StoredPlacement) -> Self {
         let first = stored.logs.into_iter().next();
         let (voters, leader) = first.unwrap_or_default();
         Placement { voters, leader }
     }
 }
 
-impl From<Placement> for Stored {
+impl From<Placement> for StoredPlacement {
     fn from(placement: Placement) -> Self {
-        Stored {
+        StoredPlacement {
             meta: placement.voters.clone(),
             logs: vec![(placement.voters, placement.leader)],
         }

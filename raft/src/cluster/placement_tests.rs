@@ -69,7 +69,7 @@ fn a_draining_node_keeps_its_vote_and_leads_only_if_all_are_draining() {
     assert_eq!(plan(&nodes, &before, "a"), place(&[1, 2, 4, 5], Some(4)));
     drain(&mut nodes, 4);
     drain(&mut nodes, 5);
-    assert_eq!(plan(&nodes, &before, "a"), before, "somebody has to lead");
+    assert_eq!(plan(&nodes, &before, "a"), before, "one node must lead");
 }
 
 #[test]
@@ -174,7 +174,7 @@ proptest! {
         let most = if a == 0 || b == 0 { VOTERS_ALONE } else { VOTERS_PER_DC };
         prop_assert_eq!([votes("a"), votes("b")], [a.min(most), b.min(most)]);
         prop_assert_eq!(votes(WITNESS_DC), may_vote(WITNESS_DC));
-        let leader = planned.leader.expect("somebody leads");
+        let leader = planned.leader.expect("the plan has a leader");
         prop_assert!(planned.voters.contains(&leader) && !nodes[&leader].is_witness());
     }
 }

@@ -127,20 +127,21 @@ impl Router {
     ) {
         let router = self.clone();
         if self.leader(0) != Some(self.groups.node_id) {
-            let ask = async move { on_complete(router.execute_grabs(grabs, deadline).await) };
-            return drop(self.groups.node_runtime.enter(|| spawn(ask)));
+            let request_task =
+                async move { on_complete(router.execute_grabs(grabs, deadline).await) };
+            return drop(self.groups.node_runtime.enter(|| spawn(request_task)));
         }
         let on_first_attempt = move |grabs: &[Command], outcomes: PerCommand<CommandResult>| {
             if are_final(grabs, &outcomes) {
                 return on_complete(outcomes);
             }
             let (grabs, node_runtime) = (grabs.to_vec(), router.groups.node_runtime.clone());
-            let ask = async move {
+            let request_task = async move {
                 let here = Some(Target::Leader(router.groups.node_id));
                 let result = (here, AttemptResult::Completed(outcomes));
                 on_complete(router.retry(ANY_SHARD, &grabs, result, deadline).await);
             };
-            node_runtime.enter(|| spawn(ask));
+            node_runtime.enter(|| spawn(request_task));
         };
         let mailbox = &self.groups.shards.mailbox;
         mailbox.put(
@@ -225,7 +226,8 @@ impl Router {
         Some(Err(Refusal::Rejected(rejection)))
     }
 
-    /// Handles commands from a node that takes this one for the leader, or that requests a relay.
+    /// Handles commands from a node that believes this node is the leader, or that requests a
+    /// relay.
     pub fn handle_forwarded(&self, forwarded: Forwarded<PerCommand<Command>>, to: Responder) {
         let Forwarded {
             shard,

@@ -116,7 +116,7 @@ pub(crate) fn next_entry(cursor: u64) -> u64 {
 /// next entry or later.
 fn records_read(index: u64, cursor: u64) -> usize {
     if index == cursor >> POSITION_BITS {
-        usize::try_from((cursor & LAST) + 1).expect("few bits")
+        usize::try_from((cursor & LAST) + 1).expect("the masked value fits")
     } else {
         0
     }

@@ -63,7 +63,7 @@ pub struct ShardGroup {
     pub decided_at: AtomicU64,
     /// Bytes of entries applied since the process started.
     pub log_bytes: Arc<AtomicU64>,
-    /// What `log_bytes` was at the last snapshot.
+    /// The value of `log_bytes` at the last snapshot.
     pub snapshot_bytes: AtomicU64,
 }
 

@@ -303,15 +303,16 @@ mod tests {
                 });
                 let writes: Vec<_> = writes.collect();
                 yield_now().await;
-                told.send("others go on").expect("somebody listens");
+                told.send("other tasks still run")
+                    .expect("the test is receiving");
                 for write in writes {
                     write.await.expect("no panic").expect("it is durable");
                 }
             });
         });
-        let heard = is_told.recv_timeout(Duration::from_secs(10));
+        let received = is_told.recv_timeout(Duration::from_secs(10));
         drop(let_go);
         node.join().expect("no panic");
-        assert_eq!(heard, Ok("others go on"));
+        assert_eq!(received, Ok("other tasks still run"));
     }
 }

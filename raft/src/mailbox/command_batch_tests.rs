@@ -1,4 +1,4 @@
-//! Every command is answered once, whoever forgets it.
+//! Tests that every command gets exactly one result, even if its reply handle is dropped.
 
 use std::time::Duration;
 

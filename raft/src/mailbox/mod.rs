@@ -45,7 +45,7 @@ pub enum LogEvent {
     Reset,
 }
 
-struct Inner {
+struct MailboxState {
     commands: SegQueue<(CommandSlice, ReplySender)>,
     /// Order searches, which are taken one at a time.
     searches: SegQueue<(CommandSlice, ReplySender)>,
@@ -61,8 +61,8 @@ struct Inner {
 }
 
 thread_local! {
-    /// This thread's bit in [`Inner::wake_ups`]. Threads that share a bit merely wait for each
-    /// other's wake-ups.
+    /// This thread's bit in [`MailboxState::wake_ups`]. Threads that share a bit merely wait for
+    /// each other's wake-ups.
     static THREAD: u64 = {
         static THREADS: AtomicU64 = AtomicU64::new(0);
         1 << (THREADS.fetch_add(1, Ordering::Relaxed) % u64::from(u64::BITS))
@@ -94,11 +94,11 @@ impl Drop for WakeUp {
 
 /// A handle to the sequencer's mailbox.
 #[derive(Clone)]
-pub struct Mailbox(Arc<Inner>);
+pub struct Mailbox(Arc<MailboxState>);
 
 impl Mailbox {
     pub(crate) fn new() -> Self {
-        Mailbox(Arc::new(Inner {
+        Mailbox(Arc::new(MailboxState {
             commands: SegQueue::new(),
             searches: SegQueue::new(),
             commands_waiting: AtomicUsize::new(0),

@@ -138,17 +138,17 @@ impl Offline {
         let snapshot_index = newest.as_ref().map(SnapshotReader::index);
         let first_index = self.first_index(log)?;
         let is_whole = self.is_whole(&(log, shard_indexes.clone()))?;
-        let (mut fold, mut comparison) = match newest {
+        let (mut replay, mut comparison) = match newest {
             newest if is_whole && from != ReplaySource::Snapshot => {
                 let nothing = Replica::new(self.log_layout.shards_per_log(), random_u64());
                 let nothing = nothing.part(shard_indexes.clone());
-                let fold = match self.legacy_log_of(log, &shard_indexes)? {
+                let replay = match self.legacy_log_of(log, &shard_indexes)? {
                     Some((shard, old)) => replay_legacy(&old, shard, nothing, &mut each)?,
                     None => Replay::new(nothing, first_index),
                 };
                 let is_thorough = from == ReplaySource::Flows;
                 let compare = |snapshot| Comparison::new(snapshot, &shard_indexes, is_thorough);
-                (fold, newest.map(compare))
+                (replay, newest.map(compare))
             }
             Some(mut newest)
                 if matches!(from, ReplaySource::BestAvailable | ReplaySource::Snapshot) =>
@@ -170,7 +170,7 @@ impl Offline {
         };
         let mut entries = self.entries(log, snapshot_index)?;
         if from == ReplaySource::Snapshot {
-            entries = entries.after(fold.last_index);
+            entries = entries.after(replay.last_index);
         }
         let mut left_out = 0;
         while let Some((index, value)) = entries.next()? {
@@ -180,11 +180,11 @@ impl Offline {
             }
             if let Some(comparison) = &mut comparison {
                 comparison
-                    .compare_at(fold.last_index, &mut fold.replica)
+                    .compare_at(replay.last_index, &mut replay.replica)
                     .map_err(to_error)?;
             }
             let batch = batch_in(index, &value).and_then(|bytes| {
-                let decode = |bytes: bytes::Bytes| fold.replica.decode(&bytes);
+                let decode = |bytes: bytes::Bytes| replay.replica.decode(&bytes);
                 bytes.map(decode).transpose().map_err(io::Error::other)
             });
             let batch = match batch {
@@ -194,7 +194,7 @@ impl Offline {
                     continue;
                 }
             };
-            let is_effective = fold.entry(index, batch.as_ref()).map_err(to_error)?;
+            let is_effective = replay.entry(index, batch.as_ref()).map_err(to_error)?;
             let Some(batch) = batch else {
                 continue;
             };
@@ -210,7 +210,7 @@ impl Offline {
         }
         if let Some(comparison) = &mut comparison {
             comparison
-                .compare_at(fold.last_index, &mut fold.replica)
+                .compare_at(replay.last_index, &mut replay.replica)
                 .map_err(to_error)?;
         }
         let is_compared = comparison.as_ref().is_none_or(Comparison::is_done);
@@ -225,15 +225,15 @@ impl Offline {
                 .and_then(|one| one.into_shards().next()),
         };
         Ok(Replayed {
-            voids: std::mem::take(&mut fold.replica.voids),
+            voids: std::mem::take(&mut replay.replica.voids),
             shards: shard_indexes
-                .zip(fold.replica.into_shards())
+                .zip(replay.replica.into_shards())
                 .map(rebuilt)
                 .collect(),
             is_whole: is_whole && from != ReplaySource::Snapshot,
-            first_index: fold.first_index,
-            last_index: fold.last_index,
-            entries: fold.entries,
+            first_index: replay.first_index,
+            last_index: replay.last_index,
+            entries: replay.entries,
             snapshot_index: snapshot_index.filter(|_| is_compared),
             missing: entries.missing(),
             left_out,
@@ -252,16 +252,16 @@ fn replay_legacy(
     let to_error = |error: io::Error| replay_error(old.log.group().0, error);
     let shard_index = old.shard_index.index();
     let nothing = Replica::new(old.shards, random_u64());
-    let mut fold = Replay::new(nothing.part(shard_index..shard_index + 1), 0);
+    let mut replay = Replay::new(nothing.part(shard_index..shard_index + 1), 0);
     let mut entries = EntryReader::new(old.log.clone(), vec![shard], Some(old.last_index), true);
     while let Some((index, value)) = entries.next()? {
         if entries.has_missing() {
             break;
         }
         let bytes = batch_in(index, &value).map_err(to_error)?;
-        let batch = bytes.map(|bytes| fold.replica.decode(&bytes)).transpose();
+        let batch = bytes.map(|bytes| replay.replica.decode(&bytes)).transpose();
         let batch = batch.map_err(|error| to_error(io::Error::other(error)))?;
-        let is_effective = fold.entry(index, batch.as_ref()).map_err(to_error)?;
+        let is_effective = replay.entry(index, batch.as_ref()).map_err(to_error)?;
         if let Some(batch) = batch.filter(|_| is_effective) {
             batch.records().for_each(|(_, record)| each(shard, record));
         }
@@ -270,11 +270,11 @@ fn replay_legacy(
     if let Some(missing) = entries.missing().into_iter().next() {
         return Err(OfflineError::Missing(missing));
     }
-    for (into, shard) in next.shards_mut().zip(fold.replica.into_shards()) {
+    for (into, shard) in next.shards_mut().zip(replay.replica.into_shards()) {
         *into = shard;
     }
     Ok(Replay {
-        entries: fold.entries,
+        entries: replay.entries,
         ..Replay::new(next, old.next_index)
     })
 }
@@ -303,15 +303,15 @@ impl Replay {
         if index < self.first_index {
             return Ok(self.replica.voids.binary_search(&index).is_err());
         }
-        let folded = batch.map(|batch| self.replica.apply_batch(index, batch));
-        let folded = folded.transpose();
-        let folded =
-            folded.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
+        let applied = batch.map(|batch| self.replica.apply_batch(index, batch));
+        let applied = applied.transpose();
+        let applied =
+            applied.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
         (self.last_index, self.entries) = (index, self.entries + 1);
         if self.entries.is_multiple_of(ENTRIES_PER_CLEANUP) {
             self.replica.clear_touched();
         }
-        Ok(folded != Some(Applied::Void))
+        Ok(applied != Some(Applied::Void))
     }
 }
 
@@ -362,8 +362,8 @@ impl Comparison {
 
     fn advance(&mut self, index: u64, batch: &Batch) -> io::Result<()> {
         for replica in self.differing.values_mut() {
-            let folded = replica.apply_batch(index, batch);
-            folded.map_err(|error| {
+            let applied = replica.apply_batch(index, batch);
+            applied.map_err(|error| {
                 io::Error::other(format!(
                     "log entry {index}, after the newest snapshot: {error}"
                 ))

@@ -61,9 +61,9 @@ impl Future for Call {
 
 /// All links of a node. Clones share them.
 #[derive(Clone)]
-pub struct Peers(Arc<Inner>);
+pub struct Peers(Arc<PeersState>);
 
-struct Inner {
+struct PeersState {
     credentials: Credentials,
     dial: Arc<dyn Dial>,
     node_runtime: NodeRuntime,
@@ -71,13 +71,13 @@ struct Inner {
     links: Mutex<BTreeMap<(u64, Lane), Arc<Link>>>,
 }
 
-impl Drop for Inner {
+impl Drop for PeersState {
     fn drop(&mut self) {
         self.close();
     }
 }
 
-impl Inner {
+impl PeersState {
     fn close(&self) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let links = std::mem::take(&mut *links);
@@ -90,7 +90,7 @@ impl Inner {
 impl Peers {
     /// Creates links that authenticate with `credentials` and run on the current runtime.
     pub fn new(credentials: Credentials, dial: Arc<dyn Dial>) -> Self {
-        Peers(Arc::new(Inner {
+        Peers(Arc::new(PeersState {
             credentials,
             dial,
             node_runtime: NodeRuntime::current(),
@@ -222,7 +222,7 @@ impl Peers {
 }
 
 /// A weak reference to a node's links.
-pub struct WeakPeers(Weak<Inner>);
+pub struct WeakPeers(Weak<PeersState>);
 
 impl WeakPeers {
     /// Whether the node has not upgraded beyond `protocol`.

@@ -64,7 +64,7 @@ pub trait Handler: Send + Sync + 'static {
 /// Sends the response to one request. If it is dropped unused, the caller waits until its own
 /// timeout.
 pub struct Responder {
-    connection: Arc<ConnectionState>,
+    connection: Arc<InboundState>,
     id: u64,
 }
 
@@ -106,7 +106,7 @@ impl Drop for Responder {
 
 /// The state that a connection shares with its responders.
 #[derive(Default)]
-struct ConnectionState {
+struct InboundState {
     responses: Mutex<Outbox>,
     response_ready: Notify,
     /// The number of requests whose responders still exist.
@@ -117,7 +117,7 @@ struct ConnectionState {
     closed: Notify,
 }
 
-impl ConnectionState {
+impl InboundState {
     fn lock(&self) -> MutexGuard<'_, Outbox> {
         self.responses
             .lock()
@@ -206,7 +206,7 @@ async fn serve_connection(
         credentials.identity().incarnation
     };
     let (reader, writer) = split(stream);
-    let connection = Arc::new(ConnectionState::default());
+    let connection = Arc::new(InboundState::default());
     let is_current =
         || !request.is_member_connection() || credentials.active_protocol() <= request.protocol;
     let still_ours = || {
@@ -225,7 +225,7 @@ async fn read_requests(
     reader: ReadHalf<Box<dyn Stream>>,
     incoming: Incoming,
     handler: Arc<dyn Handler>,
-    connection: &Arc<ConnectionState>,
+    connection: &Arc<InboundState>,
     still_ours: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(64 << 10, reader);
@@ -274,7 +274,7 @@ async fn read_requests(
 async fn write_responses(
     mut writer: WriteHalf<Box<dyn Stream>>,
     lane: Lane,
-    connection: &ConnectionState,
+    connection: &InboundState,
     is_current: impl Fn() -> bool,
 ) -> io::Result<()> {
     // These lanes carry slow requests: installing a snapshot, or stopping all groups.

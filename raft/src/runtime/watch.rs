@@ -262,7 +262,7 @@ mod tests {
     fn sending_without_receivers_fails() {
         let (sender, receiver) = OrderedWatch::channel(0);
         drop(receiver);
-        assert_eq!(sender.send(1).expect_err("nobody watches").0, 1);
+        assert_eq!(sender.send(1).expect_err("there is no receiver").0, 1);
         assert_eq!(*sender.borrow(), 0);
     }
 }

@@ -14,7 +14,8 @@ use rand::{RngExt, SeedableRng};
 #[derive(Debug)]
 pub struct SeededOrder {
     random: Mutex<SmallRng>,
-    /// The number of threads that it claims, which decides the waves of a snapshot.
+    /// The thread count that it reports. It determines how many shards of a snapshot are processed
+    /// at a time.
     threads: usize,
 }
 

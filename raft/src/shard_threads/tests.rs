@@ -1,5 +1,5 @@
-//! Threads and scheduling change nothing: log bytes, replies, digests and snapshots are those of
-//! one thread that decides one command at a time.
+//! Tests that results do not depend on threads or scheduling. Log bytes, replies, digests and
+//! snapshots must equal those of one thread that decides one command at a time.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -65,7 +65,7 @@ struct Leader {
     now: UnixMs,
     proposed: Vec<(Tag, Bytes)>,
     log: Vec<(u64, Bytes)>,
-    /// By the number of the command.
+    /// Indexed by command number.
     results: Vec<Option<CommandResult>>,
 }
 
@@ -448,7 +448,7 @@ fn only_the_shards_that_work_have_decisions_and_busy_time() {
 
 #[test]
 fn a_job_finishes_while_every_worker_is_stuck_in_another() {
-    /// Keeps every thread that steps it until the barrier has been passed twice.
+    /// A job that blocks every thread that runs it, until the barrier has been passed twice.
     struct Stuck(std::sync::Barrier);
 
     impl Job for Stuck {

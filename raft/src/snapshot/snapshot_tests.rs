@@ -179,11 +179,14 @@ async fn installing_a_snapshot_first_removes_conflicting_entries() {
     };
     let installed = machine.install_snapshot(&meta, file).await;
     installed.expect("it is taken in");
-    let heard = mailbox.take_log();
-    assert!(matches!(heard, Some(LogEvent::Snapshot { index: 9, .. })));
+    let log_event = mailbox.take_log();
+    assert!(matches!(
+        log_event,
+        Some(LogEvent::Snapshot { index: 9, .. })
+    ));
     let left: Vec<u64> = mine.log.runs().into_iter().flatten().collect();
     assert_eq!(left, [0, 1, 2, 3]);
     let floor = mine.log.floor().map(|(floor, _)| floor);
-    assert_eq!(floor, Some(9), "where it goes on after a crash");
+    assert_eq!(floor, Some(9), "the log resumes here after a crash");
     assert_eq!(mine.promotions(9), 10);
 }

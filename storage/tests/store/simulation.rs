@@ -90,7 +90,7 @@ fn writes_and_callbacks_happen_only_when_the_simulation_drives_them() {
     first.save_committed(3, Bytes::from("c"));
     assert_eq!(works.load(Ordering::Relaxed), 6);
     let lazy = store.simulated_write().unwrap();
-    assert!(!lazy.awaits_sync(), "nobody waits for a committed index");
+    assert!(!lazy.awaits_sync(), "a committed index needs no sync");
     assert!(store.simulated_write().is_none());
     append(&first, 5..5, callbacks.named("nothing"));
     assert!(!store.simulated_write().unwrap().awaits_sync());
@@ -161,7 +161,7 @@ fn an_ended_process_writes_nothing_and_gets_no_callbacks() {
         append(&handle, begin + 5..begin + 6, never());
         let written = old.simulated_write().unwrap();
         append(&handle, begin + 6..begin + 7, never());
-        old.on_simulated_work(Box::new(|| panic!("nobody works there any more")));
+        old.on_simulated_work(Box::new(|| panic!("the old store must get no more work")));
         if by_crash {
             disk.crash(|_| 0);
         }

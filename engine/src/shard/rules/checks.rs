@@ -16,7 +16,7 @@ use crate::shard::{DecisionContext, Shard};
 /// The decision on a promotion command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PromotionDecision {
-    /// An accepted change: apply it, commit it, then answer with [`Shard::answer`].
+    /// An accepted change. Apply it, commit it, then respond with [`Shard::answer`].
     Record(Record),
     /// Nothing to change: a read, a replay, or something already done.
     Answer(Answer),

@@ -43,8 +43,8 @@ impl<'a> ShardSet<'a> {
         (sent_to.unwrap_or_default(), named)
     }
 
-    /// The shards that hold a command's order, and the shards that its parts refer to.
-    /// `promotion_hint` is a promotion that the command says the order has.
+    /// The shards that hold a command's order, and the shards that the order's parts refer to.
+    /// `promotion_hint` is one of the order's promotions, according to the command.
     pub(crate) fn shards_of_order(
         &self,
         order_id: &OrderId,
@@ -63,7 +63,7 @@ impl<'a> ShardSet<'a> {
         parts.fold(ShardMask::NONE, |all, shards| all | shards)
     }
 
-    /// Adds the memory that [`ShardSet::shards_of_order`] will read.
+    /// Adds the memory that [`ShardSet::shards_of_order`] will read to the prefetch list.
     pub(crate) fn prefetch_order(
         &self,
         order_id: &OrderId,

@@ -73,7 +73,7 @@ fn entry_of(hash: u64, slot: u32) -> u64 {
 fn partition_of(hash: u64, partitions: usize) -> usize {
     let share = hash & 0xffff;
     let bent = share + ((share * (0x1_0000 - share)) >> 16) / 3;
-    usize::try_from((bent * partitions as u64) >> 16).expect("few parts")
+    usize::try_from((bent * partitions as u64) >> 16).expect("the partition number fits")
 }
 
 /// A prepared search: the key's partition and tag.
@@ -176,7 +176,8 @@ impl Index {
 
 impl Partition {
     fn home(&self, tag: u32) -> usize {
-        usize::try_from((u64::from(tag) * self.homes as u64) >> 32).expect("less than all homes")
+        usize::try_from((u64::from(tag) * self.homes as u64) >> 32)
+            .expect("the position is below the table size")
     }
 
     /// The position of the entry with this tag for whose slot `is` holds, or else the position at

@@ -14,7 +14,7 @@ const NO_PRICE: u32 = 0;
 /// Every distinct price that a promotion of this shard has had.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PriceTable {
-    /// By number, from 1.
+    /// Indexed by price number. The numbers start at 1.
     all: Vec<UnitPrice>,
     numbers: BTreeMap<UnitPrice, u32>,
     /// The number of the current price, by promotion number.
@@ -27,7 +27,7 @@ impl PriceTable {
         let Some(price) = price else { return NO_PRICE };
         *self.numbers.entry(price).or_insert_with(|| {
             self.all.push(price);
-            u32::try_from(self.all.len()).expect("changes of prices are few")
+            u32::try_from(self.all.len()).expect("the number of prices fits the index type")
         })
     }
 

@@ -39,7 +39,7 @@ impl Stage {
 pub(crate) struct Promotions {
     slots: Vec<Slot>,
     free: Vec<u32>,
-    /// By stage.
+    /// Indexed by [`Stage`].
     lists: [Lists; 3],
     /// Promotions that were closed because they reached their end time, sorted by that time.
     timed_out: BTreeSet<(UnixMs, u32)>,

@@ -57,7 +57,7 @@ impl SequencerTask {
     }
 
     /// Decides commands from the mailbox until it is empty or the turn is full. Commands that
-    /// arrive during one run join the same turn in the next run.
+    /// arrive while the actors are running still join this turn.
     fn decide_queued(&self, sequencer: &mut Sequencer<ReplySender>) -> Result<bool, Fatal> {
         let mut commands = 0;
         loop {

@@ -181,7 +181,7 @@ mod tests {
         record(2).expect("a second");
         assert_eq!(noted(), [1, 2]);
         fs::write(dir.path().join(ABANDONED_FILE), "").expect("as a power cut leaves it");
-        record(3).expect("recovery goes on");
+        record(3).expect("the recovery continues");
         assert_eq!(noted(), [3]);
     }
 }

@@ -65,7 +65,7 @@ fn meta_group(ends: [Option<u64>; 3], voted: &[u64]) -> (Vec<u64>, Vec<u64>) {
         (node, vec![end(GroupId(0), Some(log_id(7))), meta])
     };
     let ends = (3..).zip(ends).map(of_node).collect();
-    let plan = plan(&discovery, &ends).expect("somebody has every group");
+    let plan = plan(&discovery, &ends).expect("every group is on a surviving node");
     let of_meta = plan.iter().filter_map(|(node, groups)| {
         let meta = groups.iter().find(|group| group.group == META_GROUP.0)?;
         Some((*node, meta))

@@ -16,9 +16,9 @@ use crate::runtime::blocking;
 
 /// A node's identity and its rules for accepting peers. Clones share the state.
 #[derive(Clone)]
-pub struct Credentials(Arc<Shared>);
+pub struct Credentials(Arc<SharedCredentials>);
 
-struct Shared {
+struct SharedCredentials {
     state: RwLock<CredentialsState>,
     /// Persists the incarnation that has superseded this node's.
     persist: Box<dyn Fn(u64) + Send + Sync>,
@@ -88,7 +88,7 @@ impl Credentials {
             known: Vec::new(),
             exclusion: None,
         });
-        Credentials(Arc::new(Shared {
+        Credentials(Arc::new(SharedCredentials {
             state,
             persist,
             store,

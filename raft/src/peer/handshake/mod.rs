@@ -152,7 +152,7 @@ pub async fn receive_handshake(
         && request.identity.incarnation > own.incarnation
         && request.lane != Lane::Recovery
     {
-        let heard = format!(
+        let explanation = format!(
             "node {} is in incarnation {} of the cluster, but this node is in {}",
             node_number(request.identity.node_id),
             request.identity.incarnation,
@@ -160,7 +160,7 @@ pub async fn receive_handshake(
         );
         credentials.set_exclusion(
             Exclusion::SupersededBy(request.identity.incarnation),
-            &heard,
+            &explanation,
         );
     }
     send(stream, &answer, request.protocol).await?;
