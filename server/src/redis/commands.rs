@@ -3,10 +3,10 @@
 //! Invariant: the fast path submits grabs in batches. Every other command is executed here.
 
 use super::grabs::{self, ParsedGrab};
-use super::reply::Replies;
+use super::reply::{Protocol, Replies};
 use super::script::{self, Script};
 use super::session::{self, Session};
-use super::{counters, orders};
+use super::{counters, orders, rollback};
 use crate::api::ServerContext;
 
 /// The supported commands.
@@ -132,7 +132,7 @@ pub(crate) async fn run(
         CommandName::EvalSha | CommandName::Eval
             if script_of(known.name, args) == Some(Script::Rollback) =>
         {
-            script::roll_back(args, session, context, replies).await;
+            rollback::roll_back(args, session, context, replies).await;
         }
         CommandName::EvalSha => script::refuse_sha(replies),
         CommandName::Eval => script::refuse_text(replies),
@@ -167,13 +167,22 @@ impl CommandInfo {
     }
 
     fn write(&self, replies: &mut Replies) {
-        replies.array(6);
+        // RESP3 clients require the later fields: ACL categories, tips, key specifications and
+        // subcommands. Some RESP2 clients accept only the first six.
+        let empty_lists = match replies.protocol {
+            Protocol::Resp2 => 0,
+            Protocol::Resp3 => 4,
+        };
+        replies.array(6 + empty_lists);
         replies.bulk(self.arg.as_bytes());
         replies.number(self.arity.into());
         replies.array(1);
         replies.simple(self.flag);
         for number in [self.key, self.key, self.key] {
             replies.number(number.into());
+        }
+        for _ in 0..empty_lists {
+            replies.array(0);
         }
     }
 }

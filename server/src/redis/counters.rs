@@ -1,7 +1,8 @@
-//! A promotion's counters, as the hash `C_<promotion>_<kind>` that shops keep them in: `o` units
-//! offered, `b` units left, `c` attempts in the present window.
+//! Serves a promotion's counters as the hash `C_<promotion>_<kind>`: `o` is the units offered, `b`
+//! the units remaining, and `c` the attempts in the current rate limit window.
 //!
-//! The published script's key `C_{<promotion>}_S` is the same hash.
+//! The published script's key `C_{<promotion>}_S` names the same hash. Many clients put a prefix in
+//! front of every key. It is ignored.
 
 use std::time::Instant;
 
@@ -17,6 +18,9 @@ use crate::service::as_read;
 
 /// The fields of the hash.
 const FIELDS: [&[u8]; 3] = [b"o", b"b", b"c"];
+
+/// How many occurrences of `C_` in a prefixed key are tried. Each costs one read.
+const KEY_STARTS_MAX: usize = 4;
 
 /// `HGETALL key`
 pub(super) async fn hgetall(
@@ -74,7 +78,7 @@ fn write(hash: Option<&PromotionView>, field: &[u8], replies: &mut Replies) {
     let number = hash.and_then(|view| {
         let counters = &view.promotion.counters;
         match field {
-            b"o" => Some(counters.original),
+            b"o" => Some(counters.original.saturating_add_signed(counters.added)),
             b"b" => Some(counters.remaining),
             b"c" => Some(view.attempts),
             _ => None,
@@ -86,7 +90,7 @@ fn write(hash: Option<&PromotionView>, field: &[u8], replies: &mut Replies) {
     }
 }
 
-/// The promotion that a key names, if there is one.
+/// Authorises the read and returns the promotion that a key names, if it exists.
 async fn read(
     key: &[u8],
     session: &Session,
@@ -108,17 +112,28 @@ async fn read(
 }
 
 async fn find(key: &[u8], context: &ServerContext) -> Result<Option<PromotionView>, Problem> {
-    // An empty hash would say that nobody holds anything.
+    // An empty hash would wrongly suggest that no buyer holds any units.
     if [b"}_P", b"}_I", b"}_R"]
         .iter()
         .any(|end| key.ends_with(*end))
     {
-        let what = "pins, ips and orders are kept in no hash: ask GRAB.ORDER, or GET /v1/orders";
+        let what = "qiang has no hashes of pins, ips or orders: use GRAB.ORDER or GET /v1/orders";
         return Err(Problem::invalid("key", what));
     }
-    let Some((promotion_id, kind)) = promotion_of_key(key) else {
-        return Ok(None);
-    };
+    for (promotion_id, kind) in promotions_of_key(key) {
+        if let Some(view) = get(promotion_id, kind, context).await? {
+            return Ok(Some(view));
+        }
+    }
+    Ok(None)
+}
+
+/// Reads a promotion, unless it is deleted or of another kind.
+async fn get(
+    promotion_id: PromotionId,
+    kind: Option<u32>,
+    context: &ServerContext,
+) -> Result<Option<PromotionView>, Problem> {
     let get = Command::GetPromotion {
         promotion_id: promotion_id.clone(),
     };
@@ -134,22 +149,39 @@ async fn find(key: &[u8], context: &ServerContext) -> Result<Option<PromotionVie
     }
 }
 
-/// The promotion between the braces of a key, or between `C_` and its kind, which then counts.
-fn promotion_of_key(key: &[u8]) -> Option<(PromotionId, Option<u32>)> {
-    let key = str::from_utf8(key).ok()?.strip_prefix("C_")?;
-    let (name, kind) = if let Some(name) = hash_tag(key) {
-        (name, None)
-    } else {
-        let (name, kind) = key.rsplit_once('_')?;
-        (name, Some(kind.parse().ok()?))
+/// The promotions that a key may name, each with its kind if the key has one. There can be several,
+/// because a client's prefix may itself contain `C_`.
+fn promotions_of_key(key: &[u8]) -> Vec<(PromotionId, Option<u32>)> {
+    let key = str::from_utf8(key).unwrap_or_default();
+    let parse = |(start, _): (usize, &str)| {
+        let key = &key[start..];
+        let (name, kind) = match tagged_promotion(key) {
+            Some(name) if key.starts_with("C_{") => (name, None),
+            _ => {
+                let (name, kind) = key.strip_prefix("C_")?.rsplit_once('_')?;
+                (name, Some(kind.parse().ok()?))
+            }
+        };
+        Some((PromotionId::new(name).ok()?, kind))
     };
-    Some((PromotionId::new(name).ok()?, kind))
+    // A key that starts with `C_` has no prefix, whatever its promotion's id contains.
+    let starts = if key.starts_with("C_") {
+        1
+    } else {
+        KEY_STARTS_MAX
+    };
+    key.match_indices("C_")
+        .take(starts)
+        .filter_map(parse)
+        .collect()
 }
 
-/// What stands between the braces that `key` begins with.
-pub(super) fn hash_tag(key: &str) -> Option<&str> {
-    let (name, _) = key.strip_prefix('{')?.rsplit_once('}')?;
-    Some(name)
+/// The promotion in a key of the form `[prefix]C_{promotion}…`.
+pub(super) fn tagged_promotion(key: &str) -> Option<&str> {
+    // Every grab passes four keys, and most have no prefix.
+    let after_prefix = || Some(key.split_once("C_{")?.1);
+    let rest = key.strip_prefix("C_{").or_else(after_prefix)?;
+    Some(rest.rsplit_once('}')?.0)
 }
 
 #[cfg(test)]
@@ -158,14 +190,20 @@ mod tests {
 
     #[test]
     fn a_key_names_a_promotion_and_its_kind() {
-        let found = |key: &str| {
-            let (id, kind) = promotion_of_key(key.as_bytes())?;
-            Some((id.to_string(), kind))
-        };
-        let named = |id: &str, kind| Some((id.to_owned(), kind));
-        assert_eq!(found("C_phone_0"), named("phone", Some(0)));
-        assert_eq!(found("C_red_shoes_12"), named("red_shoes", Some(12)));
-        assert_eq!(found("C_{phone}_S"), named("phone", None));
+        let named = |id: &str, kind| (PromotionId::new(id).unwrap(), kind);
+        for (key, expected) in [
+            ("C_phone_0", vec![named("phone", Some(0))]),
+            ("C_red_shoes_12", vec![named("red_shoes", Some(12))]),
+            ("C_{phone}_S", vec![named("phone", None)]),
+            ("C_C_A_0", vec![named("C_A", Some(0))]),
+            ("shop:C_{phone}_S", vec![named("phone", None)]),
+            (
+                "B2C_C_A_0",
+                vec![named("C_A", Some(0)), named("A", Some(0))],
+            ),
+        ] {
+            assert_eq!(promotions_of_key(key.as_bytes()), expected, "{key}");
+        }
         for other in [
             "phone",
             "C_phone",
@@ -174,7 +212,7 @@ mod tests {
             "C_{}_S",
             "D_phone_0",
         ] {
-            assert_eq!(found(other), None, "{other}");
+            assert_eq!(promotions_of_key(other.as_bytes()), [], "{other}");
         }
     }
 }

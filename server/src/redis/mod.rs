@@ -4,8 +4,8 @@
 //! `listener` accepts connections and passes them to the fast path, which reads from them and calls
 //! these modules. Each module uses only those listed after it:
 //! - `commands`: the command table and the dispatcher.
-//! - `grabs`, `script`, `orders`, `counters`: the sales commands. They call the same service
-//!   methods as the HTTP routes.
+//! - `grabs`, `rollback`, `script`, `orders`, `counters`: the sales commands. They call the same
+//!   service methods as the HTTP routes.
 //! - `session`: connection setup commands, such as `AUTH` and `HELLO`.
 //! - `reply`, `parser`: encoding and decoding.
 //! Invariant: whatever HTTP rejects is rejected here too. Both protocols share tokens, roles,
@@ -18,6 +18,7 @@ mod listener;
 mod orders;
 mod parser;
 mod reply;
+mod rollback;
 mod script;
 mod session;
 

@@ -1,67 +1,76 @@
-//! The published script, `docs/redis/grab.lua`, and its rollback: known by their text, and answered
-//! as a Redis answers them that runs them. No Lua runs here.
+//! Recognises the published scripts, `docs/redis/grab.lua` and `rollback.lua`, and parses their
+//! calls. No Lua runs here: the node implements both natively, with the same replies as Redis.
 //!
-//! Invariant: a text that was published is never changed. Programs know it by its SHA-1; another
-//! one is added beside it.
+//! Invariant: a published script never changes, because clients call it by its SHA-1. A new version
+//! is added as another script.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;
-use std::time::Instant;
 
-use hyper::Method;
 use qiang_engine::command::{CallerLimits, Grab};
-use qiang_engine::order::{OrderState, ReturnReason};
-use qiang_engine::{OrderId, PromotionId};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-use super::counters::hash_tag;
+use super::counters::tagged_promotion;
 use super::reply::Replies;
-use super::session::Session;
-use crate::api::request::grab_body::{GrabFields, parse_grab_fields, parse_id_arg};
-use crate::api::{Problem, Route, ServerContext};
-use crate::service::CancelOrder;
+use crate::api::Problem;
+use crate::api::request::grab_body::{GrabFields, parse_grab_fields};
 
-/// Keys of either script: the sale, and what pins, ips and orders have of it.
+/// The number of keys of both scripts: the sale, and its units by pin, IP address and order.
 const KEYS: usize = 4;
 
-/// The channel of a grab that names none, as programs do that have only had Redis.
+/// The default channel. Clients that were written for Redis pass none.
 const CHANNEL: &[u8] = b"app";
 
-/// A last argument that asks for the number as a text.
-const TEXT: &[u8] = b"text";
+/// An optional last argument that requests the result as a string.
+pub(super) const TEXT: &[u8] = b"text";
 
-/// Arguments of `grab.lua` that are always there.
+/// The number of required arguments of `grab.lua`.
 const GRAB_ARGUMENTS: usize = 7;
 
-/// Which of the two.
+/// One of the two published scripts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Script {
     Grab,
     Rollback,
 }
 
-/// A text of one of them, and how Redis names it.
+/// One form of a script's source, and its SHA-1.
 struct PublishedScript {
     script: Script,
-    text: &'static str,
+    text: String,
     sha: String,
 }
 
-/// Each as it is in its file, and as shells pass it on: without the last line's end.
-static PUBLISHED: LazyLock<[PublishedScript; 4]> = LazyLock::new(|| {
-    let grab = include_str!("../../../docs/redis/grab.lua");
-    let rollback = include_str!("../../../docs/redis/rollback.lua");
-    [
-        (Script::Grab, grab),
-        (Script::Rollback, rollback),
-        (Script::Grab, grab.trim_end()),
-        (Script::Rollback, rollback.trim_end()),
-    ]
-    .map(|(script, text)| PublishedScript {
-        script,
-        text,
-        sha: sha_of(text),
-    })
+/// Both scripts in every form in which editors, Git and shells pass them on: with or without a
+/// byte-order mark, with LF or CRLF line ends, and with or without the last line end. The files'
+/// own form comes first.
+static PUBLISHED: LazyLock<Vec<PublishedScript>> = LazyLock::new(|| {
+    let files = [
+        (Script::Grab, include_str!("../../../docs/redis/grab.lua")),
+        (
+            Script::Rollback,
+            include_str!("../../../docs/redis/rollback.lua"),
+        ),
+    ];
+    // A shell strips only the LF of a final CRLF.
+    let line_ends = [
+        ("\n", "\n"),
+        ("\n", ""),
+        ("\r\n", "\r\n"),
+        ("\r\n", "\r"),
+        ("\r\n", ""),
+    ];
+    let mut published = Vec::new();
+    for mark in ["", "\u{feff}"] {
+        for (line_end, last) in line_ends {
+            published.extend(files.map(|(script, file)| {
+                let text = [mark, &file.trim_end().replace('\n', line_end), last].concat();
+                let sha = sha_of(&text);
+                PublishedScript { script, text, sha }
+            }));
+        }
+    }
+    published
 });
 
 fn sha_of(text: &str) -> String {
@@ -73,13 +82,13 @@ fn sha_of(text: &str) -> String {
 }
 
 impl Script {
-    /// The script that `EVALSHA` names.
+    /// The script with this SHA-1, as passed to `EVALSHA`.
     pub(super) fn of_sha(sha: &[u8]) -> Option<Script> {
         let is = |published: &&PublishedScript| published.sha.as_bytes().eq_ignore_ascii_case(sha);
         PUBLISHED.iter().find(is).map(|published| published.script)
     }
 
-    /// The script that `EVAL` has brought along.
+    /// The script with this source, as passed to `EVAL`.
     pub(super) fn of_text(text: &[u8]) -> Option<Script> {
         published(text).map(|published| published.script)
     }
@@ -91,16 +100,16 @@ fn published(text: &[u8]) -> Option<&'static PublishedScript> {
         .find(|published| published.text.as_bytes() == text)
 }
 
-/// Refuses a script that `EVALSHA` names. Clients then send its text.
+/// Rejects an unknown SHA-1. Clients then send the script's source.
 pub(super) fn refuse_sha(replies: &mut Replies) {
     replies.error("NOSCRIPT", "No matching script. Please use EVAL.");
 }
 
-/// Refuses any other text than the published ones.
+/// Rejects a script that is not one of the published ones.
 pub(super) fn refuse_text(replies: &mut Replies) {
     replies.error(
         "ERR",
-        "this is qiang, which runs no Lua: it knows docs/redis/grab.lua and rollback.lua by their text, to the letter",
+        "this is qiang, which has no Lua interpreter: it accepts only unmodified copies of docs/redis/grab.lua and rollback.lua",
     );
 }
 
@@ -118,19 +127,21 @@ pub(super) fn script(args: &[&[u8]], replies: &mut Replies) {
                 replies.number(Script::of_sha(sha).is_some().into());
             }
         }
-        _ => replies.error("ERR", "SCRIPT has LOAD text, and EXISTS sha"),
+        _ => replies.error("ERR", "SCRIPT supports only LOAD script and EXISTS sha"),
     }
 }
 
-/// What follows a script's name in a call: its promotion, and its arguments.
-fn parse_call<'a, 'w>(args: &'a [&'w [u8]]) -> Result<(&'w str, &'a [&'w [u8]]), Problem> {
+/// Parses a script call into the promotion of its keys, and its arguments.
+pub(super) fn parse_call<'a, 'w>(
+    args: &'a [&'w [u8]],
+) -> Result<(&'w str, &'a [&'w [u8]]), Problem> {
     let wrong = |what: &str| Problem::invalid("keys", what);
     let count = str::from_utf8(args[2]).ok();
     if count.and_then(|count| count.parse().ok()) != Some(KEYS) || args.len() < 3 + KEYS {
-        return Err(wrong("must be the script's four"));
+        return Err(wrong("the script takes exactly four keys"));
     }
     let (keys, arguments) = args[3..].split_at(KEYS);
-    let named = |key: &'w [u8]| hash_tag(str::from_utf8(key).ok()?.strip_prefix("C_")?);
+    let named = |key: &'w [u8]| tagged_promotion(str::from_utf8(key).ok()?);
     let first = named(keys[0]);
     match first {
         Some(promotion) if keys.iter().all(|key| named(key) == first) => Ok((promotion, arguments)),
@@ -140,10 +151,10 @@ fn parse_call<'a, 'w>(args: &'a [&'w [u8]]) -> Result<(&'w str, &'a [&'w [u8]]),
     }
 }
 
-/// The grab that a call of `grab.lua` means.
+/// Parses a call of `grab.lua`.
 ///
 /// # Errors
-/// 400 `invalid_request` naming what is wrong.
+/// `invalid_request`, naming the invalid argument.
 pub(super) fn parse_grab(args: &[&[u8]]) -> Result<Grab, Problem> {
     let (promotion, arguments) = parse_call(args)?;
     let wanted = arguments.split_at_checked(GRAB_ARGUMENTS);
@@ -153,7 +164,7 @@ pub(super) fn parse_grab(args: &[&[u8]]) -> Result<Grab, Problem> {
         _ => (&[][..], CHANNEL),
     };
     let [order_id, pin, ip, quantity, attempts, per_pin, per_ip] = about else {
-        let what = "must be order id, pin, ip, quantity, attempts, units of a pin, units of an ip, and at most a channel and `text`";
+        let what = "must be order id, pin, ip, quantity, attempts, units per pin and units per ip, optionally followed by a channel and `text`";
         return Err(Problem::invalid("arguments", what));
     };
     let about = GrabFields {
@@ -173,7 +184,7 @@ pub(super) fn parse_grab(args: &[&[u8]]) -> Result<Grab, Problem> {
     })
 }
 
-/// A limit of the caller's; none where no promotion has as many units.
+/// Parses a limit. A value above any possible quantity means no limit.
 fn parse_limit(name: &str, arg: &[u8]) -> Result<Option<u32>, Problem> {
     let limit = str::from_utf8(arg).ok();
     let limit: Option<u64> = limit.and_then(|limit| limit.parse().ok());
@@ -181,7 +192,7 @@ fn parse_limit(name: &str, arg: &[u8]) -> Result<Option<u32>, Problem> {
     Ok(u32::try_from(limit).ok())
 }
 
-/// Answers with a script's number, as the call wants it.
+/// Writes a script's result as an integer or as a string.
 pub(super) fn write_number(number: i64, as_text: bool, replies: &mut Replies) {
     if as_text {
         replies.bulk(itoa::Buffer::new().format(number).as_bytes());
@@ -190,12 +201,12 @@ pub(super) fn write_number(number: i64, as_text: bool, replies: &mut Replies) {
     }
 }
 
-/// Whether a call of `grab.lua` wants a text.
+/// Whether a call of `grab.lua` requests its result as a string.
 pub(super) fn wants_text(args: &[&[u8]]) -> bool {
     args.get(3 + KEYS + GRAB_ARGUMENTS + 1) == Some(&TEXT)
 }
 
-/// The script's number for a refused grab, if it has one for it.
+/// The script's result for a rejected grab. `None` if the script has no such rejection.
 pub(super) fn result_code(problem: &Problem) -> Option<i64> {
     Some(match problem.code() {
         "rate_limited" => -1,
@@ -213,73 +224,6 @@ pub(super) fn result_code(problem: &Problem) -> Option<i64> {
         "invalid_request" if problem.field() == "items[0].quantity" => -8,
         _ => return None,
     })
-}
-
-/// Answers a call of `rollback.lua`.
-pub(super) async fn roll_back(
-    args: &[&[u8]],
-    session: &Session,
-    context: &ServerContext,
-    replies: &mut Replies,
-) {
-    let started = Instant::now();
-    let route = Route::OrderCancel("");
-    let given_back = async {
-        session.check(context, route, &Method::POST)?;
-        let (promotion, arguments) = parse_call(args)?;
-        let ([order_id] | [order_id, TEXT]) = arguments else {
-            let what = "must be the order id, and at most `text`";
-            return Err(Problem::invalid("arguments", what));
-        };
-        let order_id = parse_id_arg("order_id", order_id)?;
-        let promotion_id = parse_id_arg("promotion_id", promotion.as_bytes())?;
-        cancel_order(order_id, promotion_id, context).await
-    };
-    let given_back: Result<bool, Problem> = given_back.await;
-    let (status, code) = match &given_back {
-        Ok(given_back) => {
-            let as_text = args.last() == Some(&TEXT);
-            write_number((*given_back).into(), as_text, replies);
-            (200, "ok")
-        }
-        Err(problem) => {
-            replies.problem(problem);
-            (problem.status(), problem.code())
-        }
-    };
-    let took = started.elapsed();
-    context.metrics.on_request(route.name(), status, code, took);
-}
-
-/// Cancels an order, also in advance; whether it had units to give back.
-async fn cancel_order(
-    order_id: OrderId,
-    promotion_id: PromotionId,
-    context: &ServerContext,
-) -> Result<bool, Problem> {
-    // A cancel that is repeated is answered like the first.
-    let known = context.service.get_order(&order_id, None).await;
-    if known.is_ok_and(|order| matches!(order.state, OrderState::Returned { .. })) {
-        return Ok(false);
-    }
-    let cancel = CancelOrder {
-        order_id,
-        reason: ReturnReason::User,
-        refund: false,
-        promotion_ids: vec![promotion_id],
-        promotion_id: None,
-    };
-    match context
-        .service
-        .cancel_order(cancel)
-        .await
-        .map_err(Problem::from)
-    {
-        // One that was cancelled in advance has no buyer.
-        Ok(order) => Ok(order.buyer.is_some()),
-        Err(problem) if problem.code() == "promotion_not_found" => Ok(false),
-        Err(problem) => Err(problem),
-    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The published texts, and what their calls mean.
+//! Tests that the published scripts are recognised and their calls are parsed.
 
 use super::*;
 

@@ -201,3 +201,26 @@ fn idle_connections_do_not_keep_a_node_from_stopping() {
     assert!(node.stop_gracefully().success());
     assert_eq!(redis.read(), "closed");
 }
+
+#[test]
+fn the_units_offered_include_added_and_removed_units() {
+    let (node, address) = serving(Node::builder());
+    let sale = node.promotion("A").quantity(5).create();
+    let mut redis = RedisClient::connect(&address);
+    for (added, expected) in [(50, "[55, 55]"), (-52, "[3, 3]")] {
+        let change = serde_json::json!({"add_quantity": added});
+        sale.patch(&change).expect(200);
+        assert_eq!(redis.call("HMGET C_A_0 o b"), expected);
+    }
+}
+
+#[test]
+fn command_info_has_all_ten_fields_in_resp3() {
+    let (_node, address) = serving(Node::builder());
+    let mut redis = RedisClient::connect(&address);
+    assert!(redis.call("HELLO 3").contains("proto: 3"));
+    assert_eq!(
+        redis.call("COMMAND INFO ping"),
+        "[[ping, -1, [fast], 0, 0, 0, [], [], [], []]]"
+    );
+}

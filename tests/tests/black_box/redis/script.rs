@@ -119,3 +119,61 @@ fn a_script_call_can_tighten_a_limit_but_not_loosen_it() {
     assert_eq!(grab("o-2", 9), "1");
     assert_eq!(grab("o-3", 9), "-2");
 }
+
+#[test]
+fn a_rollback_before_the_promotion_exists_blocks_the_grab() {
+    let (mut node, address) = serving(Node::builder());
+    let mut redis = RedisClient::connect(&address);
+    let [grab, rollback] = ["grab.lua", "rollback.lua"].map(|name| load(&mut redis, name));
+    for order in ["o-1", "o-2", "o-2"] {
+        assert_eq!(
+            redis.call(&format!("EVALSHA {rollback} {KEYS} {order}")),
+            "0"
+        );
+    }
+    node.kill();
+    node.restart();
+    node.promotion("A").quantity(5).create();
+    let mut redis = RedisClient::connect(&address);
+    for (order, expected) in [("o-1", "-7"), ("o-2", "-7"), ("o-3", "1")] {
+        let call = format!("EVALSHA {grab} {KEYS} {order} alice 203.0.113.9 1 9 9 9");
+        assert_eq!(redis.call(&call), expected, "{order}");
+    }
+    let holder = node.promotion_by_id("qiang-early-rollbacks");
+    assert_eq!(holder.state(), "deleted");
+}
+
+#[test]
+fn a_script_with_crlf_or_a_byte_order_mark_is_accepted() {
+    let (node, address) = serving(Node::builder());
+    node.promotion("A").create();
+    let mut redis = RedisClient::connect(&address);
+    let (lf, crlf) = (text("grab.lua"), text("grab.lua").replace('\n', "\r\n"));
+    let mut shas = BTreeSet::new();
+    for source in [
+        lf.as_str(),
+        &crlf,
+        crlf.trim_end(),
+        crlf.trim_end_matches('\n'),
+    ] {
+        for mark in ["", "\u{feff}"] {
+            let sha = redis.call_args(&["SCRIPT", "LOAD", &format!("{mark}{source}")]);
+            let call = format!("EVALSHA {sha} {KEYS} o-1 alice 203.0.113.9 1 9 9 9");
+            assert_eq!(redis.call(&call), "1");
+            assert!(shas.insert(sha), "each form has its own SHA-1");
+        }
+    }
+}
+
+#[test]
+fn a_key_prefix_is_ignored() {
+    let (node, address) = serving(Node::builder());
+    node.promotion("A").quantity(5).create();
+    let mut redis = RedisClient::connect(&address);
+    let (sha, keys) = (load(&mut redis, "grab.lua"), KEYS.replace("C_", "shop:C_"));
+    let call = format!("EVALSHA {sha} {keys} o-1 alice 203.0.113.9 1 9 9 9");
+    assert_eq!(redis.call(&call), "1");
+    for key in ["shop:C_{A}_S", "shop:C_A_0", "B2C_C_A_0"] {
+        assert_eq!(redis.call(&format!("HGET {key} b")), "4", "{key}");
+    }
+}
