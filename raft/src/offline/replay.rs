@@ -352,7 +352,7 @@ impl Comparison {
             let other = saved.shard(ShardIndex::from_index(shard_index));
             let is_same = other.digest() == shard.digest()
                 && other.has_same_promotions(shard)
-                && (!self.is_thorough || other == shard);
+                && (!self.is_thorough || other.matches_replay(shard));
             if !is_same {
                 self.differing.insert(shard_index, saved);
             }

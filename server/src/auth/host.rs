@@ -1,7 +1,7 @@
 //! Validates the `Host` header and compares it with `Origin`.
 //!
 //! Invariant: an accepted request has exactly one `Host`, in the form of RFC 9112, section 3.2.
-//! HTTP/1.0 requests may omit it, as health checkers do.
+//! Only HTTP/1.0 requests and probes (`/livez`, `/readyz`, `/metrics`) may omit it.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -13,10 +13,14 @@ use hyper::{HeaderMap, Version};
 ///
 /// # Errors
 /// A description of what is wrong with the header.
-pub(crate) fn check(version: Version, headers: &HeaderMap) -> Result<(), &'static str> {
+pub(crate) fn check(
+    version: Version,
+    headers: &HeaderMap,
+    is_probe: bool,
+) -> Result<(), &'static str> {
     let mut hosts = headers.get_all(HOST).iter();
     let wrong = match (hosts.next(), hosts.next()) {
-        (None, _) if version == Version::HTTP_10 => return Ok(()),
+        (None, _) if is_probe || version == Version::HTTP_10 => return Ok(()),
         (Some(host), None) if is_valid(host.as_bytes()) => return Ok(()),
         (None, _) => "this header is missing: HTTP/1.1 needs it",
         (Some(_), None) => "this header is not a name or an address, with or without a port",

@@ -230,7 +230,9 @@ async fn respond(
     let path = head.uri.path();
     let route = Route::of(path);
     let caller = Caller::of(&head.headers);
-    let admitted = host::check(head.version, &head.headers)
+    // Simple health checkers and scrapers send no `Host`.
+    let is_probe = matches!(route, Route::Livez | Route::Readyz | Route::Metrics);
+    let admitted = host::check(head.version, &head.headers, is_probe)
         .map_err(|why| Problem::invalid("Host", why))
         .and_then(|()| check_method(route, &head.method, path))
         .and_then(|()| context.authorize(route, &head.method, &caller));

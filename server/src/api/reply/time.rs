@@ -1,22 +1,21 @@
-//! Times as the contract writes them: RFC 3339 in UTC with
-//! milliseconds, `2026-06-18T00:20:00.000Z`.
+//! Formats and parses the API's times. They are written as RFC 3339 in UTC with milliseconds:
+//! `2026-06-18T00:20:00.000Z`.
 //!
-//! Invariant: every time from 1970 to the start of the year 2500 is read back as it was written.
+//! Invariant: every time from 1970 to the start of the year 2500 is parsed back unchanged.
 
 use qiang_engine::UnixMs;
 use qiang_engine::limits::TIME_MS_MAX;
 use serde::{Serialize, Serializer};
 
-/// Length of a written time in bytes.
+/// The length of a formatted time in bytes.
 pub(crate) const TIME_BYTES: usize = 24;
 
-/// The last millisecond that four digits of a year can name. No time that
-/// the engine accepts comes near it.
+/// The last millisecond of the year 9999. The engine accepts no time that comes near it.
 const LAST_MS: u64 = 253_402_300_799_999;
 
 const MS_PER_DAY: u64 = 86_400_000;
 
-/// A time to be written as JSON.
+/// A time that serialises as a JSON string.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Time(pub(crate) UnixMs);
 
@@ -28,7 +27,7 @@ impl Serialize for Time {
     }
 }
 
-/// The time as text. Written by hand because every granted order carries one.
+/// Formats a time. It is hand-written for speed, because every grant contains a time.
 pub(crate) fn write_time(at: UnixMs) -> [u8; TIME_BYTES] {
     let ms = at.0.min(LAST_MS);
     let (year, month, day) = civil_from_days(ms / MS_PER_DAY);
@@ -44,15 +43,16 @@ pub(crate) fn write_time(at: UnixMs) -> [u8; TIME_BYTES] {
     out
 }
 
-/// Reads an RFC 3339 time with any offset; digits past the millisecond are dropped.
+/// Parses an RFC 3339 time, truncated to milliseconds. It also accepts the ISO 8601 forms that
+/// common tools write: the offsets `+0800` and `+08`, and a decimal comma.
 ///
 /// # Errors
-/// What is wrong with it, to stand behind the name of its member.
+/// A message that says what is wrong. The caller puts the field's name in front of it.
 pub(crate) fn parse_time(text: &str) -> Result<UnixMs, String> {
     const EXAMPLE: &str =
         "write an RFC 3339 time such as 2026-06-18T00:00:00Z or 2026-06-18T08:00:00+08:00";
-    // jiff reads more forms than RFC 3339 has: spaces, shortened times, zones by name, and
-    // offsets without minutes, with seconds or of more than a day.
+    // jiff also accepts spaces, shortened times, zone names, and offsets with seconds or of more
+    // than a day. The API does not.
     let bytes = text.as_bytes();
     let marks = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
     let in_form = bytes.len() >= 20
@@ -75,18 +75,22 @@ pub(crate) fn parse_time(text: &str) -> Result<UnixMs, String> {
     Ok(UnixMs(ms))
 }
 
-/// Whether this is what RFC 3339 lets follow the seconds.
+/// Whether the text after the seconds is an optional fraction and an offset of less than a day.
 fn is_fraction_and_offset(text: &[u8]) -> bool {
-    let (fraction, is_offset) = match text {
-        [fraction @ .., b'Z' | b'z'] => (fraction, true),
-        [fraction @ .., b'+' | b'-', tens, ones, b':', _, _] => (fraction, [*tens, *ones] < *b"24"),
-        _ => return false,
+    let offset = match text {
+        [b'.' | b',', rest @ ..] => {
+            let digits = rest.iter().take_while(|byte| byte.is_ascii_digit());
+            &rest[digits.count()..]
+        }
+        _ => text,
     };
-    let is_fraction = match fraction {
-        [b'.', digits @ ..] => digits.iter().all(u8::is_ascii_digit),
-        other => other.is_empty(),
-    };
-    is_fraction && is_offset
+    match offset {
+        [b'Z' | b'z'] => true,
+        [b'+' | b'-', tens, ones, minutes @ ..] => {
+            [*tens, *ones] < *b"24" && matches!(minutes, [] | [_, _] | [b':', _, _])
+        }
+        _ => false,
+    }
 }
 
 fn put_digits(out: &mut [u8], mut number: u64) {
@@ -96,8 +100,8 @@ fn put_digits(out: &mut [u8], mut number: u64) {
     }
 }
 
-/// Year, month and day of a day counted from 1970, by Howard Hinnant's `civil_from_days`
-/// (<https://howardhinnant.github.io/date_algorithms.html>), for days that are not negative.
+/// Converts days since 1970 to year, month and day, with Howard Hinnant's `civil_from_days`
+/// (<https://howardhinnant.github.io/date_algorithms.html>).
 fn civil_from_days(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
     let era = shifted / 146_097;
@@ -126,7 +130,7 @@ mod tests {
 
     #[test]
     fn times_are_written_as_a_second_implementation_writes_them() {
-        // Steps of 17.3 days meet every month, every day of a month and both kinds of century.
+        // Steps of 17.3 days cover every month and day, and centuries with and without a leap day.
         for ms in (0..=TIME_MS_MAX).step_by(1_494_720_123) {
             let at = jiff::Timestamp::from_millisecond(ms.cast_signed()).unwrap();
             assert_eq!(written(ms), format!("{at:.3}"), "{ms}");
@@ -149,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_time_or_out_of_range_is_refused() {
+    fn malformed_and_out_of_range_times_are_refused() {
         for text in [
             "",
             "tomorrow",
@@ -166,10 +170,11 @@ mod tests {
             "2026-06-18T00:00:00+24:00",
             "2026-06-18T00:00:00-25:00",
             "2026-06-18T00:00:00+08:60",
-            "2026-06-18T00:00:00+08",
-            "2026-06-18T00:00:00+0800",
+            "2026-06-18T00:00:00+25",
+            "2026-06-18T00:00:00+2500",
+            "2026-06-18T00:00:00+080",
             "2026-06-18T00:00:00+08:00:30",
-            "2026-06-18T00:00:00,5Z",
+            "2026-06-18T00:00:00,Z",
             "2026-06-18T00:00:00.Z",
             "99999-01-01T00:00:00Z",
             "1969-12-31T23:59:59Z",

@@ -7,16 +7,18 @@ use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 use crate::verify::drift::{Drift, ShardReport, verdict};
 
-/// Prints the result of `verify`. Fails if there is drift or nothing was compared.
+/// Prints the result of `verify`. Fails if there is drift, or if there are promotions and none of
+/// them could be compared.
 pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Failure> {
     let drift: Vec<&Drift> = shards.iter().flat_map(|shard| &shard.drift).collect();
     let sum = |count: fn(&ShardReport) -> u64| shards.iter().map(count).sum::<u64>();
     let (flows, compared) = (sum(|shard| shard.flows), sum(|shard| shard.compared));
     let too_old: Vec<&String> = shards.iter().flat_map(|shard| &shard.too_old).collect();
+    let is_inconclusive = compared == 0 && !too_old.is_empty();
     out.outlive_reader();
     if out.is_json() {
         let report = json!({
-            "ok": drift.is_empty() && compared > 0,
+            "ok": drift.is_empty() && !is_inconclusive,
             "flows": flows,
             "promotions": compared,
             "not_comparable": too_old,
@@ -26,7 +28,8 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
         out.json(&report.to_string())?;
     } else {
         let verdict = match (drift.is_empty(), compared) {
-            (true, 0) => "NOTHING was compared",
+            (true, 0) if is_inconclusive => "NOTHING was compared",
+            (true, 0) => "there is nothing to compare",
             (true, _) => "the counters equal the flows",
             _ => "the counters DIFFER from the flows",
         };
@@ -46,13 +49,9 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
         ));
     }
     verdict(&drift)?;
-    if compared == 0 {
-        let why = if too_old.is_empty() {
-            "there are no promotions"
-        } else {
-            "the first flows of every promotion are gone"
-        };
-        return Err(Failure::Check(format!("nothing was compared: {why}")));
+    if is_inconclusive {
+        let message = "nothing was compared: the first flows of every promotion are gone";
+        return Err(Failure::Check(message.to_owned()));
     }
     Ok(())
 }

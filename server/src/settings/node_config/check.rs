@@ -180,27 +180,41 @@ impl LogSection {
     /// Builds the log filter. Modules without a configured level log only errors.
     ///
     /// # Errors
-    /// A directive has no valid level. `EnvFilter` would treat it as a module name and silence all
-    /// other modules.
+    /// An entry is neither a level nor a module. `EnvFilter` would take it for a module name.
     pub fn filter(&self) -> Result<EnvFilter, String> {
-        let mut parts = vec!["error"];
-        for part in self
-            .level
-            .split(',')
-            .map(str::trim)
-            .filter(|part| !part.is_empty())
-        {
-            let level = part.rsplit('=').next().unwrap_or(part);
-            if level.is_empty() || level.parse::<LevelFilter>().is_err() {
-                return Err(format!(
-                    "{level:?} is not a log level: write error, warn, info, debug, trace or off, and \
-                     MODULE=LEVEL for a single module"
-                ));
-            }
-            parts.push(part);
+        let mut parts = vec!["error".to_owned()];
+        let entries = self.level.split(',').map(str::trim);
+        for entry in entries.filter(|entry| !entry.is_empty()) {
+            parts.push(log_directive(entry)?);
         }
         EnvFilter::try_new(parts.join(",")).map_err(|error| error.to_string())
     }
+}
+
+/// The one-word names of crates that log. Any other single word is probably a misspelt level.
+const LOGGING_CRATES: [&str; 9] = [
+    "qiang", "openraft", "hyper", "h2", "tokio", "mio", "rustls", "rocksdb", "tracing",
+];
+
+/// Converts one entry of `log.level` to a directive of [`EnvFilter`].
+fn log_directive(entry: &str) -> Result<String, String> {
+    let (module, level) = entry.split_at(entry.rfind('=').map_or(0, |at| at + 1));
+    if level.eq_ignore_ascii_case("warning") {
+        return Ok(format!("{module}warn"));
+    }
+    let is_level = !level.is_empty() && level.parse::<LevelFilter>().is_ok();
+    let is_module = module.is_empty()
+        && entry
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_:".contains(c))
+        && (entry.contains(['_', ':']) || LOGGING_CRATES.contains(&entry));
+    if is_level || is_module {
+        return Ok(entry.to_owned());
+    }
+    Err(format!(
+        "{level:?} is not a log level: write error, warn, info, debug, trace or off, and \
+         MODULE=LEVEL for a single module"
+    ))
 }
 
 /// Validates the name of a data centre or a node.

@@ -383,3 +383,13 @@ fn expect_100_continue_is_honoured() {
         "granted"
     );
 }
+
+#[test]
+fn probes_of_http_1_1_need_no_host() {
+    let node = selling();
+    for path in ["/livez", "/readyz", "/metrics"] {
+        let mut raw = RawConnection::connect(node.address());
+        raw.send(format!("GET {path} HTTP/1.1\r\n\r\n"));
+        assert_eq!(raw.read(RESPONSE_WITHIN).response().status, 200, "{path}");
+    }
+}

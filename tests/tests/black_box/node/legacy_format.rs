@@ -6,6 +6,8 @@
 //!   of some orders, and `c-1-2` was never granted.
 //! - `four_logs.backup` is a backup of `four_logs`, taken by the released version.
 //! - `one_log` was written by a released version with a single log, the default on small machines.
+//! - `priced` has a snapshot with 30 paid orders of a promotion that has a price. The released
+//!   version (aee7833) stored no prices in orders. Its retention is ten years.
 //! - `shrunk` is node 1 of a four-node cluster with four logs. The released version (aee7833)
 //!   removed the other nodes, took a backup and stopped, following the documented upgrade steps.
 //!   Its retention is ten years, so that the fixture does not expire.
@@ -294,4 +296,19 @@ fn a_multi_node_directory_with_several_logs_is_refused_and_left_unchanged() {
     let refused = node.serve_and_fail(false);
     refused.fails_naming(5, &["remove all nodes but one"]);
     assert_eq!(identity(), before, "the data format must not be upgraded");
+}
+
+#[test]
+fn a_snapshot_whose_orders_have_no_prices_matches_its_flows() {
+    let mut node = node_on("priced");
+    let rebuild = |node: &Node| {
+        let data_dir = node.data_dir().to_str().expect("a UTF-8 path");
+        node.cli(&["flows", "rebuild", "--data-dir", data_dir])
+            .fails_naming(0, &["16 compared with a snapshot"]);
+    };
+    rebuild(&node);
+    node.restart();
+    node.grab("new", "alice").of("A", 1).granted();
+    node.stop_gracefully();
+    rebuild(&node);
 }

@@ -17,9 +17,9 @@ fn check(settings: &str) -> Run {
 fn log_levels_are_validated() {
     let level = |level| check(&format!("log.level = {level:?}"));
     for wrong in [
-        "warning",
         "fatal",
-        "info,openraft=warning",
+        "debg",
+        "info,openraft=fatal",
         "info;debug",
         "openraft=",
     ] {
@@ -31,8 +31,21 @@ fn log_levels_are_validated() {
         "off",
         "info, openraft=error",
         "qiang_raft=debug",
+        "warning",
+        "info,openraft=WARNING",
+        "qiang_raft",
+        "info,openraft,qiang_server::http",
     ] {
         level(right).ok();
+    }
+}
+
+#[test]
+fn warning_means_warn_and_a_bare_module_logs_everything() {
+    for (level, logs_info) in [("warning", false), ("warning,qiang", true)] {
+        let mut node = Node::builder().env("QIANG_LOG__LEVEL", level).start();
+        node.stop_gracefully();
+        assert_eq!(node.log().contains("serving;"), logs_info, "{}", node.log());
     }
 }
 

@@ -354,3 +354,27 @@ fn listed(response: &Response) -> Vec<String> {
         })
         .collect()
 }
+
+#[test]
+fn times_may_have_the_offsets_and_fractions_that_common_tools_write() {
+    let node = Node::start();
+    for (number, time) in [
+        "2040-01-01T08:00:00.5+0800",
+        "2040-01-01T00:00:00.500+0000",
+        "2040-01-01T08:00:00.5+08",
+        "2039-12-31T20:30:00,5-0330",
+        "2040-01-01T00:00:00,500Z",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let promotion = node.promotion(&format!("p-{number}"));
+        let created = promotion.with("starts_at", time).create().view();
+        assert_eq!(created["starts_at"], "2040-01-01T00:00:00.500Z", "{time}");
+    }
+    for offset in ["+25:00", "+2500", "+25"] {
+        let time = format!("2040-01-01T00:00:00{offset}");
+        let refused = node.promotion("wrong").with("starts_at", time).response();
+        refused.invalid_field("starts_at");
+    }
+}

@@ -1,0 +1,46 @@
+//! Compares two shards by content. The memory layout, attempts and the hash seed are ignored.
+
+use crate::order::Order;
+use crate::shard::Shard;
+
+impl PartialEq for Shard {
+    fn eq(&self, other: &Self) -> bool {
+        self.equals_with(other, |order, other| order == other)
+    }
+}
+
+impl Shard {
+    /// Whether this shard, loaded from a snapshot, equals one that was replayed from the flows.
+    ///
+    /// Snapshots of data format 5 stored no prices, and their orders stay without prices in all
+    /// later snapshots. A replay derives the prices from the promotion, so that difference is
+    /// expected.
+    pub fn matches_replay(&self, replayed: &Shard) -> bool {
+        self.equals_with(replayed, |saved, mut replayed| {
+            if saved.prices.is_empty() {
+                replayed.prices.clear();
+            }
+            saved == replayed
+        })
+    }
+
+    fn equals_with(&self, other: &Shard, is_same: impl Fn(Order, Order) -> bool) -> bool {
+        let orders = |shard: &Shard| {
+            let mut orders: Vec<Order> = shard.orders().collect();
+            orders.sort_unstable_by(|a, b| a.order_id.cmp(&b.order_id));
+            orders.into_iter()
+        };
+        self.digest == other.digest
+            && self.has_same_promotions(other)
+            && sorted(self.pin_units()) == sorted(other.pin_units())
+            && sorted(self.ip_units()) == sorted(other.ip_units())
+            && self.order_count() == other.order_count()
+            && orders(self).zip(orders(other)).all(|(a, b)| is_same(a, b))
+    }
+}
+
+fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut items: Vec<T> = items.collect();
+    items.sort_unstable();
+    items
+}
