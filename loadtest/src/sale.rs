@@ -145,8 +145,11 @@ pub async fn clean_up(
 async fn remove_some(node: &AdminClient, path: &str) -> Result<bool, LoadTestError> {
     let refund = json!({"refund": true});
     let view = node.post(&format!("{path}/call-off"), &refund).await?;
-    let view = serde_json::from_slice(&view).unwrap_or_default();
-    if PromotionCounters::from_view(&view).is_some_and(|units| units.held + units.confirmed > 0) {
+    let view: Value = serde_json::from_slice(&view).unwrap_or_default();
+    let units = PromotionCounters::from_view(&view);
+    let is_empty = units.is_none_or(|units| units.held + units.confirmed == 0);
+    // Older nodes do not send `done`.
+    if !view["done"].as_bool().unwrap_or(is_empty) {
         return Ok(false);
     }
     node.delete(path).await.map(|_| true)

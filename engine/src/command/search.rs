@@ -1,30 +1,30 @@
-//! A search for orders: which are looked for, and where it goes on. One command does a part of it.
+//! The filter and the position of an order search. Each command runs one step of the search.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
 use crate::limits::DEADLINE_BUCKET_MS_LOG2;
 
-/// What becomes of an order, as callers name it.
+/// The state of an order, as the API names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OrderStage {
-    /// Granted, waits for payment.
+    /// Granted and awaiting payment.
     Held,
     /// Paid.
     Confirmed,
-    /// Given back.
+    /// Its units were released.
     Returned,
 }
 
 impl OrderStage {
-    /// All of them.
+    /// All states.
     pub const ALL: [OrderStage; 3] = [
         OrderStage::Held,
         OrderStage::Confirmed,
         OrderStage::Returned,
     ];
 
-    /// Its name in the public contract.
+    /// The state's name in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             OrderStage::Held => "held",
@@ -34,49 +34,50 @@ impl OrderStage {
     }
 }
 
-/// Which orders are looked for; what is absent does not matter.
+/// Selects orders. A field that is `None` matches every order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OrderFilter {
-    /// They have units of this promotion.
+    /// Only orders with units of this promotion.
     pub promotion_id: Option<PromotionId>,
-    /// This account has them.
+    /// Only orders of this account.
     pub pin: Option<Pin>,
-    /// What has become of them.
+    /// Only orders in this state.
     pub state: Option<OrderStage>,
-    /// They are held, and their time to pay ends before this.
+    /// Only held orders whose payment deadline is before this time.
     pub pay_before: Option<UnixMs>,
 }
 
 impl OrderFilter {
-    /// Whether only orders fit that wait for payment.
+    /// Whether only held orders can match.
     pub fn is_held_only(&self) -> bool {
         self.state == Some(OrderStage::Held) || self.pay_before.is_some()
     }
 }
 
-/// Where a search goes on.
+/// The position at which a search continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Position {
-    /// Among the orders whose time to pay ends at about the same time.
+    /// In a deadline bucket: the held orders whose deadlines are within the same 64 ms.
     Due {
-        /// Numbers grow with the time.
+        /// The bucket's number, which grows with the deadline.
         bucket: u64,
         /// The shard.
         shard_index: ShardIndex,
-        /// The order; absent at the beginning of a shard's.
+        /// The next order's slot, or `None` at the start of the shard's bucket.
         slot: Option<u32>,
     },
-    /// Among all orders.
+    /// In the scan of all slots, which finds the closed orders.
     Slot {
         /// The shard.
         shard_index: ShardIndex,
-        /// The order.
+        /// The next slot.
         slot: u32,
     },
 }
 
 impl Position {
-    /// All held orders whose time to pay ends before this were found on the way here.
+    /// A search that has reached this position has found all held orders with an earlier deadline
+    /// than the returned time.
     pub fn held_are_found_before(self) -> UnixMs {
         match self {
             Position::Due { bucket, .. } => {
@@ -88,16 +89,15 @@ impl Position {
     }
 }
 
-/// A part of a search for orders.
+/// One step of an order search.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderSearch {
-    /// Which orders.
+    /// Selects the orders.
     pub filter: OrderFilter,
-    /// Of those that are held, only the ones later than this, by the end of their time to pay and
-    /// their id.
+    /// Skips the held orders up to this deadline and order id.
     pub after: Option<(UnixMs, Option<OrderId>)>,
-    /// Where to go on; absent at the beginning.
+    /// Where to continue. `None` starts the search.
     pub from: Option<Position>,
-    /// Of those that are not held, at most so many.
+    /// The maximum number of closed orders to return.
     pub wanted: usize,
 }

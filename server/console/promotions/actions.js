@@ -75,8 +75,8 @@ const callOff = ({ promotion_id: id, held, confirmed }) =>
     // A large one takes many calls. They go on as long as each gets further.
     send: async ({ refund }, tell) => {
       for (let before = Infinity; ; ) {
-        const { held, confirmed } = await api.callOffPromotion(id, { refund: Boolean(refund) });
-        const left = refund ? held + confirmed : held;
+        const { held, confirmed, done } = await api.callOffPromotion(id, { refund: Boolean(refund) });
+        const left = done ? 0 : held + (refund ? confirmed : 0);
         if (left === 0 || left >= before) return left;
         tell(t("call_off.progress", { left }));
         before = left;

@@ -11,6 +11,7 @@ mod grab;
 mod node;
 mod order;
 mod output;
+mod progress;
 mod promo;
 mod raft;
 mod sink;

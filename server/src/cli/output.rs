@@ -10,7 +10,7 @@ use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde_json::Value;
 
 use crate::program::Failure;
-use crate::program::terminal::{cell, printable};
+use crate::program::terminal::{cell, escape_controls, printable};
 use crate::sheets::write;
 
 /// The output format: a table; the server's JSON, indented on a terminal; or CSV, for lists of
@@ -74,19 +74,19 @@ impl Output {
             .try_for_each(|line| self.text(&printable(line)))
     }
 
-    /// Prints JSON unchanged, or indented on a terminal.
+    /// Prints JSON, indented on a terminal.
     pub(crate) fn json(&mut self, text: &str) -> Result<(), Failure> {
         let text = text.trim_end();
         if self.indent {
-            self.text(&indented(text))
+            self.json_line(&indented(text))
         } else {
-            self.text(text)
+            self.json_line(text)
         }
     }
 
-    /// Prints one NDJSON line, never indented.
+    /// Prints JSON without indenting it, as a line of NDJSON requires.
     pub(crate) fn json_line(&mut self, text: &str) -> Result<(), Failure> {
-        self.text(text)
+        self.text(&escape_controls(text))
     }
 
     /// Prints a string and a newline.

@@ -1,5 +1,6 @@
 //! `qiang promo`: manages promotions, from creation to deletion.
 
+mod call_off;
 mod import;
 mod import_report;
 mod lines;
@@ -9,8 +10,9 @@ mod terms;
 
 use clap::{Args, Subcommand};
 use qiang_engine::PromotionId;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use self::call_off::CallOffArgs;
 use self::list::ListArgs;
 use self::terms::{CreateArgs, UpdateArgs, merged};
 use super::output::Output;
@@ -52,10 +54,10 @@ pub(crate) enum PromoCommand {
     /// Resume a stopped promotion
     #[command(after_help = "Example:\n  qiang promo resume A")]
     Resume(PromotionArg),
-    /// End a promotion and give its held orders back
+    /// End a promotion and release the units of its held orders
     #[command(after_help = "Example:\n  qiang promo call-off A --yes\n  \
         qiang promo call-off A --refund --yes\n\n\
-        Large ones take more than one call: repeat the command until `held` is 0.")]
+        The command runs until no order is left to release. If it fails or is interrupted, repeat it to continue.")]
     CallOff(CallOffArgs),
     /// Create the promotions of a spreadsheet, or of a file of JSON
     #[command(
@@ -83,16 +85,6 @@ pub(crate) struct PromotionArg {
     promotion: PromotionId,
 }
 
-/// Which promotion, and which of its orders.
-#[derive(Debug, Args)]
-pub(crate) struct CallOffArgs {
-    #[command(flatten)]
-    promotion: PromotionArg,
-    /// Give paid orders back, too
-    #[arg(long)]
-    refund: bool,
-}
-
 /// Runs the command.
 pub(crate) async fn run(
     command: PromoCommand,
@@ -108,17 +100,7 @@ pub(crate) async fn run(
         PromoCommand::Update(args) => update(&args, prompt, client).await?,
         PromoCommand::Stop(arg) => client.post(&arg.path("/stop"), None).await?,
         PromoCommand::Resume(arg) => client.post(&arg.path("/resume"), None).await?,
-        PromoCommand::CallOff(args) => {
-            let PromotionArg { promotion } = &args.promotion;
-            let whose = if args.refund { "all" } else { "held" };
-            prompt.confirm(&format!(
-                "End promotion {promotion} and give {whose} orders back?"
-            ))?;
-            let body = json!({"refund": args.refund});
-            client
-                .post(&args.promotion.path("/call-off"), Some(&body))
-                .await?
-        }
+        PromoCommand::CallOff(args) => call_off::run(&args, prompt, client).await?,
         PromoCommand::Delete(arg) => {
             prompt.confirm(&format!("Delete promotion {} permanently?", arg.promotion))?;
             client.delete(&arg.path("")).await?

@@ -30,6 +30,10 @@ impl AtomicFile {
 
     /// Creates the temporary file for `target`.
     pub(crate) fn create(target: &Path) -> Result<Self, Failure> {
+        if means_stdout(target) {
+            let message = "this file cannot go to stdout; for a file named -, write ./-";
+            return Err(Failure::Usage(message.to_owned()));
+        }
         let mut name = target.as_os_str().to_owned();
         name.push(format!(".{:08x}.part", rand::random::<u32>()));
         let path = PathBuf::from(name);
@@ -86,6 +90,11 @@ impl AtomicFile {
         publish()
             .map_err(|error| Failure::Server(format!("cannot write {}: {error}", target.display())))
     }
+}
+
+/// Whether a file argument is `-`, which by convention is not the name of a file.
+pub(crate) fn means_stdout(target: &Path) -> bool {
+    target.as_os_str() == "-"
 }
 
 impl Drop for AtomicFile {

@@ -6,6 +6,6 @@ pub(crate) mod failure;
 mod signals;
 pub(crate) mod terminal;
 
-pub(crate) use atomic_file::AtomicFile;
+pub(crate) use atomic_file::{AtomicFile, means_stdout};
 pub use failure::Failure;
 pub(crate) use signals::StopSignals;

@@ -1,6 +1,7 @@
 //! Text for a terminal: messages on stderr, and JSON values without control characters.
 
-use std::fmt::Display;
+use std::borrow::Cow;
+use std::fmt::{Display, Write as _};
 use std::io::{self, Write};
 
 use serde_json::Value;
@@ -40,6 +41,24 @@ pub(crate) fn printable(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() { '\u{fffd}' } else { c })
         .collect()
+}
+
+/// Equivalent JSON in which DEL and the C1 control characters are escaped. JSON allows them inside
+/// strings, but a terminal interprets them.
+pub(crate) fn escape_controls(json: &str) -> Cow<'_, str> {
+    let is_unescaped_control = |c: char| matches!(c, '\u{7f}'..='\u{9f}');
+    if !json.contains(is_unescaped_control) {
+        return Cow::Borrowed(json);
+    }
+    let mut escaped = String::with_capacity(json.len());
+    for c in json.chars() {
+        if is_unescaped_control(c) {
+            let _ = write!(escaped, "\\u{:04x}", u32::from(c));
+        } else {
+            escaped.push(c);
+        }
+    }
+    Cow::Owned(escaped)
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
-//! Calling a promotion off: it ends, then its orders give back what they have of it, some at a
-//! time.
+//! Calls off a promotion: ends it, then releases its units from the orders, batch by batch.
 //!
-//! Invariant: every step stands for itself and is safely repeated. Whoever is interrupted, by a
-//! crash or a deadline, goes on by asking again.
+//! Invariant: every step is idempotent. After a crash or a timeout, the client continues by
+//! repeating the request.
 
 use qiang_engine::command::OrderChange;
 use qiang_engine::order::{Item, ReturnReason};
@@ -14,15 +13,28 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Service;
 
+/// How many consecutive scans must find no order before the remaining `confirmed` units count as
+/// those of purged orders. One scan can miss orders if the leader changes during it.
+const EMPTY_SCANS_NEEDED: u32 = 2;
+
+/// The result of one call-off request.
+#[derive(Debug)]
+pub struct CalledOff {
+    /// The promotion after the request.
+    pub view: PromotionView,
+    /// Whether no order is left to release. `confirmed` can stay above 0 even after a refund,
+    /// because it also counts orders that were purged after their retention.
+    pub is_done: bool,
+}
+
 impl Service {
-    /// Ends a promotion and gives back what held orders have of it, and with `refund` paid ones.
-    /// What is not done within half of the time that a call may take is left for the next one: the
-    /// promotion shows it.
+    /// Ends a promotion and releases its units from held orders, and with `refund` from paid orders
+    /// too. It works for half of the request timeout, and leaves the rest to the next request.
     pub async fn call_off(
         &self,
         promotion_id: &PromotionId,
         refund: bool,
-    ) -> Result<PromotionView, Refusal> {
+    ) -> Result<CalledOff, Refusal> {
         let now = Instant::now();
         let deadline = self.deadline();
         let until = now + deadline.saturating_duration_since(now) / 2;
@@ -30,44 +42,58 @@ impl Service {
             promotion_id: promotion_id.clone(),
         };
         self.promotion(promotion_id, end).await?;
-        // Another leader has orders at other places, so that a look may miss some: whoever has
-        // found any looks once more.
-        let given_back = async {
-            while self.release_all(promotion_id, refund, until).await? && Instant::now() < until {}
+        // The promotion has ended, so a later failure must not be reported as "nothing was done".
+        match timeout_at(deadline, self.release(promotion_id, refund, until)).await {
+            Ok(Ok(called_off)) => Ok(called_off),
+            _ => Err(Refusal::OutcomeUnknown),
+        }
+    }
+
+    /// Repeats the scan until no order is left or the time is up.
+    async fn release(
+        &self,
+        promotion_id: &PromotionId,
+        refund: bool,
+        until: Instant,
+    ) -> Result<CalledOff, Refusal> {
+        let mut empty_scans = 0;
+        loop {
+            let was_empty = self.scan_and_release(promotion_id, refund, until).await?;
+            empty_scans = if was_empty { empty_scans + 1 } else { 0 };
+            let found_none = empty_scans >= EMPTY_SCANS_NEEDED;
             let get = Command::GetPromotion {
                 promotion_id: promotion_id.clone(),
             };
             let (view, _) = self.promotion(promotion_id, get).await?;
-            Ok(view)
-        };
-        // It has ended, whatever comes after.
-        let given_back = timeout_at(deadline, given_back).await;
-        let given_back = given_back.unwrap_or(Err(Refusal::OutcomeUnknown));
-        given_back.map_err(|_: Refusal| Refusal::OutcomeUnknown)
+            let counters = &view.promotion.counters;
+            let is_done = counters.held == 0 && (!refund || counters.confirmed == 0 || found_none);
+            if is_done || found_none || Instant::now() >= until {
+                return Ok(CalledOff { view, is_done });
+            }
+        }
     }
 
-    /// Looks through all orders once, while there is time; whether any had units to give back.
-    async fn release_all(
+    /// Scans the shard's orders once and releases those of the promotion. Returns `true` if the
+    /// scan finished in time and found no such order.
+    async fn scan_and_release(
         &self,
         promotion_id: &PromotionId,
         refund: bool,
         until: Instant,
     ) -> Result<bool, Refusal> {
         let shard = shard_of(promotion_id);
-        let (mut from, mut any) = (Some(0), false);
-        while let Some(at) = from
-            && Instant::now() < until
-        {
+        let (mut from, mut is_empty) = (0, true);
+        loop {
             let find = Command::FindHolders {
                 promotion_id: promotion_id.clone(),
                 paid: refund,
-                from: at,
+                from,
             };
             let found = self.execute(shard, find, self.deadline()).await?;
             let Answer::Holders { order_ids, next } = found else {
                 return Err(Refusal::OutcomeUnknown);
             };
-            any |= !order_ids.is_empty();
+            is_empty &= order_ids.is_empty();
             let changes = order_ids.into_iter();
             let changes =
                 changes.map(|order_id| remove_items_command(order_id, promotion_id, refund));
@@ -75,19 +101,21 @@ impl Service {
             let outcomes = self.node.execute_batch(shard, &batch, self.deadline());
             for outcome in outcomes.await {
                 match outcome {
-                    // What was paid or given back meanwhile is refused, and what is in doubt is
-                    // found again.
+                    // An order that was paid or returned meanwhile is rejected. After an unknown
+                    // outcome, the next scan finds the order again.
                     Ok(_) | Err(Refusal::Rejected(_) | Refusal::OutcomeUnknown) => {}
                     Err(refusal) => return Err(refusal),
                 }
             }
-            from = next;
+            match next {
+                Some(next) if Instant::now() < until => from = next,
+                _ => return Ok(is_empty && next.is_none()),
+            }
         }
-        Ok(any)
     }
 }
 
-/// The command by which an order keeps nothing of a promotion.
+/// The command that releases all of an order's units of one promotion.
 fn remove_items_command(order_id: OrderId, promotion_id: &PromotionId, refund: bool) -> Command {
     let nothing = Item {
         promotion_id: promotion_id.clone(),

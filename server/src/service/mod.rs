@@ -21,10 +21,12 @@ use qiang_raft::{Flow, FlowError, Node, NodeReport, Policy, ReadView};
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
 
+use self::order_list::ListingCache;
 use self::refusal_counter::RefusalCounter;
 use crate::settings::cluster_config::{ClusterConfig, RETENTION_MS_MAX, UnknownFields};
 
 pub(crate) use admission::{AdmissionControl, BATCH_GRABS_MAX, GrabPermit};
+pub use call_off::CalledOff;
 pub(crate) use grabs::GrabResults;
 pub use orders::CancelOrder;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
@@ -53,6 +55,7 @@ struct Shared {
     /// The configured limit of grabs in flight, cached because every grab reads it.
     grabs_max: AtomicU64,
     request_timeout: Duration,
+    listings: ListingCache,
 }
 
 impl Shared {
@@ -111,6 +114,7 @@ impl Service {
             grabs_max: AtomicU64::new(config.document.effective_grab_concurrency()),
             config: RwLock::new(Arc::new(config)),
             request_timeout,
+            listings: ListingCache::default(),
         };
         let service = Service {
             node,

@@ -31,6 +31,7 @@ impl Client {
         let response = request.call().expect("a response");
         assert_eq!(response.status(), 200);
         assert_eq!(response.headers()["content-type"], "text/event-stream");
+        assert_eq!(response.headers()["x-accel-buffering"], "no");
         EventStream {
             lines: BufReader::new(response.into_body().into_reader()).lines(),
             last_id: id.to_owned(),

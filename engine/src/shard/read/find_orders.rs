@@ -1,9 +1,8 @@
-//! Orders by what is known of them. Ten million do not fit one look, and grabs wait while the
-//! shards are looked at: so each question looks at a bounded number of places, and says where to go
-//! on.
+//! Searches for orders, one bounded step per command. Grabs wait while a step runs, so each step
+//! scans a limited number of positions and returns the position at which the next one continues.
 //!
-//! Orders that wait for payment are found by their deadline lists, soonest first; the others by
-//! going through the slots.
+//! Held orders are found through the deadline buckets, earliest first, and are unsorted within a
+//! bucket. Closed orders are found by scanning the slots.
 
 use crate::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
@@ -14,11 +13,11 @@ use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::state::orders::{Deadlines, bucket_number};
 
 impl ShardSet<'_> {
-    /// Orders that fit, from a position on, and where to go on.
+    /// Runs one step of a search. Returns the matching orders and the position of the next step.
     pub(crate) fn find_orders(&self, search: &OrderSearch) -> Answer {
         let mut orders = Vec::new();
         let shard_index = self.first_shard_index(&search.filter);
-        let beginning = || match search.filter.state {
+        let start = || match search.filter.state {
             Some(OrderStage::Confirmed | OrderStage::Returned)
                 if search.filter.pay_before.is_none() =>
             {
@@ -36,8 +35,8 @@ impl ShardSet<'_> {
                 slot: None,
             },
         };
-        let goes_on = |position: &Position| self.goes_on(*position, &search.filter);
-        let mut next = Some(search.from.unwrap_or_else(beginning)).filter(goes_on);
+        let can_continue = |position: &Position| self.can_continue(*position, &search.filter);
+        let mut next = Some(search.from.unwrap_or_else(start)).filter(can_continue);
         for _ in 0..SEARCH_SCAN_BUDGET {
             let Some(position) = next else { break };
             let found_max = match position {
@@ -47,10 +46,10 @@ impl ShardSet<'_> {
             if orders.len() >= found_max {
                 break;
             }
-            let (part, then) = self.look(position, &search.filter);
-            next = then.filter(goes_on);
-            let fits = |part: &OrderPart| self.fits(*part, search, position);
-            orders.extend(part.filter(fits).map(|part| self.order_of(part)));
+            let (part, then) = self.visit(position, &search.filter);
+            next = then.filter(can_continue);
+            let is_match = |part: &OrderPart| self.is_match(*part, search, position);
+            orders.extend(part.filter(is_match).map(|part| self.order_of(part)));
         }
         let state = self.shard(ShardIndex(0)).hasher.hash(b"state");
         Answer::FoundOrders {
@@ -60,23 +59,23 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Whether anything may be found from a position on. Whoever asks may name any: where there is
-    /// no such shard, nothing is found.
-    fn goes_on(&self, position: Position, filter: &OrderFilter) -> bool {
+    /// Whether a matching order can exist at or after a position. The position comes from a
+    /// client's cursor, so its shard may not exist.
+    fn can_continue(&self, position: Position, filter: &OrderFilter) -> bool {
         let (Position::Due { shard_index, .. } | Position::Slot { shard_index, .. }) = position;
-        let may_fit = match position {
+        let may_match = match position {
             Position::Due { .. } => {
                 let begins = position.held_are_found_before();
                 filter.pay_before.is_none_or(|time| begins < time)
             }
-            // All that are held were found before.
+            // The deadline buckets have already yielded all held orders.
             Position::Slot { .. } => !filter.is_held_only(),
         };
-        may_fit && self.shard_indexes().any(|known| known == shard_index)
+        may_match && self.shard_indexes().any(|known| known == shard_index)
     }
 
-    /// What is at a position, if anything is, and the next position.
-    fn look(
+    /// Returns the order part at a position, if there is one, and the next position.
+    fn visit(
         &self,
         position: Position,
         filter: &OrderFilter,
@@ -88,11 +87,14 @@ impl ShardSet<'_> {
                 slot,
             } => {
                 let shard = self.shard(shard_index);
-                // A slot that has left the list since says nothing of the others: they are looked
-                // at again.
+                // If the order has left the bucket since the last step, its successor is unknown.
+                // The bucket is then scanned again from its start.
                 let in_list = slot.filter(|slot| Deadlines::has(&shard.orders, bucket, *slot));
                 let Some(slot) = in_list.or_else(|| shard.deadlines.first_of(bucket)) else {
-                    return (None, Some(self.next_list(bucket, shard_index, filter)));
+                    return (
+                        None,
+                        Some(self.next_bucket_position(bucket, shard_index, filter)),
+                    );
                 };
                 let next = match Deadlines::after(&shard.orders, slot) {
                     Some(next) => Some(Position::Due {
@@ -100,7 +102,7 @@ impl ShardSet<'_> {
                         shard_index,
                         slot: Some(next),
                     }),
-                    None => Some(self.next_list(bucket, shard_index, filter)),
+                    None => Some(self.next_bucket_position(bucket, shard_index, filter)),
                 };
                 (Some(OrderPart { shard_index, slot }), next)
             }
@@ -123,8 +125,14 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The list after that of a shard: the next shard's of the same time, or of the next time.
-    fn next_list(&self, bucket: u64, shard_index: ShardIndex, filter: &OrderFilter) -> Position {
+    /// The position after a shard's bucket: the same bucket on the next shard, or else the next
+    /// bucket, or else the first slot.
+    fn next_bucket_position(
+        &self,
+        bucket: u64,
+        shard_index: ShardIndex,
+        filter: &OrderFilter,
+    ) -> Position {
         if let Some(shard_index) = self.next_shard_index(shard_index, filter) {
             return Position::Due {
                 bucket,
@@ -152,7 +160,7 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The orders of a promotion all have a part on its shard.
+    /// The first shard to scan. Every order of a promotion has a part on that promotion's shard.
     fn first_shard_index(&self, filter: &OrderFilter) -> ShardIndex {
         let promotion = filter.promotion_id.as_ref();
         promotion.map_or(ShardIndex(0), |id| self.shard_index_of(id))
@@ -167,15 +175,15 @@ impl ShardSet<'_> {
         next.filter(|_| filter.promotion_id.is_none())
     }
 
-    /// Whether the order of a part is looked for, and this is the part to find it by.
-    fn fits(&self, part: OrderPart, search: &OrderSearch, position: Position) -> bool {
+    /// Whether an order matches the search. Only one of its parts matches, so it is found once.
+    fn is_match(&self, part: OrderPart, search: &OrderSearch, position: Position) -> bool {
         let filter = &search.filter;
         let shard = self.shard(part.shard_index);
         let order = shard.orders.get(part.slot);
         let is_held = order.state().closed_at().is_none();
         let in_state = match filter.state {
             Some(state) => order.state().as_str() == state.as_str(),
-            // Those that are held were found before the others.
+            // Held orders are found in the buckets, and closed orders in the slots.
             None => is_held == matches!(position, Position::Due { .. }),
         };
         let is_later = |(pay_by, order_id): &(UnixMs, Option<OrderId>)| {
@@ -205,18 +213,18 @@ impl ShardSet<'_> {
             }
     }
 
-    /// The whole order that a part belongs to.
+    /// The complete order that a part belongs to.
     pub(crate) fn order_of(&self, part: OrderPart) -> Order {
         let primary = self.primary_of(part).unwrap_or(part);
         match self.with_prices(self.shard(primary.shard_index).order_answer(primary.slot)) {
             Answer::Order(order) => *order,
-            _ => unreachable!("an order is answered with an order"),
+            _ => unreachable!("`order_answer` returns an order"),
         }
     }
 }
 
 impl crate::shard::Shard {
-    /// Whether any order here may fit.
+    /// Whether this shard may have a matching order, according to its Bloom filter of pins.
     fn may_have(&self, filter: &OrderFilter) -> bool {
         let buyers = self.key_filters.as_ref().map(|filters| &filters.buyers);
         match (buyers, &filter.pin) {

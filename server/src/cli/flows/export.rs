@@ -15,8 +15,8 @@ use super::{ExportArgs, shards};
 use crate::cli::output::Output;
 use crate::client::Client;
 use crate::client::flow_reader::{FlowReader, committed_indexes};
-use crate::program::terminal::print_stderr;
-use crate::program::{AtomicFile, Failure};
+use crate::program::terminal::{escape_controls, print_stderr};
+use crate::program::{AtomicFile, Failure, means_stdout};
 use crate::verify::offline;
 use crate::verify::online::has_all_flows;
 
@@ -29,10 +29,11 @@ pub(crate) async fn run(
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
+    let target = args.out.as_deref().filter(|path| !means_stdout(path));
     let mut writer = ExportWriter {
         buffer: Vec::new(),
         to: out,
-        file: args.out.as_deref().map(AtomicFile::begin).transpose()?,
+        file: target.map(AtomicFile::begin).transpose()?,
         lines: 0,
         begins_at: None,
     };
@@ -42,7 +43,7 @@ pub(crate) async fn run(
         None => from_node(args, client, &mut writer, &mut gaps).await?,
     }
     let (lines, atomic_file) = writer.finish()?;
-    if let (Some(file), Some(atomic_file)) = (&args.out, atomic_file) {
+    if let (Some(file), Some(atomic_file)) = (target, atomic_file) {
         atomic_file.finish(file)?;
         print_stderr(format_args!("{lines} flows written to {}", file.display()));
     }
@@ -209,9 +210,11 @@ impl ExportWriter<'_> {
     }
 
     fn write(&mut self) -> Result<(), Failure> {
+        let lines = String::from_utf8_lossy(&self.buffer);
+        let lines = escape_controls(&lines);
         match &mut self.file {
-            Some(file) => file.file().write_all(&self.buffer)?,
-            None => self.to.bytes(&self.buffer)?,
+            Some(file) => file.file().write_all(lines.as_bytes())?,
+            None => self.to.bytes(lines.as_bytes())?,
         }
         self.buffer.clear();
         Ok(())

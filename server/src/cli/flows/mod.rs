@@ -95,7 +95,7 @@ pub(crate) struct ExportArgs {
     /// If data is damaged, export the intact flows and report what is missing
     #[arg(long, requires = "data_dir")]
     salvage: bool,
-    /// Write to this file, which must not exist yet, instead of stdout
+    /// Write to this file, which must not exist yet; `-` and the default are stdout
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }

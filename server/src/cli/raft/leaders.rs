@@ -4,10 +4,10 @@ use clap::Args;
 use qiang_engine::routing::SHARDS;
 use serde_json::{Value, json};
 
-use super::progress::{Progress, Stage};
 use super::wait::wait;
 use super::{WaitArgs, done, revision};
 use crate::cli::output::{Output, table};
+use crate::cli::progress::{Progress, Stage};
 use crate::client::{Client, ClusterView, GroupView};
 use crate::program::Failure;
 use crate::program::terminal::{cell, print_stderr, printable};

@@ -7,7 +7,6 @@
 
 mod leaders;
 mod nodes;
-mod progress;
 mod recovery;
 mod snapshot;
 mod status;

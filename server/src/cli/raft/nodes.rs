@@ -3,10 +3,10 @@
 use clap::Args;
 use serde_json::json;
 
-use super::progress::{Progress, Stage};
 use super::wait::wait;
 use super::{WaitArgs, done, revision};
 use crate::cli::output::Output;
+use crate::cli::progress::{Progress, Stage};
 use crate::cli::values::Prompt;
 use crate::client::url::{url_encode, with_query};
 use crate::client::{Client, ClusterView, GroupView};

@@ -6,9 +6,9 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::listed;
-use super::progress::{Progress, Stage};
 use super::wait::wait;
 use crate::cli::output::Output;
+use crate::cli::progress::{Progress, Stage};
 use crate::cli::values::Prompt;
 use crate::client::{Client, ClusterView, NodeView};
 use crate::program::Failure;

@@ -5,7 +5,8 @@
 //! failure before that leaves no file behind.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, BufWriter, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -24,12 +25,12 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::progress::{Progress, Stage};
 use crate::cli::output::Output;
+use crate::cli::progress::{Progress, Stage};
 use crate::cli::values::Prompt;
 use crate::client::Client;
-use crate::program::terminal::printable;
-use crate::program::{AtomicFile, Failure};
+use crate::program::terminal::{print_stderr, printable};
+use crate::program::{AtomicFile, Failure, means_stdout};
 use crate::settings::node_config::NodeConfig;
 
 /// Time allowed in addition to the usual request timeout, for the node to choose the backup's log
@@ -77,7 +78,7 @@ pub(crate) enum SnapshotCommand {
 /// Arguments of `qiang raft snapshot save`.
 #[derive(Debug, Args)]
 pub(crate) struct SaveArgs {
-    /// The backup file to write
+    /// The backup file to write, or `-` for stdout
     file: PathBuf,
 }
 
@@ -115,6 +116,7 @@ pub(super) async fn run(
     out: &mut Output,
 ) -> Result<(), Failure> {
     match command {
+        SnapshotCommand::Save(args) if means_stdout(&args.file) => save_to_stdout(client).await,
         SnapshotCommand::Save(args) => save(&args.file, prompt, client, out).await,
         SnapshotCommand::Status(args) => status(&args.file, out),
         SnapshotCommand::Restore(args) => make(&args, out),
@@ -152,10 +154,8 @@ async fn save(
         prompt.confirm(&format!("{shown} exists. Replace it?"))?;
     }
     let atomic_file = AtomicFile::create(file)?;
-    let body = client
-        .post_streamed("/v1/cluster/snapshot", BEGIN_TIMEOUT)
-        .await?;
-    let (header, bytes) = receive(body, &atomic_file, client).await?;
+    let target = atomic_file.file().try_clone()?;
+    let (header, bytes) = receive(target, atomic_file.path(), client).await?;
     atomic_file.replace(file)?;
     if out.is_json() {
         let mut summary = header_json(&header);
@@ -169,13 +169,25 @@ async fn save(
     ))
 }
 
-/// Writes the response body to the file while verifying it. Returns the header and the file size.
-async fn receive(
-    mut body: Incoming,
-    atomic_file: &AtomicFile,
-    client: &Client,
-) -> Result<(Header, u64), Failure> {
-    let file = atomic_file.file().try_clone()?;
+/// Streams a backup to stdout. Only the exit code shows whether it is complete.
+async fn save_to_stdout(client: &Client) -> Result<(), Failure> {
+    let stdout = io::stdout();
+    if stdout.is_terminal() {
+        let message = "a backup is binary data: redirect stdout, or name a file";
+        return Err(Failure::Usage(message.to_owned()));
+    }
+    let target = File::from(stdout.as_fd().try_clone_to_owned()?);
+    let (header, bytes) = receive(target, Path::new("stdout"), client).await?;
+    let backup = describe_backup(&header);
+    print_stderr(format_args!("{backup}: {bytes} bytes written to stdout"));
+    Ok(())
+}
+
+/// Requests a backup and writes it to `file` while verifying it. Returns its header and size.
+async fn receive(file: File, name: &Path, client: &Client) -> Result<(Header, u64), Failure> {
+    let mut body = client
+        .post_streamed("/v1/cluster/snapshot", BEGIN_TIMEOUT)
+        .await?;
     let (blocks, incoming) = mpsc::channel(BLOCKS_MAX);
     let mut copy = TeeReader {
         incoming,
@@ -205,7 +217,7 @@ async fn receive(
     written.map_err(|error| {
         Failure::Server(match error {
             BackupError::Io(error) => {
-                format!("cannot write {}: {error}", atomic_file.path().display())
+                format!("cannot write {}: {error}", name.display())
             }
             error => format!("{} sent an invalid backup: {error}", client.server()),
         })

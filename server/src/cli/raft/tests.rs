@@ -3,9 +3,9 @@
 use clap::Parser;
 use serde_json::{Value, json};
 
-use super::progress::{Progress, Stage};
 use super::{leaders, listed, nodes, recovery, status};
 use crate::cli::Cli;
+use crate::cli::progress::{Progress, Stage};
 use crate::client::ClusterView;
 
 fn node(id: u64, dc: &str, state: &str, leads: u64) -> Value {

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::progress::{Progress, Stage};
+use crate::cli::progress::{Progress, Stage};
 use crate::client::{Client, ClusterView};
 use crate::program::Failure;
 

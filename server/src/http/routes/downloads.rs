@@ -7,7 +7,6 @@ use std::io::{self, Write};
 
 use jiff::tz::TimeZone;
 use qiang_engine::PromotionId;
-use qiang_engine::command::OrderFilter;
 use qiang_engine::promotion::PromotionState;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
@@ -22,7 +21,7 @@ use crate::api::reply::streamed::stream;
 use crate::api::request::query::Query;
 use crate::api::{Problem, ServerContext};
 use crate::service::Service;
-use crate::service::order_list::OrderCursor;
+use crate::service::order_list::{Listing, OrderCursor, OrderPage};
 use crate::sheets::write::{Language, Table};
 
 /// Number of promotions or orders fetched at a time.
@@ -34,7 +33,7 @@ static DOWNLOAD_PERMITS: Semaphore = Semaphore::const_new(4);
 /// A list's filter and pagination cursor.
 enum ListPosition {
     Promotions(Option<PromotionState>, Option<PromotionId>),
-    Orders(OrderFilter, Option<OrderCursor>),
+    Orders(Box<Listing>, Option<OrderCursor>),
 }
 
 /// Downloads all promotions, or those in one state.
@@ -49,7 +48,8 @@ pub(crate) async fn orders(context: &ServerContext, query: Option<&str>) -> ApiR
     let mut query = Query::parse(query)?;
     let filter = orders::take_filter(&mut query)?;
     let table = Table::Orders(filter.promotion_id.as_ref().map(ToString::to_string));
-    download(context, query, table, ListPosition::Orders(filter, None)).await
+    let all = ListPosition::Orders(Box::new(Listing::new(filter)), None);
+    download(context, query, table, all).await
 }
 
 async fn download(
@@ -103,14 +103,13 @@ impl ListPosition {
                     last.map(|id| ListPosition::Promotions(state, Some(id))),
                 ))
             }
-            ListPosition::Orders(filter, after) => {
-                let (orders, next) = service
-                    .list_orders(filter.clone(), after, PAGE_SIZE)
-                    .await?;
+            ListPosition::Orders(mut listing, after) => {
+                let OrderPage { orders, next, .. } =
+                    listing.page(service, after, PAGE_SIZE).await?;
                 let page = orders.iter().map(|order| json!(OrderJson::from(order)));
                 Ok((
                     page.collect(),
-                    next.map(|next| ListPosition::Orders(filter, Some(next))),
+                    next.map(|next| ListPosition::Orders(listing, Some(next))),
                 ))
             }
         }

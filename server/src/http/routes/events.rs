@@ -61,7 +61,11 @@ pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiRes
             }
         }
     });
-    Ok(Reply::streamed(200, Media::EventStream, body))
+    Ok(Reply {
+        // Without this header, nginx holds events back until its buffer is full.
+        headers: &[("x-accel-buffering", "no")],
+        ..Reply::streamed(200, Media::EventStream, body)
+    })
 }
 
 /// Sends probes, so that the connection of a disconnected subscriber fails.

@@ -66,15 +66,18 @@ const LIST_DEFAULT: u64 = 100;
 struct OrdersJson<'a> {
     orders: Vec<OrderJson<'a>>,
     next: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    may_repeat: bool,
 }
 
 /// Lists orders.
 pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let (filter, after, limit) = parse_list(query)?;
-    let (orders, next) = context.service.list_orders(filter, after, limit).await?;
+    let page = context.service.list_orders(filter, after, limit).await?;
     let shape = OrdersJson {
-        orders: orders.iter().map(OrderJson::from).collect(),
-        next: next.map(|next| next.to_string()),
+        orders: page.orders.iter().map(OrderJson::from).collect(),
+        next: page.next.map(|next| next.to_string()),
+        may_repeat: page.may_repeat,
     };
     Ok(Reply::json(200, &shape))
 }

@@ -257,7 +257,7 @@ impl TicketSale {
         };
         let found = self.retry(filter, |service, filter| async move {
             match service.list_orders(filter, None, 2).await {
-                Ok((orders, None)) => Ok(orders),
+                Ok(page) if page.next.is_none() => Ok(page.orders),
                 _ => Err(Refusal::Unavailable),
             }
         });
@@ -273,7 +273,7 @@ impl TicketSale {
                 service.call_off(&id, true).await
             });
             match called_off.await? {
-                Ok(view) if view.promotion.counters.remaining < UNITS => {}
+                Ok(called_off) if called_off.view.promotion.counters.remaining < UNITS => {}
                 Err(Code::PromotionNotFound) if self.sim.retention.is_short() => break,
                 response => break self.expect_ok(response).map(drop)?,
             }

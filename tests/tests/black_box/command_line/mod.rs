@@ -1,8 +1,10 @@
 //! The command line, the demo, and the examples in the documentation.
 
+mod call_off;
 mod commands;
 mod demo;
 mod import;
 mod links;
 mod manual;
+mod output;
 mod readme;

@@ -92,6 +92,9 @@ fn units_returned_without_restock_are_not_sold_again() {
         );
         sale.assert_balanced(added);
     }
+    let emptied = order.view();
+    assert_eq!(emptied["state"], "returned");
+    assert_eq!(emptied["items"], json!([]));
     audit(&node);
 }
 
@@ -241,4 +244,27 @@ fn a_change_of_several_fields_is_atomic() {
     );
     assert_eq!(node.promotion_by_id("A").remaining(), 2);
     audit(&node);
+}
+
+#[test]
+fn a_call_off_is_done_although_a_purged_order_still_counts_as_confirmed() {
+    let node = Node::start();
+    let retention = json!({"version": 0, "order_retention_ms": 60_000});
+    node.put("/v1/config", &retention).expect(200);
+    let sale = node.promotion("A").create();
+    node.promotion("B").create();
+    node.grab("single", "alice").of("A", 1).granted();
+    // This order keeps `A` from being purged.
+    node.grab("cart", "bob").of("A", 1).of("B", 1).granted();
+    for order in ["single", "cart"] {
+        node.order(order).confirm().expect(200);
+    }
+    sale.delete().expect(200);
+    wait_until(Duration::from_mins(2), "the order is purged", || {
+        let status = node.order("single").response().status;
+        (status == 404).then_some(()).ok_or(status.to_string())
+    });
+    let response = sale.call_off(true).expect(200);
+    assert_eq!(response["confirmed"], 1);
+    assert_eq!(response["done"], true);
 }

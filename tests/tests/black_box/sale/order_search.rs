@@ -1,16 +1,16 @@
 //! Order search: pagination returns each matching order once, sorted by payment deadline.
 
-use qiang_tests::{Client, Node, id_on_another_shard, rfc3339, url_encode};
-use serde_json::Value;
+use qiang_tests::{Client, Node, id_on_another_shard, parse_rfc3339_ms, rfc3339, url_encode};
+use serde_json::{Value, json};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, thread};
 
 /// Returns the ids of all matching orders, and the number of pages.
 fn found(node: &Client, query: &str) -> (Vec<String>, usize) {
     let (mut ids, mut after, mut pages) = (Vec::new(), String::new(), 0);
     loop {
         let page = node.get(&format!("/v1/orders?{query}{after}")).expect(200);
-        let orders = page["orders"].as_array().expect("a list");
-        let id = |order: &Value| order["order_id"].as_str().expect("an id").to_owned();
-        ids.extend(orders.iter().map(id));
+        ids.extend(ids_of(&page));
         pages += 1;
         match page["next"].as_str() {
             Some(next) => after = format!("&after={}", url_encode(next)),
@@ -76,4 +76,142 @@ fn orders_are_found_by_promotion_account_and_state() {
     assert_eq!(whole["orders"][0], node.order("both").view());
     // Shards are numbered from 0 to 15.
     node.get("/v1/orders?after=~0.16.0").invalid_field("after");
+}
+
+/// Creates promotion `A` with the held orders `o-00000` and so on, and returns their ids.
+fn sale(node: &Client, orders: usize) -> Vec<String> {
+    node.promotion("A").quantity(orders as u64).create();
+    let ids: Vec<String> = (0..orders).map(|number| format!("o-{number:05}")).collect();
+    for batch in ids.chunks(4_000) {
+        let grab = |id: &String| node.grab(id, id).of("A", 1).body();
+        let grabs: Vec<Value> = batch.iter().map(grab).collect();
+        node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
+            .expect(200);
+    }
+    ids
+}
+
+/// The page after `previous`.
+fn next_page(node: &Client, query: &str, previous: &Value) -> Value {
+    let after = url_encode(previous["next"].as_str().expect("a next page"));
+    node.get(&format!("/v1/orders?{query}&after={after}"))
+        .expect(200)
+}
+
+fn ids_of(page: &Value) -> Vec<String> {
+    let orders = page["orders"].as_array().expect("a list");
+    let id = |order: &Value| order["order_id"].as_str().expect("an id").to_owned();
+    orders.iter().map(id).collect()
+}
+
+/// The sorted ids of `page` and of all pages after it.
+fn ids_from(node: &Client, query: &str, mut page: Value) -> Vec<String> {
+    let mut ids = ids_of(&page);
+    while !page["next"].is_null() {
+        page = next_page(node, query, &page);
+        ids.extend(ids_of(&page));
+    }
+    ids.sort();
+    ids
+}
+
+#[test]
+fn an_order_that_changes_between_pages_is_listed_once() {
+    let node = Node::start();
+    let ids = sale(&node, 2_000);
+    let move_deadline = |id: &str, ms: i64| {
+        let change = json!({"pay_by": rfc3339(ms)});
+        node.order(id).change(&change).expect(200);
+    };
+    // The first page does not reach these deadlines.
+    for (number, id) in (0..).zip(&ids[1_000..1_400]) {
+        move_deadline(id, 3_600_000 + number * 1_000);
+    }
+    let queries = ["limit=300", "limit=300&state=held"];
+    let [all, held] = queries.map(|query| node.get(&format!("/v1/orders?{query}")).expect(200));
+    let listed = ids_of(&all);
+    let closed = [&listed[0], &listed[1], &ids[1_399], &ids[1_999]];
+    node.order(closed[0]).confirm().expect(200);
+    node.order(closed[1]).cancel("user").expect(200);
+    node.order(closed[2]).confirm().expect(200);
+    node.order(closed[3]).cancel("user").expect(200);
+    move_deadline(&listed[2], 7_200_000);
+    move_deadline(&ids[1_398], 600_000);
+
+    assert_eq!(ids_from(&node, queries[0], all), ids);
+    let mut still_held = ids.clone();
+    still_held.retain(|id| !closed[2..].contains(&id));
+    assert_eq!(ids_from(&node, queries[1], held), still_held);
+}
+
+#[test]
+fn a_download_has_each_order_once_while_orders_are_paid() {
+    let node = Node::start();
+    let ids = sale(&node, 8_000);
+    let is_downloading = AtomicBool::new(true);
+    let csv = thread::scope(|scope| {
+        scope.spawn(|| {
+            let while_downloading = |_: &&String| is_downloading.load(Ordering::Relaxed);
+            for id in ids.iter().take_while(while_downloading) {
+                node.order(id).confirm().expect(200);
+            }
+        });
+        let csv = node.get("/v1/orders.csv?promotion_id=A");
+        is_downloading.store(false, Ordering::Relaxed);
+        csv
+    });
+    assert_eq!(csv.text.lines().count(), 1 + ids.len());
+}
+
+#[test]
+fn a_page_can_be_retried_and_an_earlier_cursor_still_works() {
+    let node = Node::start();
+    let ids = sale(&node, 8);
+    let first = node.get("/v1/orders?limit=2").expect(200);
+    let second = next_page(&node, "limit=2", &first);
+    assert_eq!(ids_of(&second), ids[2..4]);
+    assert_eq!(next_page(&node, "limit=2", &first), second);
+    assert_eq!(second.get("may_repeat"), None);
+    next_page(&node, "limit=2", &second);
+    assert_eq!(ids_from(&node, "limit=2", first), ids);
+}
+
+#[test]
+fn a_node_that_lacks_the_earlier_pages_continues_the_list_and_reports_it() {
+    let mut node = Node::start();
+    let ids = sale(&node, 6);
+    let first = node.get("/v1/orders?limit=2").expect(200);
+    node.kill();
+    node.restart();
+    // Released versions wrote cursors in this form.
+    let pay_by = parse_rfc3339_ms(first["orders"][1]["pay_by"].as_str().expect("a time"));
+    let mut released = first.clone();
+    released["next"] = format!("{pay_by}.{}", ids[1]).into();
+    for first in [first, released] {
+        assert_eq!(next_page(&node, "limit=2", &first)["may_repeat"], true);
+        assert_eq!(ids_from(&node, "limit=2", first), ids);
+    }
+}
+
+#[test]
+fn later_pages_do_not_scan_the_orders_of_one_deadline_again() {
+    let node = Node::start();
+    let ids = sale(&node, 4_000);
+    let processor_ns = || -> u64 {
+        let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).expect("the threads");
+        let time = |thread: fs::DirEntry| {
+            let times = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            times.split(' ').next()?.parse::<u64>().ok()
+        };
+        threads.flatten().filter_map(time).sum()
+    };
+    let cost = |query: &str| {
+        let before = processor_ns();
+        assert_eq!(found(&node, query).0.len(), ids.len());
+        processor_ns().saturating_sub(before)
+    };
+    // A batch shares its deadline. Scanning it for each of 25 times as many pages would cost about
+    // 25 times as much.
+    let (large, small) = (cost("limit=1000"), cost("limit=40"));
+    assert!(small < 6 * large, "{small} ns against {large} ns");
 }

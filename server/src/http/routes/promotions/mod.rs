@@ -190,8 +190,21 @@ pub(crate) async fn call_off(
 ) -> ApiResult {
     let promotion_id = parse_target(id, query)?;
     let refund = !body.is_empty() && parse::<Object<CallOffBody>>(body)?.0.refund;
-    let view = context.service.call_off(&promotion_id, refund).await?;
-    Ok(show(context, 200, &view))
+    let called_off = context.service.call_off(&promotion_id, refund).await?;
+    let body = CalledOffJson {
+        promotion: PromotionJson::new(&called_off.view, context.service.now()),
+        done: called_off.is_done,
+    };
+    Ok(Reply::json(200, &body))
+}
+
+/// The response to a call-off.
+#[derive(Debug, Serialize)]
+struct CalledOffJson<'a> {
+    #[serde(flatten)]
+    promotion: PromotionJson<'a>,
+    /// Whether no order is left to release.
+    done: bool,
 }
 
 /// Deletes a promotion.

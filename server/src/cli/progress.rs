@@ -1,4 +1,4 @@
-//! Shows the progress of a cluster change on stderr: a bar on a terminal, otherwise one line per
+//! Shows the progress of a long command on stderr: a bar on a terminal, otherwise one line per
 //! step.
 
 use std::io::IsTerminal;

@@ -1,0 +1,133 @@
+//! The `next` and `after` values of an order list.
+//!
+//! A cursor is `L<listing id>-<position>`, or only the position. Released versions wrote only the
+//! position, so its format must not change.
+
+use std::fmt;
+use std::str::FromStr;
+
+use qiang_engine::limits::{PAYMENT_TIMEOUT_MS_MAX, TIME_MS_MAX};
+use qiang_engine::routing::SHARDS;
+use qiang_engine::{OrderId, ShardIndex, UnixMs};
+
+/// Where the next page starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OrderCursor {
+    /// The id under which a node remembers the earlier pages.
+    pub(super) listing: Option<u64>,
+    pub(super) position: ListPosition,
+}
+
+/// A position in a list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum ListPosition {
+    /// After the held order with this deadline and id. Without an id, at the start of the deadline.
+    Held(UnixMs, Option<OrderId>),
+    /// At a slot, among the closed orders.
+    Closed {
+        /// Identifies the leader's memory layout. Slot numbers are valid only within one layout.
+        layout: u16,
+        /// The shard.
+        shard: ShardIndex,
+        /// The next slot to scan.
+        slot: u32,
+    },
+}
+
+impl fmt::Display for OrderCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(listing) = self.listing {
+            write!(f, "L{listing:x}-")?;
+        }
+        match &self.position {
+            ListPosition::Held(time, None) => write!(f, "{}", time.0),
+            ListPosition::Held(time, Some(order_id)) => write!(f, "{}.{order_id}", time.0),
+            ListPosition::Closed {
+                layout,
+                shard,
+                slot,
+            } => write!(f, "~{layout}.{}.{slot}", shard.0),
+        }
+    }
+}
+
+impl FromStr for OrderCursor {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (listing, position) = match text.strip_prefix('L') {
+            Some(rest) => {
+                let (listing, position) = rest.split_once('-').ok_or(())?;
+                let listing = u64::from_str_radix(listing, 16).map_err(|_| ())?;
+                (Some(listing), position)
+            }
+            None => (None, text),
+        };
+        let position = match position.strip_prefix('~') {
+            Some(closed) => parse_closed(closed),
+            None => parse_held(position),
+        };
+        let position = position.ok_or(())?;
+        Ok(OrderCursor { listing, position })
+    }
+}
+
+fn parse_held(text: &str) -> Option<ListPosition> {
+    let (time, order_id) = match text.split_once('.') {
+        Some((time, id)) => (time, Some(OrderId::new(id).ok()?)),
+        None => (text, None),
+    };
+    let time = time.parse().ok()?;
+    let is_possible = time <= TIME_MS_MAX + PAYMENT_TIMEOUT_MS_MAX;
+    is_possible.then_some(ListPosition::Held(UnixMs(time), order_id))
+}
+
+fn parse_closed(text: &str) -> Option<ListPosition> {
+    let parts: Vec<&str> = text.split('.').collect();
+    let [layout, shard, slot] = parts[..] else {
+        return None;
+    };
+    let shard: u8 = shard.parse().ok()?;
+    (u16::from(shard) < SHARDS).then_some(ListPosition::Closed {
+        layout: layout.parse().ok()?,
+        shard: ShardIndex(shard),
+        slot: slot.parse().ok()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_is_read_as_it_was_written() {
+        let order_id = OrderId::new("gid://a.b/订-单").unwrap();
+        let closed = ListPosition::Closed {
+            layout: 65_535,
+            shard: ShardIndex(3),
+            slot: 17,
+        };
+        for position in [
+            ListPosition::Held(UnixMs(5), None),
+            ListPosition::Held(UnixMs(1_750_000_000_000), Some(order_id)),
+            closed,
+        ] {
+            for listing in [None, Some(0), Some(u64::MAX)] {
+                let position = position.clone();
+                let cursor = OrderCursor { listing, position };
+                assert_eq!(cursor.to_string().parse(), Ok(cursor));
+            }
+        }
+    }
+
+    #[test]
+    fn a_malformed_cursor_is_refused() {
+        let never = u64::MAX.to_string();
+        for wrong in [
+            "", "x", "5.", "-5", &never, "~1.2", "~1.x.3", "~0.16.0", "~1.2.3.4", "L1", "L1-",
+            "L-5", "Lx-5",
+        ] {
+            assert_eq!(wrong.parse::<OrderCursor>(), Err(()), "{wrong:?}");
+        }
+    }
+}

@@ -1,0 +1,426 @@
+//! The state of one list, and how its pages are assembled.
+//!
+//! Held orders are scanned by deadline bucket, and a bucket is unsorted. The orders found wait in a
+//! sorted queue until their bucket is complete, and may fill many pages. A later page thus does not
+//! scan the bucket again. A second pass finds the orders whose deadline moved into a bucket that
+//! was already scanned. Closed orders follow in slot order, except those already found as held.
+
+use std::collections::{BTreeMap, HashSet};
+use std::hash::BuildHasher;
+
+use qiang_engine::command::{OrderFilter, OrderSearch, OrderStage, Position};
+use qiang_engine::order::{Order, OrderState};
+use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, ShardId, UnixMs};
+use qiang_raft::CommandBatch;
+use tokio::time::Instant;
+
+use super::{ListPosition, ListRefusal, OrderCursor, OrderPage};
+use crate::service::{Service, as_read};
+
+/// The shard that receives the requests. A search or a lookup covers all shards.
+const ANY_SHARD: ShardId = ShardId(0);
+
+/// The sort key of a held order: its deadline and its id. Without an id, a key sorts before all
+/// orders of that deadline.
+type Key = (UnixMs, Option<OrderId>);
+
+/// How far the scan of the held orders is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    First,
+    Second,
+    Done,
+}
+
+/// One list of orders, from its first page to its last.
+#[derive(Debug)]
+pub(crate) struct Listing {
+    pub(super) id: u64,
+    pub(super) filter: OrderFilter,
+    /// Keyed hashes of the held orders found so far. Among a million orders, a collision has a
+    /// probability of 3 in 100 million.
+    found: HashSet<u64>,
+    /// The held orders that the client has not yet paged past, each with its first promotion.
+    queue: BTreeMap<Key, PromotionId>,
+    /// The queue is complete before this deadline.
+    complete_before: UnixMs,
+    /// Held orders up to this key were on pages that this listing did not produce.
+    skip_until: Option<Key>,
+    pass: Pass,
+    /// Where the pass continues. `None` at its start.
+    scan: Option<Position>,
+    /// The leader's memory layout, for which `scan` is valid.
+    layout: Option<u16>,
+    /// Where the closed orders start. `None` if the filter excludes them.
+    closed_from: Option<Position>,
+    /// Where the latest page started and ended. A retry asks for the former.
+    latest_page: [Option<ListPosition>; 2],
+    may_repeat: bool,
+}
+
+/// The result of one search command.
+struct Found {
+    orders: Vec<Order>,
+    next: Option<Position>,
+    layout: u16,
+}
+
+/// The time limits of one page.
+#[derive(Clone, Copy)]
+struct Budget {
+    /// When to stop searching and return a short page.
+    until: Instant,
+    deadline: Instant,
+}
+
+impl Listing {
+    /// A listing for a caller that reads all pages itself.
+    pub(crate) fn new(filter: OrderFilter) -> Self {
+        Self::with_id(0, filter)
+    }
+
+    pub(super) fn with_id(id: u64, filter: OrderFilter) -> Self {
+        Listing {
+            id,
+            filter,
+            found: HashSet::new(),
+            queue: BTreeMap::new(),
+            complete_before: UnixMs(0),
+            skip_until: None,
+            pass: Pass::First,
+            scan: None,
+            layout: None,
+            closed_from: None,
+            latest_page: [None, None],
+            may_repeat: false,
+        }
+    }
+
+    /// Whether the list can contain held orders. Closed orders never move, so they need no state.
+    pub(super) fn has_state(&self) -> bool {
+        matches!(self.filter.state, None | Some(OrderStage::Held))
+    }
+
+    /// An estimate of the memory used. B-tree nodes may be half empty.
+    pub(super) fn bytes(&self) -> usize {
+        let queued = 2 * size_of::<(Key, PromotionId)>();
+        self.found.capacity() * (size_of::<u64>() + 1) + self.queue.len() * queued
+    }
+
+    /// Returns up to `limit` orders after the cursor.
+    pub(crate) async fn page(
+        &mut self,
+        service: &Service,
+        after: Option<OrderCursor>,
+        limit: usize,
+    ) -> Result<OrderPage, ListRefusal> {
+        let (now, deadline) = (Instant::now(), service.deadline());
+        let until = now + deadline.saturating_duration_since(now) / 2;
+        let budget = Budget { until, deadline };
+        let after = after.map(|cursor| cursor.position);
+        if let Some(after) = &after {
+            self.advance_to(after);
+        }
+        let mut orders = Vec::new();
+        let next = match after {
+            Some(ListPosition::Closed {
+                layout,
+                shard,
+                slot,
+            }) => {
+                let from = Position::Slot {
+                    shard_index: shard,
+                    slot,
+                };
+                let closed = self.closed_orders(service, from, Some(layout), limit, budget);
+                let (closed, next) = closed.await?;
+                orders = closed;
+                next
+            }
+            Some(ListPosition::Held(time, order_id)) => {
+                let after = Some((time, order_id));
+                self.fill(service, after, &mut orders, limit, budget)
+                    .await?
+            }
+            None => self.fill(service, None, &mut orders, limit, budget).await?,
+        };
+        self.latest_page[1].clone_from(&next);
+        let listing = self.has_state().then_some(self.id);
+        Ok(OrderPage {
+            orders,
+            next: next.map(|position| OrderCursor { listing, position }),
+            may_repeat: self.may_repeat,
+        })
+    }
+
+    /// Drops the queued orders that the client has paged past.
+    fn advance_to(&mut self, position: &ListPosition) {
+        let key = match position {
+            ListPosition::Held(time, order_id) => (*time, order_id.clone()),
+            ListPosition::Closed { .. } => (UnixMs(u64::MAX), None),
+        };
+        let went_back = match &self.latest_page[0] {
+            Some(ListPosition::Held(time, order_id)) => key < (*time, order_id.clone()),
+            Some(ListPosition::Closed { .. }) => matches!(position, ListPosition::Held(..)),
+            None => false,
+        };
+        if went_back {
+            *self = Self::with_id(self.id, self.filter.clone());
+        }
+        let is_own = self.latest_page.iter().flatten().any(|own| own == position);
+        while let Some(entry) = self.queue.first_entry()
+            && *entry.key() <= key
+        {
+            let ((_, order_id), promotion_id) = entry.remove_entry();
+            // Another node served this part, and missed the order if it was closed by then.
+            if let Some(order_id) = order_id.filter(|_| !is_own) {
+                self.found.remove(&self.hash(&order_id, &promotion_id));
+            }
+        }
+        if !is_own {
+            self.may_repeat = self.has_state();
+            self.skip_until = Some(key);
+        }
+        self.latest_page = [
+            Some(position.clone()),
+            self.latest_page[1].take().filter(|_| is_own),
+        ];
+    }
+
+    /// Fills a page that starts among the held orders. Returns where the next page starts.
+    async fn fill(
+        &mut self,
+        service: &Service,
+        after: Option<Key>,
+        orders: &mut Vec<Order>,
+        limit: usize,
+        budget: Budget,
+    ) -> Result<Option<ListPosition>, ListRefusal> {
+        // One order more than the limit shows that there is a next page.
+        while self.pass != Pass::Done && self.ready().nth(limit).is_none() {
+            self.scan_held(service, budget).await?;
+            if Instant::now() >= budget.until && self.may_end_page(after.as_ref()) {
+                break;
+            }
+        }
+        let page: Vec<_> = self.ready().take(limit).collect();
+        *orders = self.read(service, &page, budget).await?;
+        let is_full = page.len() == limit;
+        let is_last = self.pass == Pass::Done && self.queue.len() == page.len();
+        let (time, order_id) = match (page.last(), self.closed_from) {
+            (_, None) if is_last => return Ok(None),
+            (Some((last, _)), _) if is_full => (*last).clone(),
+            (_, Some(from)) if is_last => {
+                let wanted = limit - orders.len();
+                let closed = self.closed_orders(service, from, None, wanted, budget);
+                let (closed, next) = closed.await?;
+                orders.extend(closed);
+                return Ok(next);
+            }
+            _ => (self.complete_before, None).max(after.unwrap_or((UnixMs(0), None))),
+        };
+        Ok(Some(ListPosition::Held(time, order_id)))
+    }
+
+    /// The queued orders whose place in the list is final.
+    fn ready(&self) -> impl Iterator<Item = (&Key, &PromotionId)> {
+        self.queue.range(..(self.complete_before, None))
+    }
+
+    /// Whether a short page lets the list make progress. If pages are served by changing nodes, the
+    /// cursor itself must advance, or each node would start on the same bucket again.
+    fn may_end_page(&self, after: Option<&Key>) -> bool {
+        !self.may_repeat || after.is_none_or(|(time, _)| *time < self.complete_before)
+    }
+
+    /// Scans the next held orders into the queue.
+    async fn scan_held(&mut self, service: &Service, budget: Budget) -> Result<(), ListRefusal> {
+        let found = self.search(service, self.scan, 0, budget).await?;
+        let is_new_leader = self.layout.replace(found.layout) != Some(found.layout);
+        if is_new_leader && self.scan.take().is_some() {
+            return Ok(());
+        }
+        for order in found.orders {
+            if self.found.insert(self.hash_of(&order)) {
+                // An order whose deadline was moved into a finished bucket takes the next place.
+                let time = order.pay_by.max(self.complete_before);
+                let promotion_id = order.items[0].promotion_id.clone();
+                self.queue
+                    .insert((time, Some(order.order_id)), promotion_id);
+            }
+        }
+        let was_one_step = self.scan.is_none();
+        self.scan = found
+            .next
+            .filter(|next| matches!(next, Position::Due { .. }));
+        match (self.pass, self.scan.map(Position::held_are_found_before)) {
+            (Pass::First, Some(before)) => self.complete_before = self.complete_before.max(before),
+            (Pass::First, None) => {
+                self.closed_from = found.next;
+                if let Some(((last, _), _)) = self.queue.last_key_value() {
+                    self.complete_before = self.complete_before.max(last.plus_ms(1));
+                }
+                self.pass = Pass::Second;
+                // No order can move during a single step.
+                if was_one_step {
+                    self.finish_scan();
+                }
+            }
+            (_, Some(before)) if before <= self.complete_before => {}
+            _ => self.finish_scan(),
+        }
+        Ok(())
+    }
+
+    fn finish_scan(&mut self) {
+        (self.pass, self.complete_before) = (Pass::Done, UnixMs(u64::MAX));
+    }
+
+    /// Reads the current state of queued orders, and leaves out those that no longer match.
+    async fn read(
+        &self,
+        service: &Service,
+        queued: &[(&Key, &PromotionId)],
+        budget: Budget,
+    ) -> Result<Vec<Order>, ListRefusal> {
+        let mut commands = Vec::with_capacity(queued.len());
+        for ((_, order_id), promotion_id) in queued {
+            commands.extend(order_id.clone().map(|order_id| Command::GetOrder {
+                order_id,
+                promotion_hint: Some((*promotion_id).clone()),
+            }));
+        }
+        let mut orders = Vec::with_capacity(commands.len());
+        if commands.is_empty() {
+            return Ok(orders);
+        }
+        let batch = CommandBatch::new(commands);
+        let results = service
+            .node
+            .execute_batch(ANY_SHARD, &batch, budget.deadline);
+        for result in results.await {
+            match result {
+                Ok(Answer::Order(order)) if is_match(&self.filter, &order) => orders.push(*order),
+                Ok(_) | Err(Refusal::Rejected(_)) => {}
+                Err(refusal) => return Err(ListRefusal::Refused(as_read(refusal))),
+            }
+        }
+        Ok(orders)
+    }
+
+    /// Returns up to `limit` closed orders, and where the next page starts. `cursor_layout` is the
+    /// layout that `start` belongs to, or `None` if `start` is the first slot.
+    async fn closed_orders(
+        &self,
+        service: &Service,
+        start: Position,
+        cursor_layout: Option<u16>,
+        limit: usize,
+        budget: Budget,
+    ) -> Result<(Vec<Order>, Option<ListPosition>), ListRefusal> {
+        let (mut orders, mut from, mut layout) = (Vec::new(), start, cursor_layout);
+        loop {
+            let wanted = limit - orders.len();
+            let found = self.search(service, Some(from), wanted, budget).await?;
+            if *layout.get_or_insert(found.layout) != found.layout {
+                if cursor_layout.is_some() {
+                    return Err(ListRefusal::Moved);
+                }
+                (orders, from, layout) = (Vec::new(), start, None);
+                continue;
+            }
+            let is_new = |order: &Order| !self.found.contains(&self.hash_of(order));
+            orders.extend(found.orders.into_iter().filter(is_new));
+            let Some(
+                next @ Position::Slot {
+                    shard_index: shard,
+                    slot,
+                },
+            ) = found.next
+            else {
+                return Ok((orders, None));
+            };
+            if orders.len() >= limit || Instant::now() >= budget.until {
+                let next = ListPosition::Closed {
+                    layout: found.layout,
+                    shard,
+                    slot,
+                };
+                return Ok((orders, Some(next)));
+            }
+            from = next;
+        }
+    }
+
+    /// Runs one step of the search, which finds at most `closed_max` closed orders.
+    async fn search(
+        &self,
+        service: &Service,
+        from: Option<Position>,
+        closed_max: usize,
+        budget: Budget,
+    ) -> Result<Found, ListRefusal> {
+        let find = Command::FindOrders(Box::new(OrderSearch {
+            filter: self.filter.clone(),
+            after: self.skip_until.clone(),
+            from,
+            wanted: closed_max,
+        }));
+        match service.execute(ANY_SHARD, find, budget.deadline).await {
+            Ok(Answer::FoundOrders {
+                orders,
+                next,
+                state,
+            }) => Ok(Found {
+                orders,
+                next,
+                layout: state,
+            }),
+            Ok(_) => Err(ListRefusal::Refused(Refusal::Unavailable)),
+            Err(refusal) => Err(ListRefusal::Refused(as_read(refusal))),
+        }
+    }
+
+    fn hash_of(&self, order: &Order) -> u64 {
+        self.hash(&order.order_id, &order.items[0].promotion_id)
+    }
+
+    /// Old data may have two orders with the same id. Their promotions tell them apart.
+    fn hash(&self, order_id: &OrderId, promotion_id: &PromotionId) -> u64 {
+        self.found.hasher().hash_one((order_id, promotion_id))
+    }
+}
+
+/// Whether an order matches a filter in its current state.
+fn is_match(filter: &OrderFilter, order: &Order) -> bool {
+    let has_units_of = |id: &PromotionId| {
+        let mut items = order.all_items().iter();
+        items.any(|item| item.promotion_id == *id && item.quantity > 0)
+    };
+    let is_in = |stage: OrderStage| stage.as_str() == order.state.as_str();
+    let is_due_before = |time| order.state == OrderState::Held && order.pay_by < time;
+    let has_pin = |pin: &Pin| order.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin);
+    filter.promotion_id.as_ref().is_none_or(has_units_of)
+        && filter.pin.as_ref().is_none_or(has_pin)
+        && filter.state.is_none_or(is_in)
+        && filter.pay_before.is_none_or(is_due_before)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_that_continues_another_nodes_list_does_not_end_in_the_bucket_where_it_started() {
+        let may_end = |after: u64, complete_before: u64| {
+            let order_id = Some(OrderId::new("o").unwrap());
+            let mut listing = Listing::new(OrderFilter::default());
+            listing.advance_to(&ListPosition::Held(UnixMs(after), order_id.clone()));
+            listing.complete_before = UnixMs(complete_before);
+            listing.may_end_page(Some(&(UnixMs(after), order_id)))
+        };
+        assert!(!may_end(70, 64));
+        assert!(!may_end(64, 64));
+        assert!(may_end(70, 128));
+    }
+}
