@@ -102,7 +102,7 @@ impl DemoDir {
         let mut numbers = text.split_whitespace().map(str::parse);
         let Some(Ok(nodes)) = numbers.next() else {
             return Err(Failure::Server(format!(
-                "{} does not say how many nodes the demo has: remove the directory, or name another",
+                "{} does not contain the number of nodes of the demo: remove the directory, or name another",
                 file.display()
             )));
         };

@@ -82,7 +82,7 @@ pub(super) fn render(nodes: &[NodeProcess], home: &DemoDir, shell: &Shell) -> St
 /// The notice printed when a node exits while others keep running.
 pub(super) fn exit_notice(node: &NodeProcess, status: ExitStatus, shell: &Shell) -> String {
     format!(
-        "node {} (pid {}) ended ({status}); the others go on. To start it again, in another terminal:\n  {}",
+        "node {} (pid {}) ended ({status}); the other nodes keep running. To start it again, in another terminal:\n  {}",
         node.spec.id,
         node.pid(),
         shell.restart(&node.spec)
@@ -94,14 +94,14 @@ fn to_try(nodes: &[(&NodeSpec, u32)], shell: &Shell) -> Vec<(&'static str, Vec<S
     let mut shown = vec![("Try in another terminal", first_steps(nodes[0].0, shell))];
     if nodes.len() >= 3 {
         shown.push((
-            "Kill node 1, ask another, and start it again",
+            "Kill node 1, query another node, and restart node 1",
             failover(nodes, shell),
         ));
     }
     let (lost, left): (Vec<_>, Vec<_>) = nodes.iter().partition(|(spec, _)| spec.dc == "a");
     if lost.len() > 1 && left.len() > 1 {
         shown.push((
-            "Lose data centre a for good, and go on in b",
+            "Lose data centre a permanently, and recover in b",
             recovery(&lost, left[0].0, shell),
         ));
     }

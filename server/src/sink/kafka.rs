@@ -108,7 +108,7 @@ impl Producer {
         let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = started.map_err(|error| {
             let why = match error.kind() {
-                ErrorKind::NotFound => "it is neither beside this one nor in PATH".to_owned(),
+                ErrorKind::NotFound => "it is neither in the directory of the qiang binary nor in PATH".to_owned(),
                 _ => error.to_string(),
             };
             Failure::Usage(format!(

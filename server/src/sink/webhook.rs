@@ -195,7 +195,7 @@ impl Webhook {
                 // The standard defines 410 as a request to stop sending.
                 Ok(Ok(response)) if response.status() == StatusCode::GONE => {
                     let message =
-                        format!("{} wants no more flows: it responded with 410", self.url);
+                        format!("{} accepts no more flows: it responded with 410", self.url);
                     return Err(Failure::Refused(message));
                 }
                 Ok(Ok(response)) => format!("it responded with {}", response.status().as_u16()),

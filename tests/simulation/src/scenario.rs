@@ -221,7 +221,7 @@ pub async fn grow(
 /// must to take a backup.
 async fn shrink(sim: &Arc<Sim>) -> Result<(), String> {
     loop {
-        let cluster = sim.newest_cluster().ok_or("nobody runs")?;
+        let cluster = sim.newest_cluster().ok_or("no node is running")?;
         let there = |dc: &str| {
             let nodes = cluster.nodes.iter();
             let stays = |member: &Member| member.info.dc == dc && member.duty != Duty::Leaving;

@@ -186,7 +186,7 @@ impl Tally {
         let mut told =
             format!("{created} {would}created, {there_already} there already, {refused} refused");
         if *failed > 0 {
-            told = format!("{told}, {failed} not answered for: import the same file again");
+            told = format!("{told}, {failed} without a result: import the same file again");
         }
         match (*refused > 0 && !skip_bad, failed) {
             (false, 0) => {

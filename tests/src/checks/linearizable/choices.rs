@@ -1,7 +1,7 @@
 //! Prunes the search: selects the calls that are worth trying next.
 //!
 //! Invariant: a call is pruned only if another call is tried that succeeds whenever the pruned one
-//! would. Each rule rests on an exchange argument: in a valid order that has the pruned call first
+//! would. Each rule relies on an exchange argument: in a valid order that has the pruned call first
 //! and the other one later, the two can be swapped, because no call in between can distinguish
 //! them.
 
