@@ -56,14 +56,14 @@ pub(crate) struct Sheet {
     /// The name of the sheet in its workbook.
     #[serde(rename = "sheet")]
     pub(crate) name: Option<String>,
-    #[serde(flatten)]
-    pub(crate) layout: Layout,
     /// The columns that are not read.
     pub(crate) ignored: Vec<Ignored>,
     /// The other sheets of the workbook, except empty ones.
     pub(crate) ignored_sheets: Vec<String>,
     /// The numbers of the total and subtotal rows, which are skipped.
     pub(crate) total_rows: Vec<u32>,
+    #[serde(flatten)]
+    pub(crate) layout: Layout,
     /// Sorted by row number.
     pub(crate) rows: Vec<Row>,
 }

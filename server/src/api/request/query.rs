@@ -11,6 +11,9 @@ use crate::api::Problem;
 /// Maximum number of query parameters. No route has this many.
 const PARAMETERS_MAX: usize = 16;
 
+/// Maximum number of values of all repeatable parameters together.
+const REPEATED_MAX: usize = 512;
+
 /// The query parameters that the route has not consumed yet.
 #[derive(Debug)]
 pub(crate) struct Query {
@@ -23,7 +26,19 @@ impl Query {
     /// # Errors
     /// 400 for an invalid escape or a duplicate parameter.
     pub(crate) fn parse(query: Option<&str>) -> Result<Self, Problem> {
+        Self::parse_with_repeats(query, &[])
+    }
+
+    /// Like [`Query::parse`], but the `repeatable` parameters can be given several times.
+    ///
+    /// # Errors
+    /// 400 for an invalid escape, or if any other parameter is a duplicate.
+    pub(crate) fn parse_with_repeats(
+        query: Option<&str>,
+        repeatable: &[&str],
+    ) -> Result<Self, Problem> {
         let mut left: Vec<(String, String)> = Vec::new();
+        let mut repeated = Vec::new();
         for pair in query.unwrap_or_default().split('&') {
             if pair.is_empty() {
                 continue;
@@ -39,14 +54,19 @@ impl Query {
                     "is not valid percent-encoded UTF-8",
                 ));
             };
-            if left.len() == PARAMETERS_MAX {
+            if left.len() == PARAMETERS_MAX || repeated.len() == REPEATED_MAX {
                 return Err(Problem::invalid(&name, "the query has too many parameters"));
             }
             if left.iter().any(|(known, _)| *known == name) {
                 return Err(Problem::invalid(&name, "is given twice"));
             }
-            left.push((name, value));
+            if repeatable.contains(&name.as_str()) {
+                repeated.push((name, value));
+            } else {
+                left.push((name, value));
+            }
         }
+        left.append(&mut repeated);
         Ok(Query { left })
     }
 
@@ -54,6 +74,11 @@ impl Query {
     pub(crate) fn take(&mut self, name: &str) -> Option<String> {
         let at = self.left.iter().position(|(given, _)| given == name)?;
         Some(self.left.swap_remove(at).1)
+    }
+
+    /// Takes all values of the repeatable parameter `name`, in no particular order.
+    pub(crate) fn take_all(&mut self, name: &str) -> Vec<String> {
+        std::iter::from_fn(|| self.take(name)).collect()
     }
 
     /// Takes the parameter `name` as an id, if it was given.

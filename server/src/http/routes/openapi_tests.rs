@@ -297,6 +297,7 @@ fn every_request_field_is_in_the_document_and_no_other_is() {
 fn every_parameter_is_in_the_document_and_no_other_is() {
     let takes = [
         "query.take(\"",
+        "query.take_all(\"",
         "query.take_id(\"",
         "query.take_number(\"",
         "query.take_flag(\"",

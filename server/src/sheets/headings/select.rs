@@ -71,6 +71,8 @@ pub(super) fn select(
         id.meaning.field = Field::Id;
         table.columns.push(id);
     }
+    // Problems are reported from left to right.
+    table.columns.sort_by_key(|column| column.at);
     Ok(selection)
 }
 

@@ -28,9 +28,6 @@ const BOUNDS: Bounds = Bounds {
 /// How long a request waits while other files are being read.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The maximum number of `column`, `ignore_column` and `ignore_note` parameters together.
-const MAPPING_PARAMETERS_MAX: usize = 512;
-
 static PREVIEW_PERMITS: Semaphore = Semaphore::const_new(1);
 
 /// Reads a file, and checks each row with a dry run of the import.
@@ -66,47 +63,29 @@ pub(crate) async fn preview(
 }
 
 fn parse_query(query: Option<&str>) -> Result<Options, Problem> {
-    let (mapping, others) = take_mapping(query.unwrap_or_default())?;
-    let mut query = Query::parse(Some(&others))?;
+    let mut query = Query::parse_with_repeats(query, &["column", "ignore_column", "ignore_note"])?;
     let currency = query.take("currency");
     let currency = currency.map(|text| money::currency(&text)).transpose();
     let options = Options {
         time_zone: take_zone(&mut query)?,
         currency: currency.map_err(|error| Problem::invalid("currency", &error.to_string()))?,
         sheet: query.take("sheet"),
-        mapping,
+        mapping: take_mapping(&mut query)?,
         bounds: BOUNDS,
     };
     query.finish()?;
     Ok(options)
 }
 
-/// Separates the mapping parameters from the rest of a query. Unlike all other parameters, they can
-/// be repeated.
-fn take_mapping(query: &str) -> Result<(Mapping, String), Problem> {
-    let (mut mapping, mut others, mut count) = (Mapping::default(), Vec::new(), 0);
-    for pair in query.split('&') {
-        let name = pair.split('=').next().unwrap_or_default();
-        let value = || Query::parse(Some(pair)).map(|mut one| one.take(name).unwrap_or_default());
-        match name {
-            "column" => {
-                let assignment = Assignment::parse(&value()?);
-                let assignment = assignment.map_err(|reason| Problem::invalid(name, &reason))?;
-                mapping.columns.push(assignment);
-            }
-            "ignore_column" => mapping.ignored_columns.push(value()?),
-            "ignore_note" => mapping.ignored_notes.push(value()?),
-            _ => {
-                others.push(pair);
-                continue;
-            }
-        }
-        count += 1;
-        if count > MAPPING_PARAMETERS_MAX {
-            return Err(Problem::invalid(name, "is given too many times"));
-        }
-    }
-    Ok((mapping, others.join("&")))
+fn take_mapping(query: &mut Query) -> Result<Mapping, Problem> {
+    let columns = query.take_all("column");
+    let columns = columns.iter().map(|text| Assignment::parse(text));
+    let columns = columns.collect::<Result<_, _>>();
+    Ok(Mapping {
+        columns: columns.map_err(|reason| Problem::invalid("column", &reason))?,
+        ignored_columns: query.take_all("ignore_column"),
+        ignored_notes: query.take_all("ignore_note"),
+    })
 }
 
 /// Takes `time_zone`. No zone contains a space, so a space is a `+` that was not escaped.
