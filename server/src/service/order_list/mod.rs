@@ -30,7 +30,7 @@ pub struct OrderPage {
     /// Where the next page starts. `None` on the last page.
     pub next: Option<OrderCursor>,
     /// Whether this node does not know all earlier pages. An order that changed since the first
-    /// page may then appear twice, or be missing if its deadline was shortened.
+    /// page may then appear twice, or be missing if its deadline was changed.
     pub may_repeat: bool,
 }
 
