@@ -82,12 +82,10 @@ fn orders_are_found_by_promotion_account_and_state() {
 fn sale(node: &Client, orders: usize) -> Vec<String> {
     node.promotion("A").quantity(orders as u64).create();
     let ids: Vec<String> = (0..orders).map(|number| format!("o-{number:05}")).collect();
-    for batch in ids.chunks(4_000) {
-        let grab = |id: &String| node.grab(id, id).of("A", 1).body();
-        let grabs: Vec<Value> = batch.iter().map(grab).collect();
-        node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
-            .expect(200);
-    }
+    let grab = |id: &String| node.grab(id, id).of("A", 1).body();
+    let grabs: Vec<Value> = ids.iter().map(grab).collect();
+    node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
+        .expect(200);
     ids
 }
 
@@ -196,7 +194,7 @@ fn a_node_that_lacks_the_earlier_pages_continues_the_list_and_reports_it() {
 #[test]
 fn later_pages_do_not_scan_the_orders_of_one_deadline_again() {
     let node = Node::start();
-    let ids = sale(&node, 4_000);
+    let ids = sale(&node, 8_000);
     let processor_ns = || -> u64 {
         let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).expect("the threads");
         let time = |thread: fs::DirEntry| {
@@ -210,8 +208,8 @@ fn later_pages_do_not_scan_the_orders_of_one_deadline_again() {
         assert_eq!(found(&node, query).0.len(), ids.len());
         processor_ns().saturating_sub(before)
     };
-    // A batch shares its deadline. Scanning it for each of 25 times as many pages would cost about
-    // 25 times as much.
+    // The orders of a batch share a deadline bucket. Scanning it for every page would make the
+    // small pages about ten times as expensive.
     let (large, small) = (cost("limit=1000"), cost("limit=40"));
-    assert!(small < 6 * large, "{small} ns against {large} ns");
+    assert!(small < 5 * large, "{small} ns against {large} ns");
 }
