@@ -9,46 +9,43 @@ use crate::ids::ShardIndex;
 use crate::shard::ShardMask;
 
 /// Calls `work` on every actor whose `load` is above 0. `load_per_thread` is the least load that
-/// pays for waking a thread. If several actors fail, the error is that of the lowest shard.
-pub(crate) fn for_each<E: Send + 'static>(
+/// pays for waking a thread. Returns the results in the order of the shards.
+pub(crate) fn for_each<T: Send + 'static>(
     actors: &mut Actors,
     executor: &dyn Executor,
     load: impl Fn(&ShardActor) -> usize,
     load_per_thread: usize,
-    work: impl Fn(&mut ShardActor) -> Result<(), E> + Send + Sync + 'static,
-) -> Result<(), E> {
+    work: impl Fn(&mut ShardActor) -> T + Send + Sync + 'static,
+) -> Vec<T> {
     let busy = actors.iter().filter(|actor| load(actor) > 0);
     let busy: ShardMask = busy.map(|actor| actor.index).collect();
     let extra_threads = extra_threads_for(actors.iter().map(|actor| load(actor)), load_per_thread);
     let job = Arc::new(ForEach {
         actors: RunQueue::new(actors, busy),
         work,
-        errors: Mutex::new(Vec::new()),
+        results: Mutex::new(Vec::with_capacity(busy.len().into())),
     });
     executor.run(job.clone(), extra_threads);
     job.actors.drain_into(actors);
-    let mut errors = job.errors.lock().unwrap_or_else(PoisonError::into_inner);
-    let first = errors.drain(..).min_by_key(|(shard, _)| *shard);
-    first.map_or(Ok(()), |(_, error)| Err(error))
+    let mut results = job.results.lock().unwrap_or_else(PoisonError::into_inner);
+    results.sort_unstable_by_key(|(shard, _)| *shard);
+    results.drain(..).map(|(_, result)| result).collect()
 }
 
-struct ForEach<F, E> {
+struct ForEach<F, T> {
     actors: RunQueue,
     work: F,
-    errors: Mutex<Vec<(ShardIndex, E)>>,
+    results: Mutex<Vec<(ShardIndex, T)>>,
 }
 
-impl<F, E> Job for ForEach<F, E>
-where
-    F: Fn(&mut ShardActor) -> Result<(), E> + Send + Sync,
-    E: Send,
-{
+impl<F: Fn(&mut ShardActor) -> T + Send + Sync, T: Send> Job for ForEach<F, T> {
     fn step(&self, preferred: ShardIndex) -> Step {
         self.actors.step(preferred, |mut actor| {
-            if let Err(error) = (self.work)(&mut actor) {
-                let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
-                errors.push((actor.index, error));
-            }
+            let result = (actor.index, (self.work)(&mut actor));
+            self.results
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(result);
             self.actors.finish(actor);
         })
     }

@@ -6,7 +6,6 @@
 
 mod snapshot;
 
-use std::convert::Infallible;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -67,6 +66,11 @@ pub enum Fatal {
 }
 
 impl Fatal {
+    fn index(&self) -> u64 {
+        let (Fatal::Apply { index, .. } | Fatal::Decode { index, .. }) = self;
+        *index
+    }
+
     /// The error for a record that is not in the log yet.
     pub(crate) fn undecided(source: ApplyError) -> Self {
         Fatal::Apply { index: 0, source }
@@ -184,13 +188,11 @@ impl Replica {
             }
             Ok(())
         };
-        for_each(
-            &mut self.actors,
-            executor,
-            load,
-            ENTRY_BYTES_PER_THREAD_MIN,
-            apply,
-        )
+        let per_thread = ENTRY_BYTES_PER_THREAD_MIN;
+        let results = for_each(&mut self.actors, executor, load, per_thread, apply);
+        // Several shards may fail. The operator needs to know the first damaged entry.
+        let errors = results.into_iter().filter_map(Result::err);
+        errors.min_by_key(Fatal::index).map_or(Ok(()), Err)
     }
 
     /// Decodes the parts of a batch that concern this replica's shards.
@@ -256,16 +258,12 @@ impl Replica {
     /// Makes every actor collect the promotions that changed since the last call.
     pub(crate) fn note_updates(&mut self, executor: &dyn Executor) {
         let load = |actor: &ShardActor| actor.shard.touched_count();
-        let note = |actor: &mut ShardActor| {
-            actor.note_updates();
-            Ok::<(), Infallible>(())
-        };
-        let Ok(()) = for_each(
+        for_each(
             &mut self.actors,
             executor,
             load,
             PROMOTIONS_PER_THREAD_MIN,
-            note,
+            ShardActor::note_updates,
         );
     }
 

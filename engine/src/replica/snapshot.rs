@@ -21,9 +21,12 @@ use crate::shard::{BlockReader, SaveCursor, SavedBlock, read_block, write_block}
 /// The version of the head that is written today.
 const HEAD_VERSION: u8 = 2;
 
-/// Encoded bytes that are buffered for each thread in one wave, about a million orders. A larger
-/// shard takes several waves.
-const WAVE_BYTES_PER_THREAD: usize = 64 << 20;
+/// Encoded bytes that one wave buffers for each thread, about a million orders. A larger shard takes
+/// several waves. Unit tests use a size that their small shards exceed.
+const WAVE_BYTES_PER_THREAD: usize = if cfg!(test) { 16 << 10 } else { 64 << 20 };
+
+/// The limit for all threads together.
+const WAVE_BYTES_MAX: usize = 4 * WAVE_BYTES_PER_THREAD;
 
 /// The start of a saved replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +68,7 @@ impl Replica {
         let progress: Arc<[Mutex<Saving>; SHARDS as usize]> = Arc::default();
         let end = self.first_shard() + self.actors.len();
         let mut next = self.first_shard();
+        let bytes_per_shard = wave_bytes_max(executor) / executor.threads();
         while next < end {
             let wave = next..end.min(next + executor.threads());
             let load = |actor: &ShardActor| {
@@ -74,9 +78,7 @@ impl Replica {
             let shared = progress.clone();
             let encode = move |actor: &mut ShardActor| {
                 let Saving { cursor, bytes } = &mut *lock(&shared[actor.index.index()]);
-                actor
-                    .shard
-                    .save_blocks(cursor, bytes, WAVE_BYTES_PER_THREAD)
+                actor.shard.save_blocks(cursor, bytes, bytes_per_shard)
             };
             for_each(
                 &mut self.actors,
@@ -84,7 +86,9 @@ impl Replica {
                 load,
                 ORDERS_PER_THREAD_MIN,
                 encode,
-            )?;
+            )
+            .into_iter()
+            .collect::<io::Result<()>>()?;
             for shard in wave {
                 let mut saving = lock(&progress[shard]);
                 out.write_all(&std::mem::take(&mut saving.bytes))?;
@@ -124,7 +128,7 @@ impl Replica {
             while let Some(block) = blocks.next(input)? {
                 wave_bytes += block.len();
                 wave.entry(shard).or_default().push(block);
-                if wave_bytes >= WAVE_BYTES_PER_THREAD * executor.threads() {
+                if wave_bytes >= wave_bytes_max(executor) {
                     replica.load_wave(std::mem::take(&mut wave), executor)?;
                     wave_bytes = 0;
                 }
@@ -155,11 +159,17 @@ impl Replica {
             ENTRY_BYTES_PER_THREAD_MIN,
             decode,
         )
+        .into_iter()
+        .collect()
     }
 }
 
 /// Blocks that were read and are not loaded yet, by shard.
 type Wave = BTreeMap<ShardIndex, Vec<SavedBlock>>;
+
+fn wave_bytes_max(executor: &dyn Executor) -> usize {
+    WAVE_BYTES_MAX.min(WAVE_BYTES_PER_THREAD * executor.threads())
+}
 
 fn lock(saving: &Mutex<Saving>) -> MutexGuard<'_, Saving> {
     saving.lock().unwrap_or_else(PoisonError::into_inner)
@@ -202,5 +212,70 @@ impl Head {
             tail,
             voids,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Command;
+    use crate::executor::{Job, SingleThread};
+    use crate::ids::{OrderId, PromotionId, UnixMs};
+    use crate::order::ReturnReason;
+    use crate::shard::{Decision, DecisionContext, Shard, ShardSet};
+
+    /// Claims several threads, so that a wave has several shards.
+    #[derive(Debug)]
+    struct Wide(usize);
+
+    impl Executor for Wide {
+        fn threads(&self) -> usize {
+            self.0
+        }
+
+        fn run(&self, job: Arc<dyn Job>, extra_threads: usize) {
+            SingleThread.run(job, extra_threads);
+        }
+    }
+
+    fn shard_with(orders: usize) -> Shard {
+        let promotion_id = PromotionId::new("P").unwrap();
+        let create = Command::CreatePromotion {
+            promotion_id: promotion_id.clone(),
+            quantity: 1,
+            terms: Box::default(),
+        };
+        let cancel = |number| Command::Cancel {
+            order_id: OrderId::new(&format!("order-{number}")).unwrap(),
+            reason: ReturnReason::User,
+            refund: false,
+            promotion_ids: vec![promotion_id.clone()],
+            promotion_hint: None,
+        };
+        let mut shard = Shard::new(1);
+        for command in std::iter::once(create).chain((0..orders).map(cancel)) {
+            let context = DecisionContext::at(UnixMs(1_000));
+            let decision = ShardSet::new([&shard]).decide(ShardIndex(0), &command, &context);
+            let Ok(Decision::Records(records)) = decision else {
+                panic!("not accepted: {decision:?}");
+            };
+            shard.apply(&records[0].1).unwrap();
+        }
+        shard
+    }
+
+    #[test]
+    fn shards_that_take_several_waves_are_saved_and_loaded_whole() {
+        let mut replica = Replica::from_shards([10, 5_000, 0, 2_500, 1_024].map(shard_with));
+        let mut expected = Vec::new();
+        replica.save(&mut expected, &SingleThread).unwrap();
+        assert!(expected.len() > 2 * WAVE_BYTES_MAX);
+        for threads in [1, 2, 3, 16] {
+            let mut saved = Vec::new();
+            replica.save(&mut saved, &Wide(threads)).unwrap();
+            assert!(saved == expected, "{threads} threads wrote other bytes");
+            let loaded = Replica::load(&mut saved.as_slice(), 2, &Wide(threads)).unwrap();
+            assert!(loaded.shards().eq(replica.shards()), "{threads} threads");
+        }
     }
 }

@@ -5,8 +5,6 @@
 //!
 //! Invariant: the filters in use contain every order that is committed or pending.
 
-use std::convert::Infallible;
-
 use super::Sequencer;
 use crate::actor::{ShardActor, for_each};
 use crate::batch::Tag;
@@ -40,15 +38,12 @@ impl<R> Sequencer<R> {
     pub(super) fn register_keys(&mut self) {
         self.rebuild = None;
         let known_keys = self.known_keys.clone();
-        let Ok(()) = for_each(
+        for_each(
             &mut self.replica.actors,
             &*self.executor,
             |actor| 1 + actor.shard.order_count(),
             ORDERS_PER_THREAD_MIN,
-            move |actor: &mut ShardActor| {
-                actor.shard.register_keys(&known_keys, actor.index);
-                Ok::<(), Infallible>(())
-            },
+            move |actor: &mut ShardActor| actor.shard.register_keys(&known_keys, actor.index),
         );
     }
 

@@ -1,8 +1,6 @@
 //! A turn: the sequencer's task reads the clock once, the queued commands are decided, and all
 //! accepted changes are proposed as one batch.
 
-use std::convert::Infallible;
-
 use super::{Effect, Fatal, Pending, Reply, Sequencer};
 use crate::actor::{ShardActor, for_each};
 use crate::batch::{Batch, BatchSize, Tag};
@@ -73,15 +71,12 @@ impl<R> Sequencer<R> {
             return;
         };
         let at = self.turn.context.now;
-        let Ok(()) = for_each(
+        for_each(
             &mut self.replica.actors,
             &*self.executor,
             |actor| actor.shard.touched_count() + usize::from(!actor.records.is_empty()),
             PROMOTIONS_PER_THREAD_MIN,
-            move |actor: &mut ShardActor| {
-                actor.end_turn(at);
-                Ok::<(), Infallible>(())
-            },
+            move |actor: &mut ShardActor| actor.end_turn(at),
         );
         self.seq += 1;
         let tag = Tag {

@@ -14,6 +14,7 @@ mod multi_shard_orders;
 mod order_search;
 mod records;
 mod replay;
+mod required_shards;
 mod retention;
 mod routing;
 mod scenario;

@@ -461,3 +461,30 @@ fn a_turn_is_full_early_where_its_records_hold_terms() {
     sequencer.begin_turn(DecisionContext::at(UnixMs(1_001)));
     assert!(!sequencer.turn_full(), "the next one begins from nothing");
 }
+
+#[test]
+fn a_replay_reports_the_first_damaged_entry_of_any_shard() {
+    let wrong = Record::Checkpoint {
+        digest: 1,
+        at: UnixMs(0),
+    };
+    let tag = |seq| qiang_engine::Tag {
+        period: u64::from(seq > 0),
+        seq,
+    };
+    let entries = [(1, 3), (2, 0)].map(|(index, shard)| {
+        let batch = Batch::of(
+            tag(index),
+            tag(index - 1),
+            &[(ShardIndex(shard), wrong.clone())],
+        );
+        (index, batch.encode())
+    });
+    let error = Replica::new(4, 0)
+        .apply_entries(&entries, &SingleThread)
+        .unwrap_err();
+    assert!(
+        matches!(error, qiang_engine::Fatal::Apply { index: 1, .. }),
+        "{error}"
+    );
+}

@@ -42,9 +42,9 @@ impl EarlyRefusalCheck {
         shard_index: ShardIndex,
         grab: &Grab,
     ) -> Option<Rejection> {
-        // Queued commands arrived first, and one of them may be this same grab.
         let term = group.leader_term()?;
-        if group.mailbox.depth() > 0 {
+        // Those commands arrived first. One may free a unit, or be this same grab.
+        if group.mailbox.has_undecided() {
             return None;
         }
         let item = grab.items.first()?;

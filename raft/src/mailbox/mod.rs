@@ -4,7 +4,7 @@
 pub mod command_batch;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use crossbeam::queue::SegQueue;
@@ -51,6 +51,8 @@ struct MailboxState {
     searches: SegQueue<(CommandSlice, ReplySender)>,
     commands_waiting: AtomicUsize,
     commands_max: usize,
+    /// Whether the sequencer has taken commands whose turn has not ended.
+    is_in_turn: AtomicBool,
     log: SegQueue<LogEvent>,
     log_waiting: AtomicUsize,
     log_max: usize,
@@ -103,6 +105,7 @@ impl Mailbox {
             searches: SegQueue::new(),
             commands_waiting: AtomicUsize::new(0),
             commands_max: capacity(MAILBOX_COMMANDS_MAX),
+            is_in_turn: AtomicBool::new(false),
             log: SegQueue::new(),
             log_waiting: AtomicUsize::new(0),
             log_max: capacity(LOG_EVENTS_MAX),
@@ -208,8 +211,22 @@ impl Mailbox {
     ) -> Option<(CommandSlice, ReplySender)> {
         let (slice, reply) = queue.pop()?;
         let count = slice.positions().len();
-        self.0.commands_waiting.fetch_sub(count, Ordering::Relaxed);
+        // In this order, `has_undecided` sees at least one of the two.
+        self.0.is_in_turn.store(true, Ordering::Relaxed);
+        self.0.commands_waiting.fetch_sub(count, Ordering::Release);
         Some((slice, reply))
+    }
+
+    /// Reports that all commands taken so far were refused, or decided in a turn that has ended.
+    pub(crate) fn end_turn(&self) {
+        self.0.is_in_turn.store(false, Ordering::Release);
+    }
+
+    /// Whether any command is queued or in the current turn. The Bloom filters and the read view
+    /// do not reflect such a command yet.
+    pub(crate) fn has_undecided(&self) -> bool {
+        self.0.commands_waiting.load(Ordering::Acquire) > 0
+            || self.0.is_in_turn.load(Ordering::Acquire)
     }
 
     pub(crate) fn push_log(&self, event: LogEvent) {

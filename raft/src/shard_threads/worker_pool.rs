@@ -3,8 +3,8 @@
 //! The thread that starts a job always works on it too. It invites workers through a channel, and
 //! each worker steps the job until nothing is ready.
 //!
-//! Invariant: a job never waits for a worker that has not started on it. Busy or descheduled
-//! workers make a job slower, but cannot block it.
+//! Invariant: a job never waits for a worker that has not started on it. Workers that are busy
+//! with another job only make it slower.
 //!
 //! The engine's `threads` benchmark includes this file, so it uses nothing else of this crate.
 

@@ -3,7 +3,8 @@
 //! A command requires the shards that it names and the shards that hold its order.
 //!
 //! Invariant: deciding a command over its required shards gives the same result as deciding it
-//! over all shards. A rule that reads any other shard panics, so it cannot be silently wrong.
+//! over all shards. A rule that reads any other shard panics, except for the lookup of an order id,
+//! which covers only the shards found here. `tests/engine/required_shards.rs` checks that lookup.
 
 use super::shard_set::ShardSet;
 use crate::command::Command;

@@ -332,5 +332,6 @@ fn refuse_queued(group: &ShardGroup) -> bool {
         reply.refuse(&Refusal::Unavailable);
         any = true;
     }
+    mailbox.end_turn();
     any
 }

@@ -7,7 +7,7 @@ use std::thread;
 use bytes::Bytes;
 use openraft::impls::leader_id_adv::LeaderId;
 use qiang_engine::command::{OrderFilter, OrderSearch};
-use qiang_engine::executor::SingleThread;
+use qiang_engine::executor::{Executor, Job, SingleThread};
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::promotion::Terms;
 use qiang_engine::shard::DecisionContext;
@@ -15,6 +15,7 @@ use qiang_engine::{Command, PromotionId, Replica, ShardIndex, UnixMs};
 
 use super::*;
 use crate::log::group_id::SALES;
+use crate::mailbox::Mailbox;
 use crate::mailbox::command_batch::{CommandBatch, slices_of};
 use crate::options::{Policy, Timing};
 use crate::runtime::Clock;
@@ -244,4 +245,40 @@ async fn a_turn_takes_one_search_and_all_other_queued_commands() {
         assert_eq!(mailbox.depth(), left);
     }
     assert!(mailbox.idle());
+}
+
+#[tokio::test]
+async fn no_grab_is_refused_early_while_the_actors_decide_earlier_commands() {
+    /// Records for each job whether the mailbox would let an early refusal overtake it.
+    struct Probe(Mailbox, std::sync::Mutex<Vec<bool>>);
+
+    impl std::fmt::Debug for Probe {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("Probe")
+        }
+    }
+
+    impl Executor for Probe {
+        fn threads(&self) -> usize {
+            1
+        }
+
+        fn run(&self, job: Arc<dyn Job>, extra_threads: usize) {
+            SingleThread.run(job, extra_threads);
+            self.1.lock().unwrap().push(self.0.has_undecided());
+        }
+    }
+
+    let mut task = task();
+    let mailbox = task.group.mailbox.clone();
+    let probe = Arc::new(Probe(mailbox.clone(), std::sync::Mutex::default()));
+    let mut sequencer = Sequencer::new(Replica::new(1, 0), 0, KnownKeys::new(1, 0), probe.clone());
+    task.handle_blank_entry(&mut sequencer, 1, Some(own_blank(1, 1)))
+        .unwrap();
+    probe.1.lock().unwrap().clear();
+    mailbox.put(ShardIndex(0), &CommandBatch::new([create("A")]));
+    task.run_turn(&mut sequencer).unwrap();
+    // The jobs screen, decide and end the turn.
+    assert_eq!(*probe.1.lock().unwrap(), [true; 3]);
+    assert!(!mailbox.has_undecided());
 }

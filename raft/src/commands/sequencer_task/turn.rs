@@ -53,6 +53,7 @@ impl SequencerTask {
         // Check the lease last. A client that sent its command later may already have seen a newer
         // leader's state.
         sequencer.end_turn(self.has_lease());
+        self.group.mailbox.end_turn();
         Ok(had_commands)
     }
 
