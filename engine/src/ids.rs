@@ -93,9 +93,9 @@ pub fn check_name(text: &str) -> Result<(), NameError> {
 }
 
 /// Deserialises a string and converts it with the given function.
-struct TextVisitor<T>(fn(&str) -> Result<T, IdError>);
+struct IdVisitor<T>(fn(&str) -> Result<T, IdError>);
 
-impl<T> Visitor<'_> for TextVisitor<T> {
+impl<T> Visitor<'_> for IdVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -110,7 +110,7 @@ impl<T> Visitor<'_> for TextVisitor<T> {
 /// Deserialises and validates an id that is kept as a `String`, such as a SKU id.
 pub fn deserialize_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let read = |text: &str| check_id(text).map(|()| text.to_owned());
-    deserializer.deserialize_str(TextVisitor(read))
+    deserializer.deserialize_str(IdVisitor(read))
 }
 
 macro_rules! text_id {
@@ -165,7 +165,7 @@ macro_rules! text_id {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                deserializer.deserialize_str(TextVisitor(Self::new))
+                deserializer.deserialize_str(IdVisitor(Self::new))
             }
         }
     };

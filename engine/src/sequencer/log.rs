@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use super::{Effect, Fatal, Reply, Sequencer};
+use super::{Effect, Fatal, HeldReply, Sequencer};
 use crate::batch::{Batch, Tag};
 use crate::command::Refusal;
 use crate::ids::ShardIndex;
@@ -123,7 +123,7 @@ impl<R> Sequencer<R> {
         self.replica.tail = committed.tag;
         self.publish(committed.updates);
         self.effects
-            .extend(committed.replies.into_iter().map(Reply::send));
+            .extend(committed.replies.into_iter().map(HeldReply::send));
     }
 
     /// Reverts all pending batches and ends the leader period.

@@ -59,14 +59,14 @@ pub enum Effect<R> {
 
 /// A reply that is decided and may not be sent yet.
 #[derive(Debug)]
-struct Reply<R> {
+struct HeldReply<R> {
     to: R,
     outcomes: CommandResults,
 }
 
-impl<R> Reply<R> {
+impl<R> HeldReply<R> {
     fn send(self) -> Effect<R> {
-        let Reply { to, outcomes } = self;
+        let HeldReply { to, outcomes } = self;
         Effect::Reply { to, outcomes }
     }
 
@@ -88,7 +88,7 @@ struct Pending<R> {
     /// The promotions that it changed, to be published when it is committed.
     updates: Updates,
     /// Replies that wait for its commit.
-    replies: Vec<Reply<R>>,
+    replies: Vec<HeldReply<R>>,
 }
 
 /// The current turn. Its records are with the actors until it ends.
@@ -99,9 +99,9 @@ struct Turn<R> {
     /// How many changes it has accepted. A change over several shards has a record on each.
     changes: usize,
     /// Replies that were decided before the turn had a record.
-    unconfirmed: Vec<Reply<R>>,
+    unconfirmed: Vec<HeldReply<R>>,
     /// Replies that wait for the turn's batch.
-    replies: Vec<Reply<R>>,
+    replies: Vec<HeldReply<R>>,
 }
 
 impl<R> Turn<R> {
@@ -227,7 +227,7 @@ impl<R> Sequencer<R> {
         self.effects
     }
 
-    fn refuse_all(&mut self, replies: Vec<Reply<R>>, refusal: &Refusal) {
+    fn refuse_all(&mut self, replies: Vec<HeldReply<R>>, refusal: &Refusal) {
         let refused = replies.into_iter().map(|reply| reply.refuse(refusal));
         self.effects.extend(refused);
     }

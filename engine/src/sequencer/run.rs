@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 
 use super::screen::{ScreenJob, Screened};
-use super::{Effect, Fatal, Reply, Sequencer};
+use super::{Effect, Fatal, HeldReply, Sequencer};
 use crate::actor::decide_queued;
 use crate::batch::BatchSize;
 use crate::command::{CommandResults, CommandSlice, Refusal};
@@ -163,9 +163,9 @@ impl<R> Sequencer<R> {
                 outcomes.push(outcome.expect("every command was decided"));
             }
             if slice < confirmed_from {
-                self.turn.unconfirmed.push(Reply { to, outcomes });
+                self.turn.unconfirmed.push(HeldReply { to, outcomes });
             } else {
-                self.turn.replies.push(Reply { to, outcomes });
+                self.turn.replies.push(HeldReply { to, outcomes });
             }
         }
     }

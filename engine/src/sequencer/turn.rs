@@ -1,7 +1,7 @@
 //! A turn: the sequencer's task reads the clock once, the queued commands are decided, and all
 //! accepted changes are proposed as one batch.
 
-use super::{Effect, Fatal, Pending, Reply, Sequencer};
+use super::{Effect, Fatal, HeldReply, Pending, Sequencer};
 use crate::actor::{ShardActor, for_each};
 use crate::batch::{Batch, BatchSize, Tag};
 use crate::command::Refusal;
@@ -129,7 +129,7 @@ impl<R> Sequencer<R> {
         let replies = self.turn.unconfirmed.drain(..);
         match self.pending.back_mut() {
             Some(newest) if has_lease => newest.replies.extend(replies),
-            None if has_lease => self.effects.extend(replies.map(Reply::send)),
+            None if has_lease => self.effects.extend(replies.map(HeldReply::send)),
             _ if self.turn.size.records > 0 => self.turn.replies.extend(replies),
             _ => {
                 let refused = replies.map(|reply| reply.refuse(&Refusal::Unavailable));

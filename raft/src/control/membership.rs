@@ -20,7 +20,7 @@ const CAUGHT_UP_ENTRIES: u64 = 512;
 
 /// One change of a group's membership.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum MembershipStep {
     /// Add these nodes as learners.
     AddLearners(BTreeMap<u64, NodeInfo>),
     /// Replace the voters with these nodes.
@@ -39,14 +39,14 @@ impl Node {
         cluster: &Cluster,
         group: GroupId,
         raft: &GroupRaft,
-    ) -> Option<Step> {
+    ) -> Option<MembershipStep> {
         match next_step(cluster, group, raft, self.node_id())? {
-            Step::RemoveLearners(leaving) => {
+            MembershipStep::RemoveLearners(leaving) => {
                 let free = self.removable_nodes(cluster, group, leaving).await;
-                (!free.is_empty()).then_some(Step::RemoveLearners(free))
+                (!free.is_empty()).then_some(MembershipStep::RemoveLearners(free))
             }
             // Without a healthy majority of the new voters, the change would never complete.
-            Step::SetVoters(wanted) => {
+            MembershipStep::SetVoters(wanted) => {
                 let is_there = |id: &&u64| **id == self.node_id() || self.is_healthy(raft, **id);
                 let there = wanted.iter().filter(is_there).count();
                 // Never promote an unhealthy node: one more failure would stop the sale.
@@ -55,7 +55,7 @@ impl Node {
                 };
                 let voters: BTreeSet<u64> = raft.with_metrics(votes);
                 let come = wanted.difference(&voters).all(|id| is_there(&id));
-                (come && there > wanted.len() / 2).then_some(Step::SetVoters(wanted))
+                (come && there > wanted.len() / 2).then_some(MembershipStep::SetVoters(wanted))
             }
             step => Some(step),
         }
@@ -79,7 +79,12 @@ fn caught_up(metrics: &RaftMetrics<TypeConfig>, node: u64) -> bool {
 
 /// The next step towards the desired membership. The leader, `own`, remains a voter until it has
 /// transferred leadership.
-fn next_step(cluster: &Cluster, group: GroupId, raft: &GroupRaft, own: u64) -> Option<Step> {
+fn next_step(
+    cluster: &Cluster,
+    group: GroupId,
+    raft: &GroupRaft,
+    own: u64,
+) -> Option<MembershipStep> {
     let mut wanted: BTreeSet<u64> = cluster.voters().iter().copied().collect();
     if wanted.is_empty() {
         return None;
@@ -105,21 +110,21 @@ fn next_step(cluster: &Cluster, group: GroupId, raft: &GroupRaft, own: u64) -> O
             .filter_map(known)
             .collect();
         if !missing.is_empty() {
-            return Some(Step::AddLearners(missing));
+            return Some(MembershipStep::AddLearners(missing));
         }
         let voters: BTreeSet<u64> = config.voter_ids().collect();
         let is_joint = config.membership().get_joint_config().len() > 1;
         if voters != wanted || is_joint {
             let new_voters = wanted.difference(&voters);
             let ready = new_voters.into_iter().all(|id| caught_up(metrics, *id));
-            return ready.then_some(Step::SetVoters(wanted));
+            return ready.then_some(MembershipStep::SetVoters(wanted));
         }
         let moved: BTreeMap<u64, NodeInfo> = present
             .iter()
             .filter_map(|(id, info)| known(id).filter(|(_, now)| now != info))
             .collect();
         if !moved.is_empty() {
-            return Some(Step::Readdress(moved));
+            return Some(MembershipStep::Readdress(moved));
         }
         // Removal comes last, because it may have to wait for backfill.
         let superfluous: BTreeSet<u64> = present
@@ -127,18 +132,22 @@ fn next_step(cluster: &Cluster, group: GroupId, raft: &GroupRaft, own: u64) -> O
             .copied()
             .filter(|id| !wanted.contains(id) && !learners.contains(id))
             .collect();
-        (!superfluous.is_empty()).then_some(Step::RemoveLearners(superfluous))
+        (!superfluous.is_empty()).then_some(MembershipStep::RemoveLearners(superfluous))
     })
 }
 
-pub(super) async fn take_step(group: GroupId, raft: &GroupRaft, step: Step) -> Result<(), String> {
+pub(super) async fn take_step(
+    group: GroupId,
+    raft: &GroupRaft,
+    step: MembershipStep,
+) -> Result<(), String> {
     tracing::info!(
         group = name(group),
         ?step,
         "changing the group's membership"
     );
     let change = match step {
-        Step::AddLearners(nodes) => {
+        MembershipStep::AddLearners(nodes) => {
             for (node_id, info) in nodes {
                 let added = raft.add_learner(node_id, info, false).await;
                 added.map_err(|error| error.to_string())?;
@@ -146,9 +155,9 @@ pub(super) async fn take_step(group: GroupId, raft: &GroupRaft, step: Step) -> R
             return Ok(());
         }
         // A demoted voter stays a learner until the next step, so that it learns of the change.
-        Step::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters),
-        Step::RemoveLearners(nodes) => ChangeMembers::RemoveNodes(nodes),
-        Step::Readdress(nodes) => ChangeMembers::SetNodes(nodes),
+        MembershipStep::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters),
+        MembershipStep::RemoveLearners(nodes) => ChangeMembers::RemoveNodes(nodes),
+        MembershipStep::Readdress(nodes) => ChangeMembers::SetNodes(nodes),
     };
     let changed = raft.change_membership(change, true).await;
     changed.map(drop).map_err(|error| error.to_string())

@@ -1,6 +1,5 @@
 //! Tests of reading one log: where a read continues and ends, and how gaps are reported.
 
-use bytes::Bytes;
 use openraft::async_runtime::watch::WatchSender;
 use openraft::entry::RaftEntry;
 use qiang_engine::{ShardIndex, Tag, TryId};
@@ -54,7 +53,7 @@ impl TestLog {
             seq: index,
         };
         let batch = Batch::of(tag, Tag::default(), &records).encode();
-        let entry = Entry::new_normal(log_id(index), Payload(Bytes::from(batch)));
+        let entry = Entry::new_normal(log_id(index), Payload(batch));
         let written = Box::new(|written: Result<(), _>| written.expect("the write succeeds"));
         self.reader
             .log

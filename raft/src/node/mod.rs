@@ -33,14 +33,14 @@ use crate::runtime::watch;
 /// A running node. Clones share it.
 #[derive(Clone)]
 pub struct Node {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<NodeState>,
 }
 
 /// Handles another node's timeline request. It may block.
 pub(crate) type TimelineHandler = Box<dyn Fn(&[u8]) -> Option<bytes::Bytes> + Send + Sync>;
 
 /// What the clones of a node share.
-pub(crate) struct Inner {
+pub(crate) struct NodeState {
     pub options: NodeOptions,
     pub clock: AgreedTime,
     pub tls: Option<Tls>,

@@ -19,10 +19,10 @@ tokio::task_local! {
 
 /// One simulated process. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct SimProcess(Arc<Inner>);
+pub struct SimProcess(Arc<ProcessState>);
 
 #[derive(Debug, Default)]
-struct Inner {
+struct ProcessState {
     paused: AtomicBool,
     dead: AtomicBool,
     tasks: Mutex<Vec<AbortHandle>>,

@@ -19,11 +19,11 @@ use tokio::sync::Notify;
 pub struct OrderedWatch;
 
 /// The sending half.
-pub struct Sender<T>(Arc<Shared<T>>);
+pub struct Sender<T>(Arc<WatchState<T>>);
 
 /// The receiving half.
 pub struct Receiver<T> {
-    shared: Arc<Shared<T>>,
+    shared: Arc<WatchState<T>>,
     /// The version that was seen last.
     seen: u64,
 }
@@ -31,7 +31,7 @@ pub struct Receiver<T> {
 /// A read guard. The value cannot change while it is held.
 pub struct Ref<'a, T>(RwLockReadGuard<'a, T>);
 
-struct Shared<T> {
+struct WatchState<T> {
     value: RwLock<T>,
     /// Counts changes; it goes up while the value is locked for writing.
     version: AtomicU64,
@@ -40,7 +40,7 @@ struct Shared<T> {
     changed: Notify,
 }
 
-impl<T> Shared<T> {
+impl<T> WatchState<T> {
     fn read(&self) -> Ref<'_, T> {
         Ref(self.value.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -75,7 +75,7 @@ impl<T> Deref for Ref<'_, T> {
 impl<T> Sender<T> {
     /// A channel with this initial value.
     pub fn new(init: T) -> Self {
-        Sender(Arc::new(Shared {
+        Sender(Arc::new(WatchState {
             value: RwLock::new(init),
             version: AtomicU64::new(0),
             senders: AtomicUsize::new(1),
@@ -107,7 +107,7 @@ impl<T> Drop for Sender<T> {
 }
 
 impl<T> Receiver<T> {
-    fn of(shared: &Arc<Shared<T>>, seen: u64) -> Self {
+    fn of(shared: &Arc<WatchState<T>>, seen: u64) -> Self {
         shared.receivers.fetch_add(1, Ordering::Relaxed);
         Receiver {
             shared: shared.clone(),

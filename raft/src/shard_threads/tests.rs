@@ -144,9 +144,9 @@ impl Leader {
             match effect {
                 Effect::Propose { tag, bytes } => self.proposed.push((tag, bytes)),
                 Effect::Publish(changes) => {
-                    changes
-                        .into_iter()
-                        .for_each(|change| change.publish(|_, _| {}));
+                    for change in changes {
+                        change.publish(|_, _| {});
+                    }
                 }
                 Effect::Reply { to, outcomes } => {
                     for (slot, outcome) in self.results[to..].iter_mut().zip(outcomes) {

@@ -100,10 +100,7 @@ fn entry(index: u64) -> Bytes {
     };
     let before = index.checked_sub(1).map_or(Tag::default(), tag);
     let batch = Batch::of(tag(index), before, &[(ShardIndex(0), record)]).encode();
-    encode_entry(&Entry::new_normal(
-        log_id(index),
-        Payload(Bytes::from(batch)),
-    ))
+    encode_entry(&Entry::new_normal(log_id(index), Payload(batch)))
 }
 
 #[test]

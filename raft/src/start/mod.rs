@@ -40,7 +40,7 @@ use crate::lease::liveness::Lease;
 use crate::legacy::old_logs::LegacyShardLog;
 use crate::log::group_id::{GROUPS, SALES, name};
 use crate::mailbox::Mailbox;
-use crate::node::{Inner, Node};
+use crate::node::{Node, NodeState};
 use crate::options::{Environment, NodeOptions, Policy, PolicyCell, StartError, StartMode};
 use crate::peer::{Credentials, Peers};
 use crate::runtime::{blocking, spawn, watch};
@@ -121,7 +121,7 @@ impl Node {
             clock: clock.clone(),
             lease,
         };
-        let inner = Inner {
+        let inner = NodeState {
             router: Arc::new(Router::new(groups.clone(), early)),
             started_at: clock.now(),
             clock,

@@ -10,7 +10,7 @@ use crate::client::url::{url_encode, with_query};
 use crate::client::{Client, ClientResponse};
 use crate::program::Failure;
 use crate::program::terminal::cell;
-use crate::sheets::write::Table;
+use crate::sheets::write::CsvTable;
 
 /// The subcommands of `qiang order`.
 #[derive(Debug, Subcommand)]
@@ -202,7 +202,7 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
     }
     if out.is_csv() {
         let only = args.promotion.as_ref().map(ToString::to_string);
-        return out.csv(&Table::Orders(only), &orders);
+        return out.csv(&CsvTable::Orders(only), &orders);
     }
     let row = |order: &Value| {
         let items = order["items"].as_array().into_iter().flatten();

@@ -63,7 +63,7 @@ impl Output {
     }
 
     /// Prints promotions or orders for a spreadsheet, with times in this machine's zone.
-    pub(crate) fn csv(&mut self, table: &write::Table, listed: &[Value]) -> Result<(), Failure> {
+    pub(crate) fn csv(&mut self, table: &write::CsvTable, listed: &[Value]) -> Result<(), Failure> {
         let mut csv = table.head(write::Language::English);
         csv.extend(table.rows(listed, &jiff::tz::TimeZone::system()));
         if !self.out.is_terminal() {

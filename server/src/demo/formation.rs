@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::DemoOptions;
 use super::home::DemoDir;
-use super::process::{NodeProcess, NodeSpec, StartMode, check_free, free_port};
+use super::process::{DemoStartMode, NodeProcess, NodeSpec, check_free, free_port};
 use crate::client::{ClusterView, GroupView};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
@@ -42,8 +42,8 @@ pub(super) async fn begin(
         redis: Some(free_port()?),
         ..spec(1)
     };
-    let join = StartMode::Join(first.peer);
-    nodes.push(NodeProcess::start(first, StartMode::Bootstrap)?);
+    let join = DemoStartMode::Join(first.peer);
+    nodes.push(NodeProcess::start(first, DemoStartMode::Bootstrap)?);
     let mut waited = false;
     for spec in (2..=options.nodes).map(spec) {
         if !waited && !spec.data_dir.exists() {

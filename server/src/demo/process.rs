@@ -58,7 +58,7 @@ pub(super) struct DemoNodeJson {
 
 /// How a node with an empty data directory starts.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum StartMode {
+pub(super) enum DemoStartMode {
     /// Create a new cluster.
     Bootstrap,
     /// Join the cluster of the node with this peer address.
@@ -130,7 +130,7 @@ pub(super) struct NodeProcess {
 }
 
 impl NodeProcess {
-    pub(super) fn start(spec: NodeSpec, mode: StartMode) -> Result<Self, Failure> {
+    pub(super) fn start(spec: NodeSpec, mode: DemoStartMode) -> Result<Self, Failure> {
         let id = spec.id;
         let cannot =
             |error: std::io::Error| Failure::Server(format!("cannot start node {id}: {error}"));
@@ -138,8 +138,8 @@ impl NodeProcess {
         let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
         command.args(spec.arguments());
         match mode {
-            StartMode::Bootstrap => command.arg("--bootstrap"),
-            StartMode::Join(peer) => command.args(["--join", &peer.to_string()]),
+            DemoStartMode::Bootstrap => command.arg("--bootstrap"),
+            DemoStartMode::Join(peer) => command.args(["--join", &peer.to_string()]),
         };
         // Share the cores between the nodes, so that their threads do not compete.
         if std::env::var_os(THREADS_VARIABLE).is_none() {

@@ -26,7 +26,7 @@ pub(crate) use error::Error;
 pub(crate) use headings::{Assignment, Layout, Mapping};
 pub(crate) use preview::{Outcome, Row, RowProblem};
 
-use file::{Bounds, Grid, Opened};
+use file::{FileBounds, Grid, Opened};
 use headings::{Candidate, Field, Fit, Table};
 
 /// What the user adds to a file.
@@ -39,7 +39,7 @@ pub(crate) struct Options {
     /// The sheet of a workbook to import.
     pub(crate) sheet: Option<String>,
     pub(crate) mapping: Mapping,
-    pub(crate) bounds: Bounds,
+    pub(crate) bounds: FileBounds,
 }
 
 /// The content of a file of promotions.

@@ -25,7 +25,7 @@ fn sheet(file: impl AsRef<[u8]>, flags: &[&str]) -> Result<Sheet, Error> {
         currency: None,
         sheet: None,
         mapping,
-        bounds: Bounds {
+        bounds: FileBounds {
             rows: 100,
             bytes: 1 << 20,
         },

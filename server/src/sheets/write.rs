@@ -84,13 +84,13 @@ pub(crate) enum Language {
 
 /// What a table lists.
 #[derive(Debug)]
-pub(crate) enum Table {
+pub(crate) enum CsvTable {
     Promotions,
     /// One row per order item. If a promotion id is given, only its items are listed.
     Orders(Option<String>),
 }
 
-impl Table {
+impl CsvTable {
     /// The start of the file: the byte-order mark and the headings.
     pub(crate) fn head(&self, language: Language) -> Vec<u8> {
         let headings = self
@@ -112,8 +112,8 @@ impl Table {
                 .collect()
         };
         match self {
-            Table::Promotions => lines(listed.iter().map(row)),
-            Table::Orders(only) => {
+            CsvTable::Promotions => lines(listed.iter().map(row)),
+            CsvTable::Orders(only) => {
                 let items = listed
                     .iter()
                     .flat_map(|order| by_item(order, only.as_deref()));
@@ -124,8 +124,8 @@ impl Table {
 
     fn columns(&self) -> &'static [Column] {
         match self {
-            Table::Promotions => PROMOTIONS,
-            Table::Orders(_) => ORDERS,
+            CsvTable::Promotions => PROMOTIONS,
+            CsvTable::Orders(_) => ORDERS,
         }
     }
 }

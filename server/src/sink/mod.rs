@@ -38,7 +38,7 @@ pub(crate) use self::sql::DatabaseUrl;
 
 pub(crate) use self::kafka::KafkaOptions;
 use self::progress::SinkProgress;
-use self::sql::Writer;
+use self::sql::SqlWriter;
 pub(crate) use self::webhook::WebhookOptions;
 use crate::client::Client;
 use crate::client::flow_reader::committed_indexes;
@@ -166,7 +166,7 @@ pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(
     let progress = start_progress(&options.flows, client).await?;
     let (stop, stopped) = watch::channel(false);
     let promotion = options.flows.promotion();
-    let writer = Writer {
+    let writer = SqlWriter {
         password: sql::password(options.password_file.as_ref())?,
         address: options.address,
         client: client.clone(),

@@ -34,19 +34,19 @@ pub struct PublishedPromotion {
     counters: AtomicCell<Counters>,
     /// Tells apart the promotions that have had the same number.
     generation: u32,
-    shared: Arc<Shared>,
+    shared: Arc<SharedCounters>,
 }
 
 /// The state that a shard shares with all published versions of one promotion number.
 #[derive(Debug, Default)]
-pub(crate) struct Shared {
+pub(crate) struct SharedCounters {
     pub(crate) attempts: Attempts,
     /// The number of unpublished batches that make the promotion unsettled. Any thread may read it.
     /// Only one thread at a time writes it: the actor during a job, or the host between jobs.
     unsettled: AtomicU32,
 }
 
-impl Shared {
+impl SharedCounters {
     fn unsettle(&self) {
         let unsettled = self.unsettled.load(Ordering::Relaxed);
         self.unsettled.store(unsettled + 1, Ordering::Release);

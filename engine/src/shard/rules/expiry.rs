@@ -5,7 +5,7 @@ use crate::limits::CLOCK_TOLERANCE_MS;
 use crate::promotion::CloseReason;
 use crate::record::{PromotionChanged, Record};
 use crate::shard::Shard;
-use crate::shard::state::promotions::Stage;
+use crate::shard::state::promotions::PromotionStage;
 
 impl Shard {
     /// The slot of an order whose payment deadline has passed. After that order is closed, the next
@@ -16,7 +16,7 @@ impl Shard {
 
     /// At most `limit` records that close promotions whose end time has passed.
     pub fn ended(&self, now: UnixMs, limit: usize) -> Vec<Record> {
-        let over = self.promotions.due(Stage::Open, now);
+        let over = self.promotions.due(PromotionStage::Open, now);
         let close = |promotion_id: &PromotionId| Record::PromotionClosed {
             promotion_id: promotion_id.clone(),
             reason: CloseReason::Ended,

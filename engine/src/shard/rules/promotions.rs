@@ -10,7 +10,7 @@ use crate::order::OrderState;
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
 use crate::record::{PromotionChanged, Record};
 use crate::shard::state::orders::Line;
-use crate::shard::state::promotions::Stage;
+use crate::shard::state::promotions::PromotionStage;
 use crate::shard::{DecisionContext, Shard};
 
 impl Shard {
@@ -189,11 +189,14 @@ impl Shard {
         let in_state = |number: &u32| {
             state.is_none_or(|state| self.promotion_at(*number).state(context.now) == state)
         };
-        let first_of = |stage: &Stage| {
+        let first_of = |stage: &PromotionStage| {
             let numbers = self.promotions.after(*stage, after);
             numbers.filter(in_state).take(limit)
         };
-        let mut numbers: Vec<u32> = Stage::of_state(state).iter().flat_map(first_of).collect();
+        let mut numbers: Vec<u32> = PromotionStage::of_state(state)
+            .iter()
+            .flat_map(first_of)
+            .collect();
         numbers.sort_by_key(|number| &self.promotion_at(*number).id);
         let first = numbers.into_iter().take(limit);
         Answer::Promotions(first.map(|number| self.view_at(number, context)).collect())

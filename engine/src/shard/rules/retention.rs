@@ -12,7 +12,7 @@ use crate::order::Order;
 use crate::promotion::CloseReason;
 use crate::record::Record;
 use crate::shard::Shard;
-use crate::shard::state::promotions::Stage;
+use crate::shard::state::promotions::PromotionStage;
 
 /// How long closed orders and promotions are kept, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Shard {
     pub fn promotion_purge_record(&self, now: UnixMs, retention: Retention) -> Option<Record> {
         let closed_by = UnixMs(now.0.checked_sub(retention.closed_ms)?);
         let first = |stage| self.promotions.due(stage, closed_by).next();
-        let promotion = first(Stage::Deleted).or_else(|| first(Stage::Ended))?;
+        let promotion = first(PromotionStage::Deleted).or_else(|| first(PromotionStage::Ended))?;
         Some(Record::PromotionForgotten {
             promotion: Box::new(promotion.clone()),
             at: now,

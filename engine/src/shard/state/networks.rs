@@ -12,7 +12,7 @@ use crate::shard::{Shard, ip_bytes, ip_of};
 
 /// The addresses of a network that have units of a promotion.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Network {
+pub(crate) struct NetworkUsage {
     /// The total units of these addresses.
     units: u32,
     /// Their slots in the table of IP usage.

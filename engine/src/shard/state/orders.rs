@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::slab::Slab;
-use super::texts::Text;
+use super::texts::TextAddress;
 use crate::ids::UnixMs;
 use crate::limits::DEADLINE_BUCKET_MS_LOG2;
 use crate::order::{OrderState, ReturnReason};
@@ -53,7 +53,7 @@ pub(crate) struct OrderSlot {
     /// Deadline list links while open, time of closing (low, high) when closed.
     links: [u32; 2],
     /// The order id.
-    pub(crate) id: Text,
+    pub(crate) id: TextAddress,
     /// From the grant to the payment deadline, in milliseconds.
     pub(crate) pay_within_ms: u32,
     /// The first line. Further lines are in `Shard::more_lines`.
@@ -77,7 +77,7 @@ const REASONS: [ReturnReason; 4] = [
 
 impl OrderSlot {
     pub(crate) fn new(
-        id: Text,
+        id: TextAddress,
         granted_at: UnixMs,
         pay_within_ms: u32,
         channel: Channel,
@@ -94,7 +94,7 @@ impl OrderSlot {
 
     /// Whether the slot is taken by an order.
     pub(crate) fn taken(&self) -> bool {
-        self.stamp != 0 || self.line.quantity != 0 || self.id != Text::default()
+        self.stamp != 0 || self.line.quantity != 0 || self.id != TextAddress::default()
     }
 
     pub(crate) fn granted_at(&self) -> UnixMs {
@@ -166,7 +166,7 @@ fn joined([low, high]: [u32; 2]) -> u64 {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Bucket {
+struct DeadlineBucket {
     number: u64,
     first: u32,
 }
@@ -175,7 +175,7 @@ struct Bucket {
 #[derive(Debug, Clone)]
 pub(crate) struct Deadlines {
     by_number: BTreeMap<u64, u32>,
-    buckets: Slab<Bucket>,
+    buckets: Slab<DeadlineBucket>,
     /// Caches the last bucket used, because grabs that arrive together usually share it.
     latest: Option<(u64, u32)>,
 }
@@ -202,7 +202,7 @@ impl Deadlines {
             _ => {
                 let buckets = &mut self.buckets;
                 *self.by_number.entry(number).or_insert_with(|| {
-                    buckets.insert(Bucket {
+                    buckets.insert(DeadlineBucket {
                         number,
                         first: NONE,
                     })

@@ -14,21 +14,25 @@ use crate::promotion::{CloseReason, Promotion, PromotionState};
 
 /// The lifecycle stage of a promotion according to its records, regardless of the clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum PromotionStage {
     Open,
     Ended,
     Deleted,
 }
 
-impl Stage {
+impl PromotionStage {
     /// The stages that a promotion in this state can have. `None` means any state.
-    pub(crate) fn of_state(state: Option<PromotionState>) -> &'static [Stage] {
+    pub(crate) fn of_state(state: Option<PromotionState>) -> &'static [PromotionStage] {
         match state {
-            None => &[Stage::Open, Stage::Ended, Stage::Deleted],
+            None => &[
+                PromotionStage::Open,
+                PromotionStage::Ended,
+                PromotionStage::Deleted,
+            ],
             // A promotion is past its end time shortly before the record that closes it is written.
-            Some(PromotionState::Ended) => &[Stage::Open, Stage::Ended],
-            Some(PromotionState::Deleted) => &[Stage::Deleted],
-            Some(_) => &[Stage::Open],
+            Some(PromotionState::Ended) => &[PromotionStage::Open, PromotionStage::Ended],
+            Some(PromotionState::Deleted) => &[PromotionStage::Deleted],
+            Some(_) => &[PromotionStage::Open],
         }
     }
 }
@@ -39,7 +43,7 @@ impl Stage {
 pub(crate) struct Promotions {
     slots: Vec<Slot>,
     free: Vec<u32>,
-    /// Indexed by [`Stage`].
+    /// Indexed by [`PromotionStage`].
     lists: [Lists; 3],
     /// Promotions that were closed because they reached their end time, sorted by that time.
     timed_out: BTreeSet<(UnixMs, u32)>,
@@ -87,7 +91,7 @@ impl Promotions {
     /// The promotion numbers of a stage, sorted by id, starting after `id`.
     pub(crate) fn after(
         &self,
-        stage: Stage,
+        stage: PromotionStage,
         id: Option<&PromotionId>,
     ) -> impl Iterator<Item = u32> {
         let from = id.map_or(Bound::Unbounded, Bound::Excluded);
@@ -98,7 +102,11 @@ impl Promotions {
 
     /// For the open stage, the promotions that end at or before `by`. For a closed stage, the
     /// promotions without orders that were closed by then.
-    pub(crate) fn due(&self, stage: Stage, by: UnixMs) -> impl Iterator<Item = &Promotion> {
+    pub(crate) fn due(
+        &self,
+        stage: PromotionStage,
+        by: UnixMs,
+    ) -> impl Iterator<Item = &Promotion> {
         let due = self.lists[stage as usize].by_time.range(..=(by, u32::MAX));
         due.map(|(_, number)| &self[*number as usize])
     }
@@ -179,9 +187,9 @@ impl Promotions {
         let promotion = &self[number as usize];
         let is_empty = !self.has_orders(number);
         let (stage, time) = match promotion.closed {
-            None => (Stage::Open, promotion.terms.ends_at),
-            Some((CloseReason::Ended, at)) => (Stage::Ended, is_empty.then_some(at)),
-            Some((CloseReason::Deleted, at)) => (Stage::Deleted, is_empty.then_some(at)),
+            None => (PromotionStage::Open, promotion.terms.ends_at),
+            Some((CloseReason::Ended, at)) => (PromotionStage::Ended, is_empty.then_some(at)),
+            Some((CloseReason::Deleted, at)) => (PromotionStage::Deleted, is_empty.then_some(at)),
         };
         let id = promotion.id.clone();
         (&mut self.lists[stage as usize], id, time)

@@ -31,7 +31,7 @@ const _: () = assert!(crate::limits::ORDERS_MAX <= 1 << INDEX_BITS);
 /// The address of a string: its class (4 bits), its padding (2 bits) and its index in the class.
 /// For a long string, the class is 15 and the padding bits select the long class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Text(u32);
+pub(crate) struct TextAddress(u32);
 
 #[derive(Debug, Clone)]
 struct Class {
@@ -50,7 +50,7 @@ pub(crate) struct Texts {
     nearly_full: bool,
 }
 
-impl Text {
+impl TextAddress {
     fn class(self) -> usize {
         let class = (self.0 >> 28) as usize;
         if class < SHORT_CLASSES {
@@ -115,7 +115,7 @@ impl Texts {
     }
 
     /// Stores `bytes`, which must be no longer than an id.
-    pub(crate) fn insert(&mut self, bytes: &[u8]) -> Text {
+    pub(crate) fn insert(&mut self, bytes: &[u8]) -> TextAddress {
         assert!(!bytes.is_empty(), "ids were checked when they were made");
         let number = class_of(bytes.len());
         let width = width_of(number);
@@ -148,7 +148,7 @@ impl Texts {
         chunk[offset..offset + bytes.len()].copy_from_slice(bytes);
         let class = u32::try_from(class).expect("16 classes");
         let padding = u32::try_from(padding).expect("less than a step");
-        Text(class << 28 | padding << INDEX_BITS | index)
+        TextAddress(class << 28 | padding << INDEX_BITS | index)
     }
 
     /// How many texts are kept.
@@ -159,7 +159,7 @@ impl Texts {
     }
 
     /// The bytes at `text`.
-    pub(crate) fn get(&self, text: Text) -> &[u8] {
+    pub(crate) fn get(&self, text: TextAddress) -> &[u8] {
         let class = text.class();
         let width = width_of(class);
         let offset = text.index() % CHUNK_TEXTS * width;
@@ -173,7 +173,7 @@ impl Texts {
     }
 
     /// Frees a string.
-    pub(crate) fn remove(&mut self, text: Text) {
+    pub(crate) fn remove(&mut self, text: TextAddress) {
         let index = u32::try_from(text.index()).expect("an index has 26 bits");
         let class = &mut self.classes[text.class()];
         class.chunks[text.index() / CHUNK_TEXTS].free_slot();
@@ -190,7 +190,7 @@ mod tests {
         let mut texts = Texts::new();
         let all = [b'x'; crate::limits::ID_BYTES_MAX];
         let lengths = || (1..=all.len()).chain((1..=all.len()).rev());
-        let kept: Vec<Text> = lengths()
+        let kept: Vec<TextAddress> = lengths()
             .map(|length| texts.insert(&all[..length]))
             .collect();
         for (length, text) in lengths().zip(&kept) {

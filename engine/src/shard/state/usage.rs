@@ -13,7 +13,7 @@ use foldhash::quality::SeedableRandomState;
 use super::index::{Index, PARTITIONS, Search, Vacancy};
 use super::orders::NONE;
 use super::slab::Slab;
-use super::texts::{Text, Texts};
+use super::texts::{TextAddress, Texts};
 
 /// Hashes client-chosen keys with a secret seed, to prevent hash flooding.
 #[derive(Debug, Clone)]
@@ -45,7 +45,7 @@ impl KeyHasher {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Usage {
-    key: Text,
+    key: TextAddress,
     promotion: u32,
     units: u32,
     orders: u32,

@@ -35,7 +35,7 @@ impl SequencerTask {
                 }
                 LogEvent::Other { index } => sequencer.handle_other(index),
                 LogEvent::Snapshot { index, replica } => {
-                    sequencer.handle_snapshot(index, *replica)?
+                    sequencer.handle_snapshot(index, *replica)?;
                 }
                 LogEvent::Refused { tag } => sequencer.handle_refused(tag)?,
                 LogEvent::Unknown { tag } => sequencer.handle_unknown(tag),

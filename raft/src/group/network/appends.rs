@@ -15,7 +15,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendRe
 use qiang_engine::codec;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Connection, response, rpc_error, unreachable};
+use super::{RaftConnection, response, rpc_error, unreachable};
 use crate::group::messages::Append;
 use crate::lease::follower_acks::FollowerAcks;
 use crate::log::types::TypeConfig;
@@ -35,7 +35,7 @@ const APPEND_BYTES_IN_FLIGHT_MAX: usize = 1 << 20;
 /// stale reads.
 const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
-impl Connection {
+impl RaftConnection {
     pub(super) fn append(&self, request: &AppendEntriesRequest<TypeConfig>) -> SentAppend {
         let payload = codec::encode(&GroupMessage {
             group: self.group.0,

@@ -61,7 +61,7 @@ pub struct Network {
 }
 
 /// One group's connection to one peer, on one lane.
-pub struct Connection {
+pub struct RaftConnection {
     group: GroupId,
     peers: Peers,
     follower_acks: Arc<FollowerAcks>,
@@ -70,9 +70,9 @@ pub struct Connection {
 }
 
 impl Network {
-    fn connection(&self, target: u64, node: &NodeInfo, lane: Lane) -> Connection {
+    fn connection(&self, target: u64, node: &NodeInfo, lane: Lane) -> RaftConnection {
         self.peers.set_address(target, &node.peer_address);
-        Connection {
+        RaftConnection {
             group: self.group,
             peers: self.peers.clone(),
             follower_acks: self.follower_acks.clone(),
@@ -83,17 +83,17 @@ impl Network {
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Connection;
+    type Network = RaftConnection;
 
-    async fn new_client(&mut self, target: u64, node: &NodeInfo) -> Connection {
+    async fn new_client(&mut self, target: u64, node: &NodeInfo) -> RaftConnection {
         self.connection(target, node, Lane::Log)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &NodeInfo) -> Connection {
+    async fn new_heartbeat_client(&mut self, target: u64, node: &NodeInfo) -> RaftConnection {
         self.connection(target, node, Lane::Control)
     }
 
-    async fn new_snapshot_client(&mut self, target: u64, node: &NodeInfo) -> Connection {
+    async fn new_snapshot_client(&mut self, target: u64, node: &NodeInfo) -> RaftConnection {
         self.connection(target, node, Lane::Bulk)
     }
 }
@@ -120,7 +120,7 @@ fn response<T: DeserializeOwned>(
     })
 }
 
-impl Connection {
+impl RaftConnection {
     fn call(&self, lane: Lane, kind: MessageKind, what: &impl Serialize) -> Call {
         let payload = codec::encode(&GroupMessage {
             group: self.group.0,
@@ -143,7 +143,7 @@ impl Connection {
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for Connection {
+impl RaftNetworkV2<TypeConfig> for RaftConnection {
     type SnapshotData = SnapshotFile;
 
     async fn append_entries(

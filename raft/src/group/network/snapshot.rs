@@ -12,7 +12,7 @@ use openraft::raft::SnapshotResponse;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use qiang_storage::SnapshotReader;
 
-use super::Connection;
+use super::RaftConnection;
 use crate::group::messages::{SnapshotChunk, SnapshotInstall};
 use crate::log::types::TypeConfig;
 use crate::peer::rpc::MessageKind;
@@ -28,7 +28,7 @@ const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of the installation, during which the follower reads the whole snapshot.
 const SNAPSHOT_INSTALL_TIMEOUT: Duration = Duration::from_mins(2);
 
-impl Connection {
+impl RaftConnection {
     /// Sends a snapshot file one chunk at a time, then requests its installation.
     pub(super) async fn send_snapshot(
         &self,

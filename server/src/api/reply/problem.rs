@@ -103,7 +103,7 @@ impl Problem {
         Self::new(
             408,
             "request_timeout",
-            "The request arrived too slowly",
+            "The request came too slowly",
             detail,
         )
         .closing()
@@ -138,7 +138,12 @@ impl Problem {
     /// 403: a cross-origin request was rejected (CSRF, DNS rebinding).
     pub(crate) fn foreign_page() -> Self {
         let detail = "the request came from a page of another site, or its Host is a domain name; a node without tokens must be addressed by IP address or as localhost, and a browser may change it only from the node's own console";
-        Self::new(403, "foreign_page", "Cross-origin request refused", detail)
+        Self::new(
+            403,
+            "foreign_page",
+            "Asked by a page of another site",
+            detail,
+        )
     }
 
     /// 404: no such route.
@@ -207,7 +212,7 @@ impl Problem {
     /// 410: the pagination cursor is no longer valid, because the leader changed.
     pub(crate) fn orders_moved() -> Self {
         let detail = "the leader changed during this listing, and the new leader stores orders in a different sequence: start again from the first page";
-        Self::new(410, "orders_moved", "Restart the listing", detail)
+        Self::new(410, "orders_moved", "Begin anew", detail)
     }
 
     /// 404: this configuration version is not in the history.

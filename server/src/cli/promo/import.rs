@@ -22,7 +22,7 @@ use crate::client::Client;
 use crate::program::Failure;
 use crate::program::terminal::{print_stderr, printable};
 use crate::sheets::cell::{money, time};
-use crate::sheets::file::{Bounds, has_json_lines};
+use crate::sheets::file::{FileBounds, has_json_lines};
 use crate::sheets::warnings::Warning;
 use crate::sheets::{self, Assignment, Content, Error, Mapping, Options, Outcome, Row, Sheet};
 
@@ -30,7 +30,7 @@ use crate::sheets::{self, Assignment, Content, Error, Mapping, Options, Outcome,
 const FILE_BYTES_MAX: usize = 64 << 20;
 
 /// The preview keeps all rows in memory.
-const BOUNDS: Bounds = Bounds {
+const BOUNDS: FileBounds = FileBounds {
     rows: 100_000,
     bytes: 256 << 20,
 };

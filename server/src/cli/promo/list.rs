@@ -16,7 +16,7 @@ use crate::client::url::with_query;
 use crate::program::Failure;
 use crate::program::terminal::cell;
 use crate::sheets::cell::time::time_of;
-use crate::sheets::write::Table;
+use crate::sheets::write::CsvTable;
 
 /// The maximum page size of the promotion list.
 const PAGE_MAX: usize = 1000;
@@ -76,7 +76,7 @@ pub(super) async fn run(args: &ListArgs, client: &Client, out: &mut Output) -> R
         return out.json(&json!({"promotions": promotions, "next": next}).to_string());
     }
     if out.is_csv() {
-        return out.csv(&Table::Promotions, &promotions);
+        return out.csv(&CsvTable::Promotions, &promotions);
     }
     let columns = [
         "PROMOTION",

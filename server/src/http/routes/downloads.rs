@@ -22,7 +22,7 @@ use crate::api::request::query::Query;
 use crate::api::{Problem, ServerContext};
 use crate::service::Service;
 use crate::service::order_list::{Listing, OrderCursor, OrderPage};
-use crate::sheets::write::{Language, Table};
+use crate::sheets::write::{CsvTable, Language};
 
 /// Number of promotions or orders fetched at a time.
 const PAGE_SIZE: usize = 256;
@@ -31,7 +31,7 @@ const PAGE_SIZE: usize = 256;
 static DOWNLOAD_PERMITS: Semaphore = Semaphore::const_new(4);
 
 /// A list's filter and pagination cursor.
-enum ListPosition {
+enum DownloadPosition {
     Promotions(Option<PromotionState>, Option<PromotionId>),
     Orders(Box<Listing>, Option<OrderCursor>),
 }
@@ -39,24 +39,24 @@ enum ListPosition {
 /// Downloads all promotions, or those in one state.
 pub(crate) async fn promotions(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
-    let all = ListPosition::Promotions(promotions::take_state(&mut query)?, None);
-    download(context, query, Table::Promotions, all).await
+    let all = DownloadPosition::Promotions(promotions::take_state(&mut query)?, None);
+    download(context, query, CsvTable::Promotions, all).await
 }
 
 /// Downloads all orders that match a filter.
 pub(crate) async fn orders(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let filter = orders::take_filter(&mut query)?;
-    let table = Table::Orders(filter.promotion_id.as_ref().map(ToString::to_string));
-    let all = ListPosition::Orders(Box::new(Listing::new(filter)), None);
+    let table = CsvTable::Orders(filter.promotion_id.as_ref().map(ToString::to_string));
+    let all = DownloadPosition::Orders(Box::new(Listing::new(filter)), None);
     download(context, query, table, all).await
 }
 
 async fn download(
     context: &ServerContext,
     mut query: Query,
-    table: Table,
-    all: ListPosition,
+    table: CsvTable,
+    all: DownloadPosition,
 ) -> ApiResult {
     let zone = take_zone(&mut query)?.unwrap_or(TimeZone::UTC);
     let language = match query.take("language").as_deref() {
@@ -83,13 +83,13 @@ async fn download(
     Ok(Reply::streamed(200, Media::Csv, body))
 }
 
-impl ListPosition {
+impl DownloadPosition {
     async fn next_page(
         self,
         service: &Service,
-    ) -> Result<(Vec<Value>, Option<ListPosition>), Problem> {
+    ) -> Result<(Vec<Value>, Option<DownloadPosition>), Problem> {
         match self {
-            ListPosition::Promotions(state, after) => {
+            DownloadPosition::Promotions(state, after) => {
                 let views = service.list_promotions(state, after, PAGE_SIZE).await?;
                 let now = service.now();
                 let page = views
@@ -100,16 +100,16 @@ impl ListPosition {
                     .map(|view| view.promotion.id.clone());
                 Ok((
                     page.collect(),
-                    last.map(|id| ListPosition::Promotions(state, Some(id))),
+                    last.map(|id| DownloadPosition::Promotions(state, Some(id))),
                 ))
             }
-            ListPosition::Orders(mut listing, after) => {
+            DownloadPosition::Orders(mut listing, after) => {
                 let OrderPage { orders, next, .. } =
                     listing.page(service, after, PAGE_SIZE).await?;
                 let page = orders.iter().map(|order| json!(OrderJson::from(order)));
                 Ok((
                     page.collect(),
-                    next.map(|next| ListPosition::Orders(listing, Some(next))),
+                    next.map(|next| DownloadPosition::Orders(listing, Some(next))),
                 ))
             }
         }

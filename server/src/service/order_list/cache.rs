@@ -27,9 +27,9 @@ type SharedListing = Arc<tokio::sync::Mutex<Listing>>;
 
 /// The listings of this node, by id.
 #[derive(Default)]
-pub(in crate::service) struct ListingCache(Arc<Mutex<BTreeMap<u64, Entry>>>);
+pub(in crate::service) struct ListingCache(Arc<Mutex<BTreeMap<u64, CachedListing>>>);
 
-struct Entry {
+struct CachedListing {
     listing: SharedListing,
     filter: OrderFilter,
     bytes: usize,
@@ -38,7 +38,7 @@ struct Entry {
     expiry: AbortHandle,
 }
 
-impl Drop for Entry {
+impl Drop for CachedListing {
     fn drop(&mut self) {
         self.expiry.abort();
     }
@@ -67,7 +67,7 @@ impl ListingCache {
                 lock(&cache).remove(&id);
             }
         });
-        let entry = Entry {
+        let entry = CachedListing {
             listing: shared.clone(),
             filter: listing.filter.clone(),
             bytes: listing.bytes(),

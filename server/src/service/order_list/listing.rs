@@ -67,7 +67,7 @@ struct Found {
 
 /// The time limits of one page.
 #[derive(Clone, Copy)]
-struct Budget {
+struct ListingBudget {
     /// When to stop searching and return a short page.
     until: Instant,
     deadline: Instant,
@@ -116,7 +116,7 @@ impl Listing {
     ) -> Result<OrderPage, ListRefusal> {
         let (now, deadline) = (Instant::now(), service.deadline());
         let until = now + deadline.saturating_duration_since(now) / 2;
-        let budget = Budget { until, deadline };
+        let budget = ListingBudget { until, deadline };
         let after = after.map(|cursor| cursor.position);
         if let Some(after) = &after {
             self.advance_to(after);
@@ -194,7 +194,7 @@ impl Listing {
         after: Option<Key>,
         orders: &mut Vec<Order>,
         limit: usize,
-        budget: Budget,
+        budget: ListingBudget,
     ) -> Result<Option<ListPosition>, ListRefusal> {
         // One order more than the limit shows that there is a next page.
         while self.pass != Pass::Done && self.ready().nth(limit).is_none() {
@@ -234,7 +234,11 @@ impl Listing {
     }
 
     /// Scans the next held orders into the queue.
-    async fn scan_held(&mut self, service: &Service, budget: Budget) -> Result<(), ListRefusal> {
+    async fn scan_held(
+        &mut self,
+        service: &Service,
+        budget: ListingBudget,
+    ) -> Result<(), ListRefusal> {
         let found = self.search(service, self.scan, 0, budget).await?;
         let is_new_leader = self.layout.replace(found.layout) != Some(found.layout);
         if is_new_leader && self.scan.take().is_some() {
@@ -281,7 +285,7 @@ impl Listing {
         &self,
         service: &Service,
         queued: &[(&Key, &PromotionId)],
-        budget: Budget,
+        budget: ListingBudget,
     ) -> Result<Vec<Order>, ListRefusal> {
         let mut commands = Vec::with_capacity(queued.len());
         for ((_, order_id), promotion_id) in queued {
@@ -316,7 +320,7 @@ impl Listing {
         start: Position,
         cursor_layout: Option<u16>,
         limit: usize,
-        budget: Budget,
+        budget: ListingBudget,
     ) -> Result<(Vec<Order>, Option<ListPosition>), ListRefusal> {
         let (mut orders, mut from, mut layout) = (Vec::new(), start, cursor_layout);
         loop {
@@ -358,7 +362,7 @@ impl Listing {
         service: &Service,
         from: Option<Position>,
         closed_max: usize,
-        budget: Budget,
+        budget: ListingBudget,
     ) -> Result<Found, ListRefusal> {
         let find = Command::FindOrders(Box::new(OrderSearch {
             filter: self.filter.clone(),

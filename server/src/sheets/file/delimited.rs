@@ -6,13 +6,13 @@
 use csv::{Position, ReaderBuilder, StringRecord};
 
 use super::grid::Budget;
-use super::{Bounds, Grid, Oddity};
+use super::{FileBounds, Grid, Oddity};
 use crate::sheets::error::Error;
 
 pub(super) const SEPARATORS: [u8; 3] = *b",;\t";
 
 /// Splits a text into cells. Its lines must end with `\n`.
-pub(super) fn read(text: &str, separator: u8, bounds: Bounds) -> Result<Grid, Error> {
+pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> Result<Grid, Error> {
     let mut reader = ReaderBuilder::new()
         .delimiter(separator)
         .has_headers(false)

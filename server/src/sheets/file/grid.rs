@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 
-use super::{Bounds, Confidence};
+use super::{Confidence, FileBounds};
 use crate::sheets::error::Error;
 
 /// Approximate memory that a cell takes in addition to its text, in bytes.
@@ -126,7 +126,7 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub(super) fn new(bounds: Bounds) -> Self {
+    pub(super) fn new(bounds: FileBounds) -> Self {
         Budget {
             used: 0,
             bytes_max: bounds.bytes,

@@ -1,6 +1,6 @@
 //! Turns the bytes of a file into cells or into JSON lines. The file name is not used.
 //!
-//! Invariant: memory use stays within the [`Bounds`], whatever sizes the file declares.
+//! Invariant: memory use stays within the [`FileBounds`], whatever sizes the file declares.
 
 mod delimited;
 mod grid;
@@ -36,14 +36,14 @@ const OTHER_KINDS: [(&[u8], &str); 10] = [
 
 /// Size limits for one file.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Bounds {
+pub(crate) struct FileBounds {
     /// The maximum number of promotions.
     pub(crate) rows: usize,
     /// The maximum size of an unpacked workbook, and of all cells together.
     pub(crate) bytes: usize,
 }
 
-impl Bounds {
+impl FileBounds {
     /// Fails if `rows` promotions are too many.
     pub(crate) fn check_rows(self, rows: usize) -> Result<(), Error> {
         if rows > self.rows {
@@ -68,7 +68,7 @@ pub(super) enum Opened {
 /// says whether the required headings were found.
 pub(super) fn open<Score: Ord>(
     bytes: &[u8],
-    bounds: Bounds,
+    bounds: FileBounds,
     score: impl Fn(&Grid) -> (bool, Score),
 ) -> Result<Opened, Error> {
     if bytes.starts_with(b"PK\x03\x04") {

@@ -107,13 +107,13 @@ pub(super) struct Heading {
 
 /// The heading rows of a table.
 #[derive(Debug)]
-pub(super) struct Header {
+pub(super) struct HeadingRows {
     pub(super) last_row: u32,
     /// One for each column that has a heading or a value, in column order.
     pub(super) headings: Vec<Heading>,
 }
 
-impl Header {
+impl HeadingRows {
     pub(super) fn read(grid: &Grid, first: &Candidate, mapping: &Mapping) -> Result<Self, Error> {
         let mut rows = vec![first.row];
         for (row, cells) in grid.rows.range(first.row + 1..).take(ROWS_SEARCHED) {
@@ -147,7 +147,7 @@ impl Header {
             return Err(Error::TooLarge(format!("more than {COLUMNS_MAX} columns")));
         }
         let headings = columns.into_iter().map(|at| heading(grid, &rows, at));
-        Ok(Header {
+        Ok(HeadingRows {
             last_row,
             headings: headings.collect(),
         })

@@ -28,7 +28,7 @@ use super::error::Error;
 use super::file::{Cells, Confidence, Grid, OTHER_ENCODING, cell_name};
 use field::Topic;
 use layout::{ColumnProblem, ColumnReport, Note};
-use locate::{Header, Heading};
+use locate::{Heading, HeadingRows};
 use names::Meaning;
 use select::Selection;
 
@@ -106,7 +106,7 @@ impl<'a> Table<'a> {
                 },
             ));
         };
-        let header = Header::read(grid, &candidate, &options.mapping)?;
+        let header = HeadingRows::read(grid, &candidate, &options.mapping)?;
         // An export of orders also has a promotion id and a quantity in each row.
         if (header.headings.iter()).any(|heading| is_one_of(&heading.text, "order_id|订单号")) {
             return Err(Error::OtherKind("a list of orders"));
@@ -141,7 +141,7 @@ impl<'a> Table<'a> {
         Ok((table, layout))
     }
 
-    fn layout(&self, header: &Header, selection: &Selection, options: &Options) -> Layout {
+    fn layout(&self, header: &HeadingRows, selection: &Selection, options: &Options) -> Layout {
         let report = |heading: &Heading| {
             let read = self.columns.iter().find(|column| column.at == heading.at);
             let is_tied = |(a, b): &(u32, u32)| [*a, *b].contains(&heading.at);

@@ -140,7 +140,7 @@ const QUALIFIERS: [(&str, &str, Field); 6] = [
 
 /// One of the [`NAMES`].
 #[derive(Debug, Clone, Copy)]
-struct Entry {
+struct HeadingEntry {
     field: Field,
     rank: usize,
     name: &'static str,
@@ -287,13 +287,13 @@ fn symbols(name: &str) -> String {
 }
 
 /// Looks a name up, ignoring spaces and punctuation.
-fn look_up(name: &str) -> Option<Entry> {
-    static BY_NAME: LazyLock<HashMap<&str, Entry>> = LazyLock::new(|| {
+fn look_up(name: &str) -> Option<HeadingEntry> {
+    static BY_NAME: LazyLock<HashMap<&str, HeadingEntry>> = LazyLock::new(|| {
         let ranked = |(field, names): (Field, &'static str)| {
             names
                 .split(' ')
                 .enumerate()
-                .map(move |(rank, name)| (name, Entry { field, rank, name }))
+                .map(move |(rank, name)| (name, HeadingEntry { field, rank, name }))
         };
         NAMES.into_iter().flat_map(ranked).collect()
     });

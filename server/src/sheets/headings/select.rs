@@ -1,7 +1,7 @@
 //! Chooses the column that each field is read from.
 
 use super::field::Field;
-use super::locate::{Header, Heading};
+use super::locate::{Heading, HeadingRows};
 use super::mapping::{Mapping, is_same_heading};
 use super::names::Meaning;
 use super::{Column, Table};
@@ -20,7 +20,7 @@ pub(super) struct Selection {
 
 /// Fills `table.columns`: first with the user's assignments, then by the names of the headings.
 pub(super) fn select(
-    header: &Header,
+    header: &HeadingRows,
     mapping: &Mapping,
     table: &mut Table<'_>,
 ) -> Result<Selection, Error> {
@@ -77,7 +77,7 @@ pub(super) fn select(
 }
 
 fn assign(
-    header: &Header,
+    header: &HeadingRows,
     mapping: &Mapping,
     ignored: &[u32],
     table: &mut Table<'_>,
@@ -109,7 +109,7 @@ fn assign(
 
 /// The columns with the heading `name`, or else the column with that letter or heading cell.
 fn named<'a>(
-    header: &'a Header,
+    header: &'a HeadingRows,
     name: &str,
     parameter: &'static str,
 ) -> Result<Vec<&'a Heading>, Error> {

@@ -1,7 +1,7 @@
 //! Checks that a row says what a person sees in it. Hidden rows, struck-out or merged cells, number
 //! formats and broken CSV lines can all make the stored values misleading.
 
-use super::Reader;
+use super::RowReader;
 use crate::sheets::cell::time::shape;
 use crate::sheets::cell::unit::Measure;
 use crate::sheets::cell::{CellError, money, number};
@@ -10,7 +10,7 @@ use crate::sheets::headings::{Column, Field, is_remark_on_terms};
 use crate::sheets::preview::RowProblem;
 use crate::sheets::warnings::Warning;
 
-impl Reader<'_> {
+impl RowReader<'_> {
     pub(super) fn check_appearance(&mut self) {
         let (table, cells) = (self.table, self.cells);
         self.check_line();

@@ -44,7 +44,7 @@ pub(super) fn read_all(
     let (mut skus, skus_max) = (0, options.bounds.bytes / SKU_BYTES);
     let mut row_of_id: HashMap<String, u32> = HashMap::new();
     for (row, cells) in table.rows() {
-        let mut reader = Reader {
+        let mut reader = RowReader {
             row,
             cells,
             table,
@@ -90,7 +90,7 @@ pub(super) fn read_all(
 }
 
 /// The state of reading one row.
-struct Reader<'a> {
+struct RowReader<'a> {
     row: u32,
     cells: &'a Cells,
     table: &'a Table<'a>,
@@ -100,7 +100,7 @@ struct Reader<'a> {
     warnings: Vec<Warning>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> RowReader<'a> {
     fn id(&mut self) -> Option<String> {
         self.require(Field::Id, "the promotion id");
         let id = self.read(Field::Id, |cell, _| match trimmed(cell) {

@@ -6,7 +6,7 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::Reader;
+use super::RowReader;
 use crate::sheets::cell::time::shape;
 use crate::sheets::cell::unit::Unit;
 use crate::sheets::cell::{self, CellError, time, trimmed};
@@ -18,7 +18,7 @@ use crate::sheets::warnings::Warning;
 /// A time as one text, with the field under which its errors are reported.
 type TimeText = (Field, String);
 
-impl Reader<'_> {
+impl RowReader<'_> {
     /// Sets `starts_at` and `ends_at`.
     pub(super) fn times(&mut self) -> Result<(), Error> {
         let zone = self.read(Field::Zone, |cell, _| {

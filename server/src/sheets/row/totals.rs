@@ -1,6 +1,6 @@
 //! Recognises total and subtotal rows by their label and their quantity.
 
-use super::Reader;
+use super::RowReader;
 use crate::sheets::cell;
 use crate::sheets::headings::Field;
 
@@ -18,7 +18,7 @@ pub(super) struct Totals {
 impl Totals {
     /// Whether the row is a total that can be skipped: its label says so, and its quantity is the sum
     /// of all promotions or of those since the last subtotal.
-    pub(super) fn skip(&mut self, row: &Reader<'_>, quantity: Option<u64>) -> bool {
+    pub(super) fn skip(&mut self, row: &RowReader<'_>, quantity: Option<u64>) -> bool {
         let id = row.given(Field::Id).map(|(text, _)| text);
         let has_label = match id {
             Some(id) if cell::is_total(id) => true,
@@ -41,7 +41,7 @@ impl Totals {
 
     /// Counts a promotion. Returns whether it might be a total: either its id contains a label, or
     /// it has the sum as its quantity and lacks cells that all promotions above it have.
-    pub(super) fn add(&mut self, row: &Reader<'_>, quantity: Option<u64>) -> bool {
+    pub(super) fn add(&mut self, row: &RowReader<'_>, quantity: Option<u64>) -> bool {
         let cells = row.cells.filled.len();
         let is_suspect = row.given(Field::Id).is_some_and(|(id, _)| is_label(id))
             || self.promotions > 1 && self.is_sum(quantity) && cells < self.cells_min;

@@ -4,7 +4,7 @@
 //! statement's text.
 
 use super::tables::{
-    CURSORS, Column, ColumnType, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, TABLES, Table,
+    CURSORS, ColumnType, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SqlColumn, SqlTable, TABLES,
 };
 
 /// Order lines granted more than this many seconds earlier belong to an earlier order with the same
@@ -35,7 +35,7 @@ pub(super) enum Statement {
 pub(super) struct Values {
     begin: String,
     end: String,
-    pub(super) columns: &'static [Column],
+    pub(super) columns: &'static [SqlColumn],
 }
 
 impl Values {
@@ -95,7 +95,7 @@ impl Dialect {
             .collect()
     }
 
-    fn schema_of(self, table: &Table) -> Vec<String> {
+    fn schema_of(self, table: &SqlTable) -> Vec<String> {
         let (name, lines) = (table.name, table.lines(|holds| self.type_of(holds)));
         let index = |columns: &&str| (table.index_name(columns), (*columns).to_owned());
         let indexes = table.indexes.iter().map(index);
@@ -119,8 +119,8 @@ impl Dialect {
 
     /// An expression that turns the JSON parameter into a table `given` with the columns of
     /// `table`.
-    fn given(self, table: &Table) -> String {
-        let column = |column: &Column| {
+    fn given(self, table: &SqlTable) -> String {
+        let column = |column: &SqlColumn| {
             let (name, holds) = (column.name, self.type_of(column.holds));
             match self {
                 Self::MySql => format!("{name} {holds} PATH '$.{name}'"),
@@ -144,7 +144,7 @@ impl Dialect {
     }
 
     /// An `INSERT` statement, followed by the clause `end`.
-    fn add(self, table: &Table, end: String) -> Statement {
+    fn add(self, table: &SqlTable, end: String) -> Statement {
         let insert = format!("INSERT INTO {} ({})", table.name, table.names());
         match self {
             Self::MySql => Statement::OfValues(Values {
@@ -160,7 +160,7 @@ impl Dialect {
     }
 
     /// An upsert. If the row exists, `columns` are assigned in order.
-    fn upsert(self, table: &Table, columns: &[(&str, String)]) -> Statement {
+    fn upsert(self, table: &SqlTable, columns: &[(&str, String)]) -> Statement {
         let set = columns
             .iter()
             .map(|(column, value)| format!("{column} = {value}"));
@@ -179,7 +179,7 @@ impl Dialect {
     }
 
     /// An upsert that replaces all columns.
-    fn put(self, table: &Table) -> Statement {
+    fn put(self, table: &SqlTable) -> Statement {
         let columns = table.columns.iter().map(|column| column.name);
         let columns: Vec<(&str, String)> = columns
             .map(|column| (column, self.of_new(column)))
@@ -189,7 +189,7 @@ impl Dialect {
 
     /// Updates the rows of `table` that join with the parameter rows, which have the columns of
     /// `of`.
-    fn update(self, table: &str, of: &Table, on: &str, columns: &[(&str, String)]) -> Statement {
+    fn update(self, table: &str, of: &SqlTable, on: &str, columns: &[(&str, String)]) -> Statement {
         let given = self.given(of);
         let set = columns.iter().map(|(column, value)| match self {
             Self::MySql => format!("{table}.{column} = {value}"),
@@ -205,7 +205,7 @@ impl Dialect {
 
     /// Deletes the rows of `table` that join with the parameter rows, which have the columns of
     /// `of`.
-    fn remove(self, table: &str, of: &Table, on: &str) -> Statement {
+    fn remove(self, table: &str, of: &SqlTable, on: &str) -> Statement {
         let given = self.given(of);
         Statement::OfArray(match self {
             Self::MySql => format!("DELETE {table} FROM {table} JOIN {given} ON {on}"),

@@ -27,7 +27,7 @@ use crate::program::Failure;
 use crate::settings::secret_file;
 
 pub(super) use rebuild::read;
-pub(super) use writer::{Writer, WriterOptions};
+pub(super) use writer::{SqlWriter, WriterOptions};
 
 /// The variable with the database's password.
 const PASSWORD: &str = "QIANG_DATABASE_PASSWORD";

@@ -20,7 +20,7 @@ use serde_json::Value;
 use super::database::Database;
 use super::dialect::Statements;
 use super::rows::{LineRow, OrderRow, PromotionRow, time};
-use super::writer::{SessionEnd, Writer, run, set_cursors};
+use super::writer::{SessionEnd, SqlWriter, run, set_cursors};
 use crate::client::url::url_encode;
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
@@ -33,7 +33,7 @@ const BEGINNING: u64 = 1;
 type Orders = (Vec<OrderRow>, Vec<LineRow>, Vec<String>);
 
 #[derive(Serialize)]
-struct Key<'a> {
+struct RowKey<'a> {
     order_id: &'a str,
     promotion_id: &'a str,
 }
@@ -45,7 +45,7 @@ struct CommonPrefix {
     has_gap: bool,
 }
 
-impl Writer {
+impl SqlWriter {
     /// Repairs the tables; does nothing if they have no cursors yet. Flows that the cluster does
     /// not have are saved to `lost`.
     pub(super) fn reconcile(
@@ -81,7 +81,7 @@ impl Writer {
         run(database, &statements.put_orders, &orders)?;
         run(database, &statements.put_lines, &lines)?;
         let gone_keys = || {
-            gone.iter().map(|order_id| Key {
+            gone.iter().map(|order_id| RowKey {
                 order_id,
                 promotion_id: "",
             })
@@ -89,7 +89,7 @@ impl Writer {
         run(database, &statements.remove_lines, gone_keys())?;
         run(database, &statements.remove_orders, gone_keys())?;
         run(database, &statements.put_promotions, &promotions)?;
-        let closed = closed.iter().map(|promotion_id| Key {
+        let closed = closed.iter().map(|promotion_id| RowKey {
             order_id: "",
             promotion_id,
         });

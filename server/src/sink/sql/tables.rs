@@ -22,7 +22,7 @@ pub(super) enum ColumnType {
 
 /// A column.
 #[derive(Debug)]
-pub(super) struct Column {
+pub(super) struct SqlColumn {
     pub(super) name: &'static str,
     pub(super) holds: ColumnType,
     pub(super) is_nullable: bool,
@@ -30,24 +30,24 @@ pub(super) struct Column {
 
 /// A table.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct SqlTable {
     pub(super) name: &'static str,
-    pub(super) columns: &'static [Column],
+    pub(super) columns: &'static [SqlColumn],
     pub(super) key: &'static str,
     /// The column lists of the secondary indexes.
     pub(super) indexes: &'static [&'static str],
 }
 
-const fn is(name: &'static str, holds: ColumnType) -> Column {
-    Column {
+const fn is(name: &'static str, holds: ColumnType) -> SqlColumn {
+    SqlColumn {
         name,
         holds,
         is_nullable: false,
     }
 }
 
-const fn may(name: &'static str, holds: ColumnType) -> Column {
-    Column {
+const fn may(name: &'static str, holds: ColumnType) -> SqlColumn {
+    SqlColumn {
         name,
         holds,
         is_nullable: true,
@@ -55,7 +55,7 @@ const fn may(name: &'static str, holds: ColumnType) -> Column {
 }
 
 /// Every flow, as the node sent it.
-pub(super) const FLOWS: Table = Table {
+pub(super) const FLOWS: SqlTable = SqlTable {
     name: "flows",
     columns: &[
         is("shard", ColumnType::Shard),
@@ -71,7 +71,7 @@ pub(super) const FLOWS: Table = Table {
 };
 
 /// The current state of every order.
-pub(super) const ORDERS: Table = Table {
+pub(super) const ORDERS: SqlTable = SqlTable {
     name: "orders",
     columns: &[
         is("order_id", ColumnType::Id),
@@ -91,7 +91,7 @@ pub(super) const ORDERS: Table = Table {
 };
 
 /// The quantity of each promotion in each order.
-pub(super) const LINES: Table = Table {
+pub(super) const LINES: SqlTable = SqlTable {
     name: "order_lines",
     columns: &[
         is("order_id", ColumnType::Id),
@@ -104,7 +104,7 @@ pub(super) const LINES: Table = Table {
 };
 
 /// Every promotion with its counters and terms.
-pub(super) const PROMOTIONS: Table = Table {
+pub(super) const PROMOTIONS: SqlTable = SqlTable {
     name: "promotions",
     columns: &[
         is("promotion_id", ColumnType::Id),
@@ -133,7 +133,7 @@ pub(super) const PROMOTIONS: Table = Table {
 };
 
 /// The cursor of the last applied flow of each shard.
-pub(super) const CURSORS: Table = Table {
+pub(super) const CURSORS: SqlTable = SqlTable {
     name: "cursors",
     columns: &[
         is("shard", ColumnType::Shard),
@@ -146,7 +146,7 @@ pub(super) const CURSORS: Table = Table {
 };
 
 /// Not a real table: the parameter rows of the cursors' compare-and-set update.
-pub(super) const MOVES: Table = Table {
+pub(super) const MOVES: SqlTable = SqlTable {
     name: "moves",
     columns: &[
         is("shard", ColumnType::Shard),
@@ -160,7 +160,7 @@ pub(super) const MOVES: Table = Table {
 };
 
 /// Not a real table: the keys of rows to delete.
-pub(super) const KEYS: Table = Table {
+pub(super) const KEYS: SqlTable = SqlTable {
     name: "keys",
     columns: &[
         is("order_id", ColumnType::Id),
@@ -171,9 +171,9 @@ pub(super) const KEYS: Table = Table {
 };
 
 /// The tables that exist in the database.
-pub(super) const TABLES: [&Table; 5] = [&FLOWS, &ORDERS, &LINES, &PROMOTIONS, &CURSORS];
+pub(super) const TABLES: [&SqlTable; 5] = [&FLOWS, &ORDERS, &LINES, &PROMOTIONS, &CURSORS];
 
-impl Table {
+impl SqlTable {
     /// The names of all columns, with commas between them.
     pub(super) fn names(&self) -> String {
         let names: Vec<&str> = self.columns.iter().map(|column| column.name).collect();
@@ -191,7 +191,7 @@ impl Table {
     pub(super) fn lines(&self, type_of: impl Fn(ColumnType) -> &'static str) -> String {
         let width = self.columns.iter().map(|column| column.name.len()).max();
         let width = width.unwrap_or(0);
-        let line = |column: &Column| {
+        let line = |column: &SqlColumn| {
             let (name, holds) = (column.name, type_of(column.holds));
             let null = if column.is_nullable { "" } else { " NOT NULL" };
             format!("  {name:width$}  {holds}{null},\n")

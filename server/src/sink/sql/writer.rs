@@ -73,7 +73,7 @@ pub(in crate::sink) struct WriterOptions {
 }
 
 /// Writes flows until it is stopped.
-pub(in crate::sink) struct Writer {
+pub(in crate::sink) struct SqlWriter {
     pub(in crate::sink) address: DatabaseUrl,
     pub(in crate::sink) password: Option<String>,
     pub(in crate::sink) client: Client,
@@ -107,7 +107,7 @@ impl From<Failure> for SessionEnd {
     }
 }
 
-impl Writer {
+impl SqlWriter {
     /// Writes until it is stopped or a fatal error occurs. Blocks the thread.
     pub(in crate::sink) fn run(mut self) -> Result<(), Failure> {
         let mut pause = RETRY_AFTER;

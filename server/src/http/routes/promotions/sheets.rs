@@ -16,11 +16,11 @@ use crate::api::request::query::Query;
 use crate::api::{Problem, ServerContext};
 use crate::service::import::{Imported, Offer};
 use crate::sheets::cell::{money, time};
-use crate::sheets::file::Bounds;
+use crate::sheets::file::FileBounds;
 use crate::sheets::{self, Assignment, Content, Error, Mapping, Options, Row, RowProblem, Sheet};
 
 /// As many rows as one import accepts, with 2 KiB for each.
-const BOUNDS: Bounds = Bounds {
+const BOUNDS: FileBounds = FileBounds {
     rows: LINES_MAX,
     bytes: 16 << 20,
 };

@@ -9,7 +9,7 @@ use zip::ZipArchive;
 
 use super::damaged;
 use crate::sheets::error::Error;
-use crate::sheets::file::Bounds;
+use crate::sheets::file::FileBounds;
 
 /// Approximate memory that calamine uses for one style tag in addition to its strings, in bytes.
 const TAG_BYTES: usize = 256;
@@ -26,21 +26,21 @@ const OTHER_KINDS: [(&str, &str); 4] = [
 ];
 
 /// The unpacked parts of a workbook, with their paths in lower case.
-pub(super) struct Parts(Vec<(String, Vec<u8>)>);
+pub(super) struct ArchiveParts(Vec<(String, Vec<u8>)>);
 
-/// What [`Parts::walk`] finds in an XML part.
-pub(super) enum Node<'a> {
+/// What [`ArchiveParts::walk`] finds in an XML part.
+pub(super) enum XmlNode<'a> {
     /// An opening tag, with the name of the child of the root that it belongs to.
-    Tag(&'a str, Tag<'a>),
+    Tag(&'a str, XmlTag<'a>),
     Text(&'a str),
 }
 
 /// An opening XML tag.
-pub(super) struct Tag<'a>(&'a BytesStart<'a>);
+pub(super) struct XmlTag<'a>(&'a BytesStart<'a>);
 
-impl Parts {
+impl ArchiveParts {
     /// Unpacks every part, because the sizes that an archive declares may be false.
-    pub(super) fn unpack(bytes: &[u8], bounds: Bounds) -> Result<Self, Error> {
+    pub(super) fn unpack(bytes: &[u8], bounds: FileBounds) -> Result<Self, Error> {
         let mut archive = ZipArchive::new(Cursor::new(bytes)).map_err(damaged)?;
         let has = |name| archive.index_for_name(name).is_some();
         if let Some((_, kind)) = OTHER_KINDS.iter().find(|(name, _)| has(name)) {
@@ -70,14 +70,14 @@ impl Parts {
         if !parts.iter().any(|(name, _)| name.ends_with("workbook.xml")) {
             return Err(Error::OtherKind("a zip archive"));
         }
-        Ok(Parts(parts))
+        Ok(ArchiveParts(parts))
     }
 
     /// Visits the tags and texts of the part whose path ends with `path`, if there is one.
     pub(super) fn walk(
         &self,
         path: &str,
-        mut visit: impl FnMut(Node<'_>) -> Result<(), Error>,
+        mut visit: impl FnMut(XmlNode<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let path = path.trim_start_matches(['.', '/']).to_lowercase();
         let found = self.0.iter().filter(|(name, _)| name.ends_with(&path));
@@ -95,10 +95,10 @@ impl Parts {
                         tag.local_name().as_ref().clone_into(&mut section);
                     }
                     depth += 1;
-                    visit(Node::Tag(&section, Tag(&tag)))?;
+                    visit(XmlNode::Tag(&section, XmlTag(&tag)))?;
                 }
                 Event::End(_) => depth = depth.saturating_sub(1),
-                Event::Text(text) => visit(Node::Text(&text))?,
+                Event::Text(text) => visit(XmlNode::Text(&text))?,
                 Event::Eof => return Ok(()),
                 _ => {}
             }
@@ -106,7 +106,7 @@ impl Parts {
     }
 }
 
-impl Tag<'_> {
+impl XmlTag<'_> {
     pub(super) fn is(&self, name: &str) -> bool {
         self.0.local_name().as_ref() == name
     }

@@ -16,9 +16,9 @@ use std::panic::catch_unwind;
 use calamine::{DataRef, Dimensions, ExcelDateTime, Reader, SheetType, SheetVisible, Xlsx};
 
 use super::grid::Budget;
-use super::{Bounds, Grid, Opened, Shown};
+use super::{FileBounds, Grid, Opened, Shown};
 use crate::sheets::error::Error;
-use archive::Parts;
+use archive::ArchiveParts;
 use styles::{Formulas, Styles};
 
 /// The maximum number of visible sheets: one for each day of two months. All of them are read.
@@ -30,8 +30,8 @@ const COLUMNS_MAX: u32 = 1 << 14;
 
 type Workbook<'a> = Xlsx<Cursor<&'a [u8]>>;
 
-pub(super) fn read(bytes: &[u8], bounds: Bounds) -> Result<Opened, Error> {
-    let parts = Parts::unpack(bytes, bounds)?;
+pub(super) fn read(bytes: &[u8], bounds: FileBounds) -> Result<Opened, Error> {
+    let parts = ArchiveParts::unpack(bytes, bounds)?;
     // calamine does arithmetic on numbers from the file, and an overflow panics in all our builds.
     catch_unwind(|| read_sheets(bytes, &parts, bounds))
         .unwrap_or_else(|_| Err(damaged("its content is invalid")))
@@ -41,7 +41,7 @@ fn damaged(error: impl Display) -> Error {
     Error::Damaged(format!("it does not open as an XLSX workbook ({error})"))
 }
 
-fn read_sheets(bytes: &[u8], parts: &Parts, bounds: Bounds) -> Result<Opened, Error> {
+fn read_sheets(bytes: &[u8], parts: &ArchiveParts, bounds: FileBounds) -> Result<Opened, Error> {
     let mut workbook = Workbook::new(Cursor::new(bytes)).map_err(damaged)?;
     let sheets = workbook.sheets_metadata().iter().cloned();
     let (visible, hidden): (Vec<_>, Vec<_>) = sheets

@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::archive::{Node, Parts, Tag};
+use super::archive::{ArchiveParts, XmlNode, XmlTag};
 use super::number_format;
 use crate::sheets::error::Error;
 use crate::sheets::file::grid::{Budget, Style};
@@ -37,7 +37,7 @@ pub(super) struct Styles {
 }
 
 impl Styles {
-    pub(super) fn read(parts: &Parts) -> Result<Self, Error> {
+    pub(super) fn read(parts: &ArchiveParts) -> Result<Self, Error> {
         let mut styles = Styles::default();
         let mut targets = HashMap::new();
         walk_tags(parts, "workbook.xml.rels", |_, tag| {
@@ -62,7 +62,7 @@ impl Styles {
         Ok(styles)
     }
 
-    fn add(&mut self, section: &str, tag: &Tag<'_>) {
+    fn add(&mut self, section: &str, tag: &XmlTag<'_>) {
         match section {
             "numFmts" => {
                 let format = tag.number("numFmtId").zip(tag.text("formatCode"));
@@ -85,7 +85,7 @@ impl Styles {
     /// Adds the formatting of the sheet `name` to its cells, which are already in `grid`.
     pub(super) fn apply(
         &self,
-        parts: &Parts,
+        parts: &ArchiveParts,
         name: &str,
         grid: &mut Grid,
         budget: &mut Budget,
@@ -99,17 +99,17 @@ impl Styles {
         parts.walk(path, |node| {
             let mut is_partly_struck = false;
             match node {
-                Node::Tag("cols", tag) if is_hidden(&tag, "width") => {
+                XmlNode::Tag("cols", tag) if is_hidden(&tag, "width") => {
                     let [min, max] = ["min", "max"].map(|end| tag.number(end).unwrap_or(1).max(1));
                     grid.hidden_columns.push(min - 1..=max - 1);
                 }
-                Node::Tag("sheetData", tag) if tag.is("row") => {
+                XmlNode::Tag("sheetData", tag) if tag.is("row") => {
                     (row, next_column) = (tag.number("r").unwrap_or(row.saturating_add(1)), 0);
                     if let Some(cells) = grid.rows.get_mut(&row).filter(|_| is_hidden(&tag, "ht")) {
                         cells.oddity = Some(Oddity::Hidden);
                     }
                 }
-                Node::Tag("sheetData", tag) if tag.is("c") => {
+                XmlNode::Tag("sheetData", tag) if tag.is("c") => {
                     let position = tag.text("r").and_then(|name| parse_cell_name(&name));
                     column = position.map_or(next_column, |(column, _)| column);
                     row = position.and_then(|(_, row)| row).unwrap_or(row);
@@ -118,11 +118,11 @@ impl Styles {
                     in_value = false;
                     self.apply_to_cell(&tag, (row, column), grid, budget)?;
                 }
-                Node::Tag("sheetData", tag) => {
+                XmlNode::Tag("sheetData", tag) => {
                     in_value = tag.is("v");
                     is_partly_struck = is_strike(&tag);
                 }
-                Node::Text(index) if in_value && is_shared_string => {
+                XmlNode::Text(index) if in_value && is_shared_string => {
                     let index = index.trim().parse();
                     is_partly_struck = index.is_ok_and(|at| self.struck_strings.contains(&at));
                 }
@@ -138,7 +138,7 @@ impl Styles {
 
     fn apply_to_cell(
         &self,
-        tag: &Tag<'_>,
+        tag: &XmlTag<'_>,
         (row, column): (u32, u32),
         grid: &mut Grid,
         budget: &mut Budget,
@@ -168,19 +168,19 @@ impl Styles {
 }
 
 fn walk_tags(
-    parts: &Parts,
+    parts: &ArchiveParts,
     path: &str,
-    mut visit: impl FnMut(&str, &Tag<'_>),
+    mut visit: impl FnMut(&str, &XmlTag<'_>),
 ) -> Result<(), Error> {
     parts.walk(path, |node| {
-        if let Node::Tag(section, tag) = node {
+        if let XmlNode::Tag(section, tag) = node {
             visit(section, &tag);
         }
         Ok(())
     })
 }
 
-fn formulas(settings: &Tag<'_>) -> Formulas {
+fn formulas(settings: &XmlTag<'_>) -> Formulas {
     let is_manual = settings.text("calcMode").is_some_and(|m| m == "manual");
     let is_off = |name| settings.flag(name) == Some(false);
     if is_off("calcCompleted") || is_manual && is_off("calcOnSave") {
@@ -192,11 +192,11 @@ fn formulas(settings: &Tag<'_>) -> Formulas {
     }
 }
 
-fn is_strike(tag: &Tag<'_>) -> bool {
+fn is_strike(tag: &XmlTag<'_>) -> bool {
     tag.is("strike") && tag.flag("val") != Some(false)
 }
 
 /// Whether a row or column is hidden, or its `size` attribute is 0.
-fn is_hidden(tag: &Tag<'_>, size: &str) -> bool {
+fn is_hidden(tag: &XmlTag<'_>, size: &str) -> bool {
     tag.flag("hidden") == Some(true) || tag.number(size) == Some(0)
 }
