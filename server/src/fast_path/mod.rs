@@ -12,6 +12,7 @@
 //! - `read_batch` collects the grabs of all connections and submits them.
 //! - `inbox` carries messages from other threads.
 //! - `stream` is a socket, with or without TLS.
+//!
 //! Invariant: this module does not define request semantics, authorization or response content.
 //! [`crate::api`] and [`crate::redis`] do.
 

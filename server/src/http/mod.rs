@@ -6,6 +6,7 @@
 //! - `router` dispatches a request to its handler.
 //! - `routes` has the handlers, one module per group of routes.
 //! - `socket` buffers writes and detects disconnected clients.
+//!
 //! Invariant: whatever a client sends, the response has a documented status, and the request uses
 //! bounded resources.
 

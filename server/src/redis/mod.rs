@@ -8,6 +8,7 @@
 //!   service methods as the HTTP routes.
 //! - `session`: connection setup commands, such as `AUTH` and `HELLO`.
 //! - `reply`, `parser`: encoding and decoding.
+//!
 //! Invariant: whatever HTTP rejects is rejected here too. Both protocols share tokens, roles,
 //! limits and grab semantics.
 

@@ -20,7 +20,7 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from the --help texts. Do not edit: CONTRIBUTING.md explains how to regenerate it. -->
 
-This page lists every `qiang` command. `qiang COMMAND --help` prints the same information.
+This page lists every `qiang` command. The flag `--help` prints the same information.
 
 Commands write data to standard output, and all other messages to standard error. `-o json` prints the data as JSON.
 Some commands, such as `promo delete` and `config rollback`, ask for confirmation unless you pass `--yes`. All commands

@@ -203,7 +203,7 @@ impl TicketSale {
                     }
                 }
                 OrderAction::Transfer => {
-                    (change.pin, expected.pin) = (Some(friend()), Some(friend()))
+                    (change.pin, expected.pin) = (Some(friend()), Some(friend()));
                 }
                 OrderAction::OneDrinkBack { restock } => {
                     expected.quantities[1] -= 1;
