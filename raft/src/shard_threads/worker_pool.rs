@@ -21,8 +21,8 @@ use qiang_engine::ShardIndex;
 use qiang_engine::executor::{Executor, Job, Step};
 use qiang_engine::routing::SHARDS;
 
-/// How long a thread polls for work before it sleeps. The jobs of one turn follow each other within
-/// this time, and waking a thread takes about as long.
+/// How long a thread polls a job for a ready actor before it leaves the job. Waking the thread again
+/// would take about as long.
 const POLL_FOR: Duration = Duration::from_micros(100);
 
 /// For each shard, how long threads have been running its actor.
@@ -111,7 +111,7 @@ impl Executor for WorkerPool {
 }
 
 fn run_worker(invitations: &Receiver<Invitation>, preferred: ShardIndex) {
-    while let Some(Invitation { job, busy, owner }) = next_invitation(invitations) {
+    for Invitation { job, busy, owner } in invitations {
         if catch_unwind(AssertUnwindSafe(|| {
             step_until_idle(&*job, preferred, &busy)
         }))
@@ -123,15 +123,6 @@ fn run_worker(invitations: &Receiver<Invitation>, preferred: ShardIndex) {
         }
         owner.unpark();
     }
-}
-
-/// Waits for an invitation. Returns `None` when the pool was dropped.
-fn next_invitation(invitations: &Receiver<Invitation>) -> Option<Invitation> {
-    let started = Instant::now();
-    while invitations.is_empty() && started.elapsed() < POLL_FOR {
-        thread::yield_now();
-    }
-    invitations.recv().ok()
 }
 
 /// Steps a job until it is done or has had nothing ready for [`POLL_FOR`]. With many carts, actors
