@@ -3,7 +3,7 @@
 //! Invariant: the cache is bounded in entries, bytes and idle time. Dropping a listing never fails
 //! a list: its next page reports `may_repeat`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use qiang_engine::command::OrderFilter;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 
-use super::Listing;
+use super::{Listing, OrderCursor};
 
 /// How long a listing is kept after a page. A person in the console may pause between pages.
 const IDLE_MAX: Duration = Duration::from_mins(10);
@@ -21,6 +21,10 @@ const LISTINGS_MAX: usize = 4_096;
 
 /// The memory of all listings together. It is enough for a list of ten million held orders.
 const BYTES_MAX: usize = 256 << 20;
+
+/// A cursor has 1 to this many leading zeros, or more if other lists use that number. The number is
+/// random, so that a cursor of another node is unlikely to match a listing of this node.
+const PADDINGS: u64 = 32;
 
 /// A listing. The lock serialises a request and its retry.
 type SharedListing = Arc<tokio::sync::Mutex<Listing>>;
@@ -32,6 +36,8 @@ pub(in crate::service) struct ListingCache(Arc<Mutex<BTreeMap<u64, CachedListing
 struct CachedListing {
     listing: SharedListing,
     filter: OrderFilter,
+    /// The cursors that find this listing: that of the latest page, for a retry, and the next one.
+    cursors: [Option<OrderCursor>; 2],
     bytes: usize,
     used_at: Instant,
     /// The task that removes this entry after [`IDLE_MAX`].
@@ -45,21 +51,26 @@ impl Drop for CachedListing {
 }
 
 impl ListingCache {
-    /// The listing with this id and filter, or else a new one. A listing that another node started
-    /// keeps its id, so that this node finds its own copy if it serves a later page too.
-    pub(super) fn get_or_new(&self, id: Option<u64>, filter: OrderFilter) -> SharedListing {
+    /// The listing that issued this cursor for this filter.
+    pub(super) fn get(&self, filter: &OrderFilter, cursor: &OrderCursor) -> Option<SharedListing> {
         let entries = lock(&self.0);
-        let id = match id.and_then(|id| entries.get(&id)) {
-            Some(entry) if entry.filter == filter => return entry.listing.clone(),
-            Some(_) => None,
-            None => id,
+        let is_issuer = |entry: &&CachedListing| {
+            entry.filter == *filter && entry.cursors.iter().flatten().any(|own| own == cursor)
         };
-        let listing = Listing::with_id(id.unwrap_or_else(rand::random), filter);
-        Arc::new(tokio::sync::Mutex::new(listing))
+        let entry = entries.values().find(is_issuer)?;
+        Some(entry.listing.clone())
     }
 
-    /// Keeps a listing, and drops the least recently used ones if the cache is over a bound.
-    pub(super) fn keep(&self, shared: &SharedListing, listing: &Listing) {
+    /// Keeps a listing under the cursors `retry` and `next`, and pads `next` so that no other
+    /// listing has the same cursor. Drops the least recently used listings if the cache is over a
+    /// bound.
+    pub(super) fn keep(
+        &self,
+        shared: &SharedListing,
+        listing: &Listing,
+        retry: Option<OrderCursor>,
+        next: Option<&mut OrderCursor>,
+    ) {
         let (id, cache) = (listing.id, Arc::downgrade(&self.0));
         let expiry = tokio::spawn(async move {
             sleep(IDLE_MAX).await;
@@ -67,14 +78,19 @@ impl ListingCache {
                 lock(&cache).remove(&id);
             }
         });
+        let mut entries = lock(&self.0);
+        let next = next.map(|next| {
+            next.padding = free_padding(&entries, listing, next);
+            next.clone()
+        });
         let entry = CachedListing {
             listing: shared.clone(),
             filter: listing.filter.clone(),
+            cursors: [retry, next],
             bytes: listing.bytes(),
             used_at: Instant::now(),
             expiry: expiry.abort_handle(),
         };
-        let mut entries = lock(&self.0);
         entries.insert(id, entry);
         let mut bytes: usize = entries.values().map(|entry| entry.bytes).sum();
         // A single listing may exceed the bound: without it, its list could not make progress.
@@ -89,6 +105,26 @@ impl ListingCache {
     }
 }
 
+/// A padding for `next` that no other listing with the same filter uses at that position.
+fn free_padding(
+    entries: &BTreeMap<u64, CachedListing>,
+    listing: &Listing,
+    next: &OrderCursor,
+) -> usize {
+    let taken: BTreeSet<usize> = entries
+        .iter()
+        .filter(|(id, entry)| **id != listing.id && entry.filter == listing.filter)
+        .flat_map(|(_, entry)| entry.cursors.iter().flatten())
+        .filter(|cursor| cursor.position == next.position)
+        .map(|cursor| cursor.padding)
+        .collect();
+    let mut padding = 1 + (listing.id % PADDINGS) as usize;
+    while taken.contains(&padding) {
+        padding += 1;
+    }
+    padding
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -97,16 +133,32 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    async fn keep(cache: &ListingCache, id: u64) {
-        let shared = cache.get_or_new(Some(id), OrderFilter::default());
-        cache.keep(&shared, &*shared.lock().await);
+    async fn keep(cache: &ListingCache, id: u64, next: Option<&mut OrderCursor>) {
+        let listing = Listing::with_id(id, OrderFilter::default());
+        let shared = Arc::new(tokio::sync::Mutex::new(listing));
+        cache.keep(&shared, &*shared.lock().await, None, next);
+    }
+
+    #[tokio::test]
+    async fn listings_at_the_same_position_get_different_cursors() {
+        let (cache, filter) = (ListingCache::default(), OrderFilter::default());
+        let released: OrderCursor = "~1.2.3".parse().unwrap();
+        let mut cursors = [0, PADDINGS].map(|id| (id, released.clone()));
+        for (id, cursor) in &mut cursors {
+            keep(&cache, *id, Some(cursor)).await;
+        }
+        for (id, cursor) in &cursors {
+            let listing = cache.get(&filter, cursor).unwrap();
+            assert_eq!(listing.lock().await.id, *id);
+        }
+        assert!(cache.get(&filter, &released).is_none());
     }
 
     #[tokio::test]
     async fn the_least_recently_used_listing_is_dropped_first() {
         let cache = ListingCache::default();
         for id in (0..LISTINGS_MAX as u64).chain([0, u64::MAX]) {
-            keep(&cache, id).await;
+            keep(&cache, id, None).await;
         }
         let entries = lock(&cache.0);
         assert_eq!(entries.len(), LISTINGS_MAX);

@@ -1,7 +1,8 @@
 //! The `next` and `after` values of an order list.
 //!
-//! A cursor is `L<listing id>-<position>`, or only the position. Released versions wrote only the
-//! position, so its format must not change.
+//! Released nodes must be able to continue from every cursor, so the format has no field for a
+//! listing id. Two things that those nodes tolerate tell lists apart instead: leading zeros, and a
+//! suffix on the order id (see `Listing::position_after`).
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,8 +14,8 @@ use qiang_engine::{OrderId, ShardIndex, UnixMs};
 /// Where the next page starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OrderCursor {
-    /// The id under which a node remembers the earlier pages.
-    pub(super) listing: Option<u64>,
+    /// The number of leading zeros. It tells apart the lists that are at the same position.
+    pub(super) padding: usize,
     pub(super) position: ListPosition,
 }
 
@@ -36,17 +37,15 @@ pub(super) enum ListPosition {
 
 impl fmt::Display for OrderCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(listing) = self.listing {
-            write!(f, "L{listing:x}-")?;
-        }
+        let zeros = "0".repeat(self.padding);
         match &self.position {
-            ListPosition::Held(time, None) => write!(f, "{}", time.0),
-            ListPosition::Held(time, Some(order_id)) => write!(f, "{}.{order_id}", time.0),
+            ListPosition::Held(time, None) => write!(f, "{zeros}{}", time.0),
+            ListPosition::Held(time, Some(order_id)) => write!(f, "{zeros}{}.{order_id}", time.0),
             ListPosition::Closed {
                 layout,
                 shard,
                 slot,
-            } => write!(f, "~{layout}.{}.{slot}", shard.0),
+            } => write!(f, "~{zeros}{layout}.{}.{slot}", shard.0),
         }
     }
 }
@@ -55,20 +54,16 @@ impl FromStr for OrderCursor {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let (listing, position) = match text.strip_prefix('L') {
-            Some(rest) => {
-                let (listing, position) = rest.split_once('-').ok_or(())?;
-                let listing = u64::from_str_radix(listing, 16).map_err(|_| ())?;
-                (Some(listing), position)
-            }
-            None => (None, text),
-        };
-        let position = match position.strip_prefix('~') {
+        let position = match text.strip_prefix('~') {
             Some(closed) => parse_closed(closed),
-            None => parse_held(position),
+            None => parse_held(text),
         };
-        let position = position.ok_or(())?;
-        Ok(OrderCursor { listing, position })
+        let mut cursor = OrderCursor {
+            padding: 0,
+            position: position.ok_or(())?,
+        };
+        cursor.padding = text.len().saturating_sub(cursor.to_string().len());
+        Ok(cursor)
     }
 }
 
@@ -112,9 +107,9 @@ mod tests {
             ListPosition::Held(UnixMs(1_750_000_000_000), Some(order_id)),
             closed,
         ] {
-            for listing in [None, Some(0), Some(u64::MAX)] {
+            for padding in [0, 1, 40] {
                 let position = position.clone();
-                let cursor = OrderCursor { listing, position };
+                let cursor = OrderCursor { padding, position };
                 assert_eq!(cursor.to_string().parse(), Ok(cursor));
             }
         }
@@ -124,8 +119,7 @@ mod tests {
     fn a_malformed_cursor_is_refused() {
         let never = u64::MAX.to_string();
         for wrong in [
-            "", "x", "5.", "-5", &never, "~1.2", "~1.x.3", "~0.16.0", "~1.2.3.4", "L1", "L1-",
-            "L-5", "Lx-5",
+            "", "x", "5.", "-5", &never, "~1.2", "~1.x.3", "~0.16.0", "~1.2.3.4",
         ] {
             assert_eq!(wrong.parse::<OrderCursor>(), Err(()), "{wrong:?}");
         }

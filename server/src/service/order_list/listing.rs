@@ -145,10 +145,12 @@ impl Listing {
             None => self.fill(service, None, &mut orders, limit, budget).await?,
         };
         self.latest_page[1].clone_from(&next);
-        let listing = self.has_state().then_some(self.id);
         Ok(OrderPage {
             orders,
-            next: next.map(|position| OrderCursor { listing, position }),
+            next: next.map(|position| OrderCursor {
+                padding: 0,
+                position,
+            }),
             may_repeat: self.may_repeat,
         })
     }
@@ -209,7 +211,7 @@ impl Listing {
         let is_last = self.pass == Pass::Done && self.queue.len() == page.len();
         let (time, order_id) = match (page.last(), self.closed_from) {
             (_, None) if is_last => return Ok(None),
-            (Some((last, _)), _) if is_full => (*last).clone(),
+            (Some((last, _)), _) if is_full => self.position_after(last),
             (_, Some(from)) if is_last => {
                 let wanted = limit - orders.len();
                 let closed = self.closed_orders(service, from, None, wanted, budget);
@@ -220,6 +222,17 @@ impl Listing {
             _ => (self.complete_before, None).max(after.unwrap_or((UnixMs(0), None))),
         };
         Ok(Some(ListPosition::Held(time, order_id)))
+    }
+
+    /// A key between `last` and the next queued order that only this listing uses: the order id
+    /// with the listing id as a suffix. Returns `last` itself if there is no room for the suffix.
+    fn position_after(&self, last: &Key) -> Key {
+        let (time, order_id) = last;
+        let with_suffix = |id: &OrderId| OrderId::new(&format!("{id}!{:08x}", self.id as u32)).ok();
+        let marked = (*time, order_id.as_ref().and_then(with_suffix));
+        let skips_nothing =
+            marked > *last && self.queue.range::<Key, _>(last..=&marked).count() == 1;
+        if skips_nothing { marked } else { last.clone() }
     }
 
     /// The queued orders whose place in the list is final.
@@ -426,5 +439,17 @@ mod tests {
         assert!(!may_end(70, 64));
         assert!(!may_end(64, 64));
         assert!(may_end(70, 128));
+    }
+
+    #[test]
+    fn the_suffix_of_a_position_never_skips_an_order() {
+        let key = |id: &str| (UnixMs(5), Some(OrderId::new(id).unwrap()));
+        let mut listing = Listing::with_id(0xab, OrderFilter::default());
+        for id in ["a", "b", "b!"] {
+            let promotion_id = PromotionId::new("A").unwrap();
+            listing.queue.insert(key(id), promotion_id);
+        }
+        assert_eq!(listing.position_after(&key("a")), key("a!000000ab"));
+        assert_eq!(listing.position_after(&key("b")), key("b"));
     }
 }

@@ -12,9 +12,12 @@ mod cache;
 mod cursor;
 mod listing;
 
+use std::sync::Arc;
+
 use qiang_engine::Refusal;
 use qiang_engine::command::OrderFilter;
 use qiang_engine::order::Order;
+use tokio::sync::Mutex;
 
 pub(super) use self::cache::ListingCache;
 use self::cursor::ListPosition;
@@ -53,15 +56,19 @@ impl Service {
         limit: usize,
     ) -> Result<OrderPage, ListRefusal> {
         let listings = &self.shared.listings;
-        let id = after.as_ref().and_then(|cursor| cursor.listing);
-        let shared = listings.get_or_new(id, filter);
+        let known = after
+            .as_ref()
+            .and_then(|cursor| listings.get(&filter, cursor));
+        // Several clients may hold a cursor that this node did not issue, so it finds no listing.
+        let retry = after.clone().filter(|_| known.is_some());
+        let shared =
+            known.unwrap_or_else(|| Arc::new(Mutex::new(Listing::with_id(rand::random(), filter))));
         let mut listing = shared.lock().await;
-        let is_first = after.is_none();
-        let page = listing.page(self, after, limit).await;
+        let mut page = listing.page(self, after, limit).await;
         // The listing is kept after its last page and after an error, because the client may retry.
-        let has_next = page.as_ref().is_ok_and(|page| page.next.is_some());
-        if listing.has_state() && (has_next || !is_first) {
-            listings.keep(&shared, &listing);
+        let next = page.as_mut().ok().and_then(|page| page.next.as_mut());
+        if listing.has_state() && (next.is_some() || retry.is_some()) {
+            listings.keep(&shared, &listing, retry, next);
         }
         page
     }

@@ -192,6 +192,51 @@ fn a_node_that_lacks_the_earlier_pages_continues_the_list_and_reports_it() {
 }
 
 #[test]
+fn every_cursor_has_the_form_that_released_nodes_accept() {
+    let node = Node::start();
+    let ids = sale(&node, 6);
+    for id in &ids[3..] {
+        node.order(id).confirm().expect(200);
+    }
+    let (mut page, mut held) = (node.get("/v1/orders?limit=1").expect(200), 0);
+    while let Some(next) = page["next"].as_str() {
+        if let Some(closed) = next.strip_prefix('~') {
+            let parts = closed.split('.').map(|part| part.parse::<u32>().is_ok());
+            assert_eq!(parts.collect::<Vec<_>>(), [true; 3], "{next}");
+        } else {
+            let (time, id) = next.split_once('.').expect("a time and an id");
+            let pay_by = parse_rfc3339_ms(page["orders"][0]["pay_by"].as_str().expect("a time"));
+            assert_eq!(time.trim_start_matches('0'), pay_by.to_string());
+            let is_between = ids[held].as_str() <= id && id < ids[held + 1].as_str();
+            assert!(is_between, "{next}");
+            held += 1;
+        }
+        page = next_page(&node, "limit=1", &page);
+    }
+    assert_eq!(held, 3);
+}
+
+#[test]
+fn two_lists_with_the_same_filter_each_have_every_order_once() {
+    let node = Node::start();
+    let ids = sale(&node, 8);
+    let mut pages = [(); 2].map(|()| node.get("/v1/orders?limit=2").expect(200));
+    let mut lists = pages.each_ref().map(ids_of);
+    for id in [&ids[0], &ids[7]] {
+        node.order(id).confirm().expect(200);
+    }
+    for (page, listed) in pages.iter_mut().zip(&mut lists) {
+        while !page["next"].is_null() {
+            *page = next_page(&node, "limit=2", page);
+            assert_eq!(page.get("may_repeat"), None);
+            listed.extend(ids_of(page));
+        }
+        listed.sort();
+        assert_eq!(*listed, ids);
+    }
+}
+
+#[test]
 fn later_pages_do_not_scan_the_orders_of_one_deadline_again() {
     let node = Node::start();
     let ids = sale(&node, 8_000);
