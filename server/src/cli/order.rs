@@ -1,5 +1,7 @@
 //! `qiang order`: shows, lists, changes, confirms and cancels orders.
 
+use std::collections::HashSet;
+
 use clap::{Args, Subcommand};
 use qiang_engine::{OrderId, Pin, PromotionId};
 use serde_json::{Map, Value, json};
@@ -9,7 +11,7 @@ use super::values::{KeptArg, TimeArg};
 use crate::client::url::{url_encode, with_query};
 use crate::client::{Client, ClientResponse};
 use crate::program::Failure;
-use crate::program::terminal::cell;
+use crate::program::terminal::{cell, print_stderr};
 use crate::sheets::write::CsvTable;
 
 /// The subcommands of `qiang order`.
@@ -172,6 +174,8 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
     let time = time.as_ref().and_then(Value::as_str).map(str::to_owned);
     let mut orders: Vec<Value> = Vec::new();
     let mut next: Option<String> = None;
+    let mut seen = HashSet::new();
+    let mut may_be_incomplete = false;
     loop {
         let parameters = [
             (
@@ -190,12 +194,20 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
         let page = with_query("/v1/orders", &parameters);
         let mut page = client.get(&page).await?.json()?;
         if let Some(more) = page["orders"].as_array_mut() {
+            more.retain(|order| is_new(order, &mut seen));
             orders.append(more);
         }
+        may_be_incomplete |= page["may_repeat"] == true;
         next = page["next"].as_str().map(str::to_owned);
         if next.is_none() || orders.len() >= limit {
             break;
         }
+    }
+    if may_be_incomplete {
+        print_stderr(
+            "warning: orders that changed during the listing may be missing, because a node did not \
+             know the earlier pages; run the command again against a single node",
+        );
     }
     if out.is_json() {
         return out.json(&json!({"orders": orders, "next": next}).to_string());
@@ -217,6 +229,20 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
     };
     let columns = ["ORDER", "STATE", "PIN", "ITEMS", "PAY BY"];
     out.table(&columns, &orders.iter().map(row).collect::<Vec<_>>())
+}
+
+/// Adds an order to `seen`, and returns whether it was absent. Old data may have two orders with
+/// the same id, but those have no promotion in common.
+fn is_new(order: &Value, seen: &mut HashSet<(String, String)>) -> bool {
+    let items = order["items"].as_array().into_iter().flatten();
+    let mut promotions: Vec<String> = items.map(|item| item["promotion_id"].to_string()).collect();
+    if promotions.is_empty() {
+        promotions.push(String::new());
+    }
+    let (before, count) = (seen.len(), promotions.len());
+    let order_id = order["order_id"].to_string();
+    seen.extend(promotions.into_iter().map(|id| (order_id.clone(), id)));
+    seen.len() == before + count
 }
 
 impl UpdateOrderArgs {

@@ -6,5 +6,7 @@ mod demo;
 mod import;
 mod links;
 mod manual;
+mod order_list;
 mod output;
 mod readme;
+mod scripted_server;
