@@ -18,8 +18,10 @@ use crate::api::request::grab_body::parse_id_arg;
 use crate::api::{Problem, Route, ServerContext};
 use crate::service::{CancelOrder, Service};
 
-/// A stored cancellation must belong to a promotion. This deleted promotion holds those whose own
+/// A stored cancellation must belong to a promotion. This ended promotion holds those whose own
 /// promotion does not exist yet. Order ids are cluster-wide, so they still block the grab.
+///
+/// It must not be deleted: the orders of a deleted promotion lose the one-day minimum retention.
 const EARLY_ROLLBACKS: &str = "qiang-early-rollbacks";
 
 /// Replies to a call of `rollback.lua`.
@@ -88,7 +90,7 @@ async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> Resu
     if !has_code(&cancelled, Code::PromotionNotFound) {
         return cancelled;
     }
-    // It never goes on sale, even if this node crashes before deleting it.
+    // It never goes on sale, even if this node crashes before ending it.
     let terms = Terms {
         title: "Redis rollbacks that arrived before their promotion".to_owned(),
         starts_at: Some(UnixMs(TIME_MS_MAX)),
@@ -99,10 +101,10 @@ async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> Resu
         quantity: 1,
         terms: Box::new(terms),
     };
-    let delete = Command::DeletePromotion {
+    let end = Command::EndPromotion {
         promotion_id: holder.clone(),
     };
-    for command in [create, delete] {
+    for command in [create, end] {
         match service.promotion(&holder, command).await {
             // A concurrent rollback may have done this step already.
             Ok(_) | Err(Refusal::Rejected(_)) => {}

@@ -1,10 +1,11 @@
 //! The published Lua script gives the same replies on a real Redis and on a node.
 
 use super::serving;
-use qiang_tests::{Node, Random, RedisClient, RedisServer, skip_missing};
+use qiang_tests::{Node, Random, RedisClient, RedisServer, skip_missing, wait_until};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 const KEYS: &str = "4 C_{A}_S C_{A}_P C_{A}_I C_{A}_R";
 
@@ -140,7 +141,35 @@ fn a_rollback_before_the_promotion_exists_blocks_the_grab() {
         assert_eq!(redis.call(&call), expected, "{order}");
     }
     let holder = node.promotion_by_id("qiang-early-rollbacks");
-    assert_eq!(holder.state(), "deleted");
+    assert_eq!(holder.state(), "ended");
+}
+
+#[test]
+fn an_early_rollback_outlasts_a_short_order_retention() {
+    let (node, address) = serving(Node::builder());
+    node.cli(&["config", "set", "order_retention_ms=60000"])
+        .ok();
+    let call = |script: &str, arguments: &str| {
+        let mut redis = RedisClient::connect(&address);
+        let sha = load(&mut redis, script);
+        redis.call(&format!("EVALSHA {sha} {KEYS} {arguments}"))
+    };
+    assert_eq!(call("rollback.lua", "o-1"), "0");
+    // This younger order shows when the retention has passed.
+    let other = node.promotion("B").create();
+    node.grab("younger", "bob").of("B", 1).granted();
+    node.order("younger").confirm().expect(200);
+    other.delete().expect(200);
+    wait_until(Duration::from_mins(2), "the order is purged", || {
+        let status = node.order("younger").response().status;
+        (status == 404).then_some(()).ok_or(status.to_string())
+    });
+    assert_eq!(call("rollback.lua", "o-2"), "0");
+    node.promotion("A").quantity(5).create();
+    for order in ["o-1", "o-2"] {
+        let arguments = format!("{order} alice 203.0.113.9 1 9 9 9");
+        assert_eq!(call("grab.lua", &arguments), "-7", "{order}");
+    }
 }
 
 #[test]
