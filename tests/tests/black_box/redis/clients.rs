@@ -69,15 +69,28 @@ fn is_installed(probe: &mut Command, package: &str) -> bool {
     succeeded
 }
 
-/// Downloads client libraries. If that fails, as it does offline, marks the test as skipped.
-fn download(install: &mut Command, libraries: &str) -> bool {
+/// Whether the tests run under `.ci/run`, which always requires some programs.
+fn is_strict() -> bool {
+    std::env::var_os("TEST_REQUIRED_PROGRAMS").is_some_and(|programs| !programs.is_empty())
+}
+
+/// Downloads client libraries. If that fails, as it does offline, fails the test if they are
+/// `required`, and otherwise marks it as skipped.
+fn download(install: &mut Command, libraries: &str, required: bool) -> bool {
     let output = install.output().expect("the package manager starts");
     if !output.status.success() {
         let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(!required, "cannot download {libraries}: {errors}");
         let reason = errors.trim().lines().last().unwrap_or("no error message");
         skip(&format!("cannot download {libraries}: {reason}"));
     }
     output.status.success()
+}
+
+#[test]
+#[should_panic(expected = "cannot download a library")]
+fn a_failed_download_of_required_libraries_fails_the_test() {
+    download(&mut Command::new("false"), "a library", true);
 }
 
 #[test]
@@ -88,7 +101,7 @@ fn the_examples_in_python_work_as_printed() {
     let mut install = Command::new(&python);
     install.args(["-m", "pip", "install", "--quiet", REDIS_PY]);
     if !is_installed(create.args(["-m", "venv"]).arg(home.path()), "python3-venv")
-        || !download(&mut install, "redis-py")
+        || !download(&mut install, "redis-py", is_strict())
     {
         return;
     }
@@ -106,6 +119,7 @@ fn the_examples_for_node_work_as_printed() {
         || !download(
             install.arg(home.path()).args(NODE_CLIENTS),
             "node-redis and ioredis",
+            is_strict(),
         )
     {
         return;
