@@ -1,6 +1,8 @@
 //! Tables of headings, notes and cells, each with the promotion or the refusal that it must give.
 //! The black-box tests cover workbooks, the command line and the HTTP route.
 
+use std::time::{Duration, Instant};
+
 use encoding_rs::{BIG5, EUC_KR, GBK, SHIFT_JIS, WINDOWS_1252};
 use serde_json::{Value, json};
 
@@ -26,8 +28,8 @@ fn sheet(file: impl AsRef<[u8]>, flags: &[&str]) -> Result<Sheet, Error> {
         sheet: None,
         mapping,
         bounds: FileBounds {
-            rows: 100,
-            bytes: 1 << 20,
+            rows: 100_000,
+            bytes: 64 << 20,
         },
     };
     match read(file.as_ref(), &options)? {
@@ -189,6 +191,116 @@ fn a_note_that_contradicts_the_columns_stops_the_import() {
         ("导出时间：2127-10-01 09:00\nid,qty\na,5", json!(5)),
     ];
     check("/quantity", &starts);
+}
+
+#[test]
+fn a_note_that_states_an_end_needs_an_end_in_the_table() {
+    for (note, states_end) in [
+        ("活动截止：2127-11-11 22:00", true),
+        ("今晚十点结束（10月1日更新）", true),
+        ("活动时间：11月11日 20:00-22:00", true),
+        ("11月11日-12日 秒杀", true),
+        ("即日起至11月12日", true),
+        ("22:00止", true),
+        ("Sale ends 12 Nov 2127", true),
+        ("8 PM to 10 PM", true),
+        ("2127-11-11 ~ 2127-11-12", true),
+        ("2127-11-11 20:00 秒杀计划", false),
+        ("11月11日-20点场，售完为止", false),
+        ("Year-end sale 2127-11-11", false),
+        ("导出时间：2127-10-01 09:00", false),
+    ] {
+        for (columns, has_end) in [
+            ("开始时间\na,5,2127/11/11 20:00", false),
+            ("开始时间,结束时间\na,5,2127/11/11 20:00,", false),
+            ("开始时间,结束时间\na,5,2127/11/11 20:00,22:00", true),
+            ("活动时间\na,5,2127/11/11 20:00-22:00", true),
+        ] {
+            let file = format!("{note}\nid,qty,{columns}");
+            assert_eq!(first(&file, &[]) == "A1", states_end && !has_end, "{file}");
+            assert_eq!(first(&file, &["!A1"])["starts_at"], EIGHT, "{file}");
+        }
+    }
+}
+
+#[test]
+fn a_note_that_states_a_discount_stops_the_import() {
+    for (note, stops) in [
+        ("全场8折", true),
+        ("全场八五折", true),
+        ("折扣：0.8", true),
+        ("下单立减 ¥20", true),
+        ("满100减20", true),
+        ("第二件半价", true),
+        ("Everything 20% OFF", true),
+        ("$5 off", true),
+        ("10% discount", true),
+        ("双11折扣活动", false),
+        ("三折叠手机专场", false),
+        ("Kick-off for 2 offices", false),
+    ] {
+        let file = format!("{note}\nid,qty,原价,活动价\na,5,99,49");
+        assert_eq!(first(&file, &[]) == "A1", stops, "{file}");
+        assert_eq!(first(&file, &["!A1"])["quantity"], 5, "{file}");
+    }
+    check("/quantity", &[("id,qty,折扣,立减\na,5,,", json!(5))]);
+}
+
+#[test]
+fn many_notes_do_not_each_scan_the_table() {
+    // A scan for each note takes many minutes.
+    let started = Instant::now();
+    let file = format!("id,qty,price,x\na,5,,\n{}", ",,,元\n".repeat(40_000));
+    assert_eq!(first(&file, &[])["quantity"], 5);
+    let elapsed = started.elapsed();
+    assert!(elapsed < Duration::from_secs(90), "{elapsed:?}");
+}
+
+#[test]
+fn an_error_value_in_an_unread_column_counts_as_a_figure() {
+    let cases = [
+        ("id,库存,促销库存\na,5000,#FORMULA!", json!("C1")),
+        ("id,库存,Kontingent\na,5000,#REF!", json!("C1")),
+        ("id,库存,是否参加\na,5,是\nb,5,是\nc,5,#N/A", json!("C1")),
+        ("id,qty,开始时间,场次\na,5,2127/1/1 8:00,#N/A", json!("D1")),
+        (
+            "id,qty,limit,原价,活动价,Beginn\na,5,1,9,8,#N/A",
+            json!("F1"),
+        ),
+        ("id,库存,毛利率\na,5,#DIV/0!", json!(5)),
+        ("id,活动库存,仓库库存\na,5,#N/A", json!(5)),
+    ];
+    check("/quantity", &cases);
+}
+
+#[test]
+fn an_updated_or_approved_term_stops_the_import() {
+    let cases = [
+        ("ID,Qty,Updated qty\na,5000,50", json!("C1")),
+        ("id,活动库存,Modified stock\na,5000,50", json!("C1")),
+        ("id,活动库存,审核数量\na,5000,50", json!("C1")),
+        ("id,qty,原价,活动价,更新后价格\na,5,9,8,7", json!("E1")),
+        ("id,qty,Updated start\na,5,2127/1/1 8:00", json!("C1")),
+        ("id,qty,更新时间,审核人\na,5,2127/1/1 8:00,007", json!(5)),
+        (
+            "id,qty,Updated,Updated cost price\na,5,2127/1/1,3",
+            json!(5),
+        ),
+    ];
+    check("/quantity", &cases);
+}
+
+#[test]
+fn a_currency_sign_in_a_column_of_cents_is_refused() {
+    for (cell, expected) in [
+        ("¥4999", json!("unclear_format")),
+        ("49.99元", json!("unclear_format")),
+        ("CNY 4999", json!("unclear_format")),
+        ("4999", json!(4999)),
+    ] {
+        let file = format!("id,qty,原价（分）,活动价（分）\na,1,{cell},3999");
+        check("/price/original_cents", &[(&file, expected)]);
+    }
 }
 
 #[test]

@@ -141,8 +141,15 @@ pub(in crate::sheets) fn cents_in_column(
         .map(codes_of)
         .collect::<Option<_>>()
         .ok_or_else(invalid)?;
-    let is_minor = named.is_empty() && column.is_minor;
-    let decimals = if is_minor { 0 } else { decimals(currency) };
+    if column.is_minor && !named.is_empty() {
+        let reason = "has a currency sign in a column of cents: write the cents as a plain number";
+        return Err(CellError::new("unclear_format", reason));
+    }
+    let decimals = if column.is_minor {
+        0
+    } else {
+        decimals(currency)
+    };
     check_unambiguous(number, if decimals == 3 { ',' } else { '.' })?;
     let cents = multiply(number, factor * 10_u64.pow(decimals)).ok_or_else(invalid)?;
     if let Some(name) = &column.unknown_name {

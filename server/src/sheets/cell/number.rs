@@ -149,6 +149,11 @@ pub(super) fn factor_in_column<'a>(suffix: &'a str, column: &Unit) -> (u64, &'a 
     }
 }
 
+/// Whether the character is a digit or a Chinese numeral.
+pub(in crate::sheets) fn is_numeral(c: char) -> bool {
+    c.is_numeric() || "一二两三四五六七八九十百半".contains(c)
+}
+
 /// Splits `万件` into 10,000 and `件`. The factor is 1 if the word does not start with one.
 pub(in crate::sheets) fn split_factor(word: &str) -> (u64, &str) {
     let split = |(sign, factor): (&str, u64)| {

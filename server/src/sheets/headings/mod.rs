@@ -2,7 +2,8 @@
 //!
 //! `locate` finds the heading rows, `names` parses a heading, and `select` chooses a column for each
 //! field, following the user's `mapping`. Then `unread` checks the other columns and `notes` checks
-//! the text around the table. `layout` is the resulting report.
+//! the text around the table, in which `statements` finds ends and discounts. `layout` is the
+//! resulting report.
 //!
 //! Invariant: every column is read, or is listed as ignored, or stops the import.
 
@@ -13,6 +14,7 @@ mod mapping;
 mod names;
 mod notes;
 mod select;
+mod statements;
 mod unread;
 
 pub(super) use field::Field;
@@ -22,6 +24,7 @@ pub(crate) use mapping::{Assignment, Mapping};
 pub(super) use unread::is_remark_on_terms;
 
 use super::Options;
+use super::cell::time::shape;
 use super::cell::unit::Unit;
 use super::cell::{is_none, is_one_of, shortened, trimmed};
 use super::error::Error;
@@ -30,6 +33,7 @@ use field::Topic;
 use layout::{ColumnProblem, ColumnReport, Note};
 use locate::{Heading, HeadingRows};
 use names::Meaning;
+use notes::NoteChecker;
 use select::Selection;
 
 /// The maximum number of notes in a report.
@@ -142,6 +146,7 @@ impl<'a> Table<'a> {
     }
 
     fn layout(&self, header: &HeadingRows, selection: &Selection, options: &Options) -> Layout {
+        let checker = NoteChecker::new(self, options);
         let report = |heading: &Heading| {
             let read = self.columns.iter().find(|column| column.at == heading.at);
             let is_tied = |(a, b): &(u32, u32)| [*a, *b].contains(&heading.at);
@@ -149,7 +154,7 @@ impl<'a> Table<'a> {
                 _ if selection.ties.iter().any(is_tied) => Some(ColumnProblem::Duplicate),
                 Some(column) => self.problem_of(column),
                 None => (self.unread.contains(&heading.at)
-                    && unread::matters(heading, self, options))
+                    && unread::matters(heading, self, &checker))
                 .then_some(ColumnProblem::Unread),
             };
             let unknown = read.filter(|_| problem == Some(ColumnProblem::UnknownWords));
@@ -166,7 +171,7 @@ impl<'a> Table<'a> {
         let missing = required.filter(|field| self.column(*field).is_none());
         Layout {
             columns: header.headings.iter().map(report).collect(),
-            notes: self.conflicting_notes(options),
+            notes: self.conflicting_notes(&checker, options),
             missing: missing.map(Field::name).collect(),
         }
     }
@@ -196,7 +201,7 @@ impl<'a> Table<'a> {
 
     /// Notes are the cells above the headings, in rows without data, and in the heading row where
     /// nothing is below them.
-    fn conflicting_notes(&self, options: &Options) -> Vec<Note> {
+    fn conflicting_notes(&self, checker: &NoteChecker<'_>, options: &Options) -> Vec<Note> {
         let mut notes = Vec::new();
         for (row, cells) in &self.grid.rows {
             let is_note = |at: u32| match row.cmp(&self.heading_row) {
@@ -214,7 +219,7 @@ impl<'a> Table<'a> {
                 let mut ignored = options.mapping.ignored_notes.iter();
                 if notes.len() < NOTES_MAX
                     && !ignored.any(|name| name.trim().eq_ignore_ascii_case(&cell))
-                    && notes::conflicts(text, self, options)
+                    && checker.conflicts(text)
                 {
                     notes.push(Note {
                         cell,
@@ -261,6 +266,12 @@ impl<'a> Table<'a> {
     fn values(&self, at: u32) -> impl Iterator<Item = &'a str> {
         let cells = self.rows().map(move |(_, cells)| cells.at(at));
         cells.filter(|text| !trimmed(text).is_empty() && !is_none(text))
+    }
+
+    /// Whether the start column holds a whole period in any row.
+    fn has_period(&self) -> bool {
+        let start = self.column(Field::Start);
+        start.is_some_and(|start| self.values(start.at).any(|v| shape::period(v).is_some()))
     }
 
     /// Whether `column` holds the same values as the column `at`, and for the same topic.

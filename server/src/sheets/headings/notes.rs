@@ -1,13 +1,13 @@
 //! Checks the text around a table, such as its title and footnotes, against how the table is read.
 //!
 //! A note is free text, so it is never applied. If it states a unit, a currency, a time zone, a
-//! start or a limit that the columns do not have, it stops the import.
+//! start, an end or a limit that the columns do not have, it stops the import. So does a discount.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::field::{Field, Topic};
-use super::{Column, Table};
+use super::{Column, Table, statements};
 use crate::sheets::Options;
 use crate::sheets::cell::time::shape;
 use crate::sheets::cell::unit::{Measure, Unit, without_introduction};
@@ -35,29 +35,101 @@ const VAGUE_ZONES: &str = "pst|pdt|est|edt|cdt|mst|cet|cest|bst|jst|kst|ist|aest
 const DOCUMENT_DATES: &str = "制表|填表|填报|导出|更新|创建|生成|打印|修改|版本|格式|示例|format|example|exported|export|created|\
     generated|updated|printed|prepared|saved|version|as of|report";
 
-/// Whether the note states something that the table is not read with.
-pub(super) fn conflicts(note: &str, table: &Table<'_>, options: &Options) -> bool {
-    let note = &note[..note.floor_char_boundary(NOTE_BYTES_MAX)];
-    let text = normalized(note).replace(" +", "+").replace(" -", "-");
-    let has = |field| table.column(field).is_some();
-    let states_limit = mentions(&text, "限购|限購|limit") && text.contains(char::is_numeric);
-    let states_start = !has(Field::Start)
-        && !mentions(&text, DOCUMENT_DATES)
-        && (shape::mentions_clock(&text) || !has(Field::StartDay) && shape::mentions_date(&text));
-    let agrees = |word: &str| agrees(word, table, options);
-    states_start
-        || states_limit && table.about(Topic::Limit).next().is_none()
-        || declared(&text).any(|word| agrees(word) != Some(true))
-        || words(&text, note).any(|word| agrees(word) == Some(false))
+/// Compares notes with a table. It scans the rows only once, because every row can be a note.
+pub(super) struct NoteChecker<'a> {
+    table: &'a Table<'a>,
+    options: &'a Options,
+    /// Each price column, with the currency of its first price.
+    prices: Vec<(&'a Column, String)>,
+    /// Whether any row has an end.
+    has_end: bool,
 }
 
-/// Whether the whole cell is a unit, currency or time zone that the table is not read with.
-pub(super) fn is_other_unit(cell: &str, table: &Table<'_>, options: &Options) -> bool {
-    let text = normalized(cell);
-    words(&text, cell).next() == Some(&text) && agrees(&text, table, options) == Some(false)
+impl<'a> NoteChecker<'a> {
+    pub(super) fn new(table: &'a Table<'a>, options: &'a Options) -> Self {
+        let with_currency = |column: &'a Column| {
+            let first = table.values(column.at).next().unwrap_or("0");
+            let currency = options.currency.clone();
+            let currency = currency.or_else(|| money::currency_in(first, column.unit()));
+            (
+                column,
+                currency.unwrap_or_else(|| money::CURRENCY_DEFAULT.to_owned()),
+            )
+        };
+        let mut ends = [Field::End, Field::EndDay]
+            .into_iter()
+            .filter_map(|field| table.column(field));
+        NoteChecker {
+            table,
+            options,
+            prices: table.about(Topic::Money).map(with_currency).collect(),
+            has_end: ends.any(|end| table.values(end.at).next().is_some()) || table.has_period(),
+        }
+    }
+
+    /// Whether the note states something that the table is not read with.
+    pub(super) fn conflicts(&self, note: &str) -> bool {
+        let note = &note[..note.floor_char_boundary(NOTE_BYTES_MAX)];
+        let text = normalized(note).replace(" +", "+").replace(" -", "-");
+        let has = |field| self.table.column(field).is_some();
+        let states_limit = mentions(&text, "限购|限購|limit") && text.contains(char::is_numeric);
+        let states_start = !has(Field::Start)
+            && !mentions(&text, DOCUMENT_DATES)
+            && (shape::mentions_clock(&text)
+                || !has(Field::StartDay) && shape::mentions_date(&text));
+        states_start
+            || !self.has_end && statements::states_end(&text)
+            || statements::states_discount(&text)
+            || states_limit && self.table.about(Topic::Limit).next().is_none()
+            || declared(&text).any(|word| self.agrees(word) != Some(true))
+            || words(&text, note).any(|word| self.agrees(word) == Some(false))
+    }
+
+    /// Whether the whole cell is a unit, currency or time zone that the table is not read with.
+    pub(super) fn is_other_unit(&self, cell: &str) -> bool {
+        let text = normalized(cell);
+        words(&text, cell).next() == Some(&text) && self.agrees(&text) == Some(false)
+    }
+
+    /// Whether the table is read with the unit that `word` names. `None` if the word is not a unit.
+    fn agrees(&self, word: &str) -> Option<bool> {
+        let (table, options) = (self.table, self.options);
+        let read = |measure| {
+            let mut unit = Unit::default();
+            let is_understood = unit.add_phrase(measure, word) && unit.unknown_name.is_none();
+            is_understood.then_some(unit)
+        };
+        if is_one_of(word, VAGUE_ZONES) {
+            return Some(zone_agrees(None, table, options));
+        }
+        let (count, money) = (read(Measure::Count), read(Measure::Money));
+        if count.is_none() && money.is_none() {
+            let zone = read(Measure::Time)?.zone;
+            return Some(zone.is_none() || zone_agrees(zone.as_ref(), table, options));
+        }
+        let quantity = table.about(Topic::Stock).filter(|_| count.is_some());
+        let prices = || self.prices.iter().filter(|_| money.is_some());
+        let stated = money.as_ref().or(count.as_ref())?;
+        let mut factors = quantity
+            .chain(prices().map(|(column, _)| *column))
+            .map(|column| column.unit().factor)
+            .peekable();
+        let has_factor = stated.factor.is_none()
+            || factors.peek().is_none()
+            || factors.any(|factor| factor == stated.factor);
+        let price_agrees = |(column, currency): &(&Column, String)| {
+            let has_currency = table.column(Field::Currency).is_some()
+                || stated
+                    .currencies
+                    .iter()
+                    .all(|codes| is_one_of(currency, codes));
+            has_currency && (!stated.is_minor || column.unit().is_minor)
+        };
+        Some(has_factor && prices().all(price_agrees))
+    }
 }
 
-fn is_separator(c: char) -> bool {
+pub(super) fn is_separator(c: char) -> bool {
     " ()[]【】,;、。!?|\"“”".contains(c)
 }
 
@@ -97,47 +169,6 @@ fn words<'a>(text: &'a str, original: &'a str) -> impl Iterator<Item = &'a str> 
             || word.len() == 3 && original.contains(&word.to_ascii_uppercase())
             || is_one_of(word, "cest|aest")
     })
-}
-
-/// Whether the table is read with the unit that `word` names. `None` if the word is not a unit.
-fn agrees(word: &str, table: &Table<'_>, options: &Options) -> Option<bool> {
-    let read = |measure| {
-        let mut unit = Unit::default();
-        let is_understood = unit.add_phrase(measure, word) && unit.unknown_name.is_none();
-        is_understood.then_some(unit)
-    };
-    if is_one_of(word, VAGUE_ZONES) {
-        return Some(zone_agrees(None, table, options));
-    }
-    let (count, money) = (read(Measure::Count), read(Measure::Money));
-    if count.is_none() && money.is_none() {
-        let zone = read(Measure::Time)?.zone;
-        return Some(zone.is_none() || zone_agrees(zone.as_ref(), table, options));
-    }
-    let quantity = table.about(Topic::Stock).filter(|_| count.is_some());
-    let prices = || table.about(Topic::Money).filter(|_| money.is_some());
-    let stated = money.as_ref().or(count.as_ref())?;
-    let mut factors = quantity
-        .chain(prices())
-        .map(|column| column.unit().factor)
-        .peekable();
-    let has_factor = stated.factor.is_none()
-        || factors.peek().is_none()
-        || factors.any(|factor| factor == stated.factor);
-    Some(has_factor && prices().all(|column| price_agrees(stated, column, table, options)))
-}
-
-fn price_agrees(stated: &Unit, column: &Column, table: &Table<'_>, options: &Options) -> bool {
-    let first = table.values(column.at).next().unwrap_or("0");
-    let currency = options.currency.clone();
-    let currency = currency.or_else(|| money::currency_in(first, column.unit()));
-    let currency = currency.as_deref().unwrap_or(money::CURRENCY_DEFAULT);
-    let has_currency = table.column(Field::Currency).is_some()
-        || stated
-            .currencies
-            .iter()
-            .all(|codes| is_one_of(currency, codes));
-    has_currency && (!stated.is_minor || column.unit().is_minor)
 }
 
 /// Whether times are read in the `stated` zone, or in a zone that the table itself names.

@@ -6,10 +6,10 @@
 
 use super::field::{Field, Topic};
 use super::locate::Heading;
-use super::{Column, Table, notes};
-use crate::sheets::Options;
+use super::notes::NoteChecker;
+use super::{Column, Table};
 use crate::sheets::cell::time::shape;
-use crate::sheets::cell::{is_one_of, mentions, money, normalized, number, trimmed};
+use crate::sheets::cell::{is_error, is_one_of, mentions, money, normalized, number, trimmed};
 
 /// The counters of `promo list -o csv`, and other whole headings that are not terms.
 const REPORTS: &str = "state|added|remaining|held|confirmed|returned|状态|追加数|剩余数|待支付|\
@@ -18,10 +18,16 @@ const REPORTS: &str = "state|added|remaining|held|confirmed|returned|状态|追�
 /// Words for facts about a product or a plan that are not terms of the sale.
 const UNRELATED: &str = "序号|排序|排名|备注|说明|描述|名称|标题|品牌|类目|分类|规格|负责|电话|手机|\
     链接|图|成本|进价|进货|采购|供货|结算|毛利|利润|佣金|运费|销量|销售额|货值|预估|预计|目标|重量|\
-    评分|保质|创建|更新|修改时间|提交|审核|预热|发货|生产|note|remark|comment|description|name|title|\
+    评分|保质|预热|发货|生产|note|remark|comment|description|name|title|\
     brand|category|owner|phone|url|link|image|cost|margin|profit|commission|sold|revenue|gmv|\
-    forecast|target|weight|length|width|height|size|rating|rank|position|index|row|created|updated|\
-    modified|shipping|barcode|ean|upc|gtin";
+    forecast|target|weight|length|width|height|size|rating|rank|position|index|row|shipping|\
+    barcode|ean|upc|gtin";
+
+/// Words for the history of a record. 更新时间 is not a term of the sale, but 更新后价格 is.
+const HISTORY: &str = "创建|更新|修改时间|提交|审核|created|updated|modified";
+
+/// Words that make a time the start or the end of the sale.
+const BOUNDARIES: &str = "开始|结束|截止|开抢|开售|start|end";
 
 /// Words that outweigh the [`UNRELATED`] ones, as in 手机专享价 or "Limit per ID".
 const TERMS: &str = "限购|限購|专享|秒杀价|活动价|促销价|活动库存|秒杀库存|limit|max|sale price";
@@ -54,7 +60,8 @@ const SALE: &str =
 const DERIVED: &str = "折扣|力度|时长|天数|duration|discount";
 
 /// Words that mark a heading as a correction of another column.
-const REVISED: &str = "新|最终|调整|修改|改后|实际|new|final|revised|adjusted|actual";
+const REVISED: &str = "新|最终|调整|修改|改后|实际|审核|new|final|revised|adjusted|actual|updated|\
+    modified|approved";
 
 /// Words for a column that switches rows on and off, and the values that mean "off".
 const SWITCHES: &str = "参加|参与|启用|上线|生效|enabled|active|include|participate";
@@ -64,7 +71,7 @@ const OFF: &str = "否|不|不参加|不参与|×|no|n|false|0";
 const CODE_DIGITS_MIN: usize = 9;
 
 /// Whether the import must stop until the user maps or ignores this column.
-pub(super) fn matters(heading: &Heading, table: &Table<'_>, options: &Options) -> bool {
+pub(super) fn matters(heading: &Heading, table: &Table<'_>, notes: &NoteChecker<'_>) -> bool {
     let values: Vec<&str> = table.values(heading.at).collect();
     if values.is_empty() {
         return false;
@@ -80,15 +87,14 @@ pub(super) fn matters(heading: &Heading, table: &Table<'_>, options: &Options) -
         Some(field) if table.column(field).is_some_and(|read| read.is_assigned) => return false,
         Some(field) if field.topic().is_none() => return field.measure().is_some(),
         Some(field) => field.topic(),
-        None if is_unrelated(name) => return false,
-        None if values
-            .iter()
-            .any(|value| notes::is_other_unit(value, table, options)) =>
-        {
+        None if is_unrelated(name) || is_history(name, &text) => return false,
+        None if values.iter().any(|value| notes.is_other_unit(value)) => {
             return true;
         }
         None if mentions(name, SWITCHES)
-            && values.iter().any(|v| is_one_of(&normalized(v), OFF)) =>
+            && values
+                .iter()
+                .any(|v| is_error(v) || is_one_of(&normalized(v), OFF)) =>
         {
             return true;
         }
@@ -97,18 +103,18 @@ pub(super) fn matters(heading: &Heading, table: &Table<'_>, options: &Options) -
     let Some(topic) = topic else {
         return values_matter(&values, table) || table.is_under_merged_heading(heading.at);
     };
-    let is_figure = |c: char| c.is_numeric() || "一二两三四五六七八九十百半".contains(c);
+    // An error value, such as a formula that was never calculated, may stand for any figure.
+    let has_figure = |value: &&str| value.contains(number::is_numeral) || is_error(value);
     let is_repeated = table
         .columns
         .iter()
         .any(|read| table.repeats(read, topic, heading.at));
-    if is_repeated || !values.iter().any(|value| value.contains(is_figure)) {
+    if is_repeated || !values.iter().any(has_figure) {
         return false;
     }
     if topic == Topic::Time && known.is_some_and(|field| field.without_date() == Field::Start) {
         // A label such as 20点场 next to a full start adds nothing. A period may add the end.
-        let is_label =
-            |value: &&str| shape::period(value).is_none() && !shape::mentions_date(value);
+        let is_label = |value: &&str| !may_be_period(value) && !shape::mentions_date(value);
         if has_exact_start(table) && values.iter().all(is_label) {
             return false;
         }
@@ -129,6 +135,19 @@ fn is_unrelated(name: &str) -> bool {
     is_unrelated && !mentions(name, TERMS)
 }
 
+/// Whether the column says when or by whom a record was changed, rather than what was changed.
+fn is_history(name: &str, heading: &str) -> bool {
+    let mut terms = TOPICS.iter().filter(|(topic, _)| *topic != Topic::Time);
+    let names_term = terms.any(|(_, words)| mentions(heading, words))
+        || mentions(heading, TERMS)
+        || mentions(heading, BOUNDARIES);
+    mentions(name, HISTORY) && !names_term
+}
+
+fn may_be_period(value: &str) -> bool {
+    is_error(value) || shape::period(value).is_some()
+}
+
 fn topic_of(heading: &str) -> Option<Topic> {
     let found = TOPICS.iter().find(|(_, words)| mentions(heading, words));
     found.map(|(topic, _)| *topic)
@@ -145,7 +164,7 @@ fn is_settled(topic: Topic, other: &Heading, table: &Table<'_>) -> bool {
         }),
         Topic::Time => {
             let is_listing_time = other.meaning.as_ref().is_some_and(|meaning| {
-                meaning.is_generic() && table.values(other.at).all(|v| shape::period(v).is_none())
+                meaning.is_generic() && table.values(other.at).all(|v| !may_be_period(v))
             });
             has_exact_start(table) && (has_end(table) || is_listing_time)
         }
@@ -159,8 +178,13 @@ fn values_matter(values: &[&str], table: &Table<'_>) -> bool {
     let are_most = |test: &dyn Fn(&str) -> bool| {
         values.iter().filter(|value| test(value)).count() * 2 >= values.len()
     };
-    if are_most(&|value| shape::mentions_date(value) || shape::mentions_clock(value)) {
-        return !(has_exact_start(table) && has_end(table));
+    let is_time = |value: &str| shape::mentions_date(value) || shape::mentions_clock(value);
+    // An error value may stand for a time or for a number.
+    if are_most(&|v| is_time(v) || is_error(v)) && !(has_exact_start(table) && has_end(table)) {
+        return true;
+    }
+    if are_most(&is_time) {
+        return false;
     }
     let is_row_number = values.len() > 1
         && (1_u32..)
@@ -170,7 +194,8 @@ fn values_matter(values: &[&str], table: &Table<'_>) -> bool {
         let value = trimmed(value);
         value.len() >= CODE_DIGITS_MIN && value.bytes().all(|byte| byte.is_ascii_digit())
     };
-    let are_numbers = are_most(&|v| number::is_numeric(v) && !is_code(v) || money::is_amount(v));
+    let are_numbers =
+        are_most(&|v| number::is_numeric(v) && !is_code(v) || money::is_amount(v) || is_error(v));
     let is_complete = has_exact_prices(table)
         && table
             .column(Field::Quantity)
@@ -197,9 +222,8 @@ fn has_exact_start(table: &Table<'_>) -> bool {
 }
 
 fn has_end(table: &Table<'_>) -> bool {
-    let has_period = |start: &Column| table.values(start.at).any(|v| shape::period(v).is_some());
     let end = table.column(Field::End).or(table.column(Field::EndDay));
-    end.is_some_and(Column::is_specific) || table.column(Field::Start).is_some_and(has_period)
+    end.is_some_and(Column::is_specific) || table.has_period()
 }
 
 /// Whether free text in a column that is not read seems to change or cancel its row.

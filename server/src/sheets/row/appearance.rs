@@ -91,6 +91,8 @@ impl RowReader<'_> {
         let is_unclear = match &style.shown {
             _ if measure == Measure::Time => false,
             Shown::Value => false,
+            // The money parser refuses a currency sign in a column of cents.
+            Shown::Text(text) if column.unit().is_minor && money::is_amount(text) => false,
             // A sign from the format must not override the 分 or 万 of the heading.
             Shown::Text(text) => {
                 let suffix = text.rsplit(|c: char| c.is_ascii_digit()).next();

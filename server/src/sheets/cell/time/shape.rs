@@ -6,7 +6,7 @@ use super::{
 use crate::sheets::cell::{CellError, is_one_of, normalized};
 
 /// The separators between the start and the end of a period.
-const UNTIL: [&str; 9] = ["~", "〜", "至", "到", "——", "—", "–", " to ", "-"];
+pub(in crate::sheets) const UNTIL: [&str; 9] = ["~", "〜", "至", "到", "——", "—", "–", " to ", "-"];
 
 /// Splits a period such as `2027/11/11 20:00~22:00` into its start and end.
 pub(in crate::sheets) fn period(cell: &str) -> Option<(String, String)> {
