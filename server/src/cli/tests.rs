@@ -137,7 +137,9 @@ fn commands_mentioned_in_messages_and_docs_exist() {
             let takes_words = command.get_positionals().next().is_some();
             let is_whole = !command.has_subcommands()
                 || takes_words
-                || words.peek().is_none_or(|word| *word == "…");
+                || words
+                    .peek()
+                    .is_none_or(|word| ["…", "[OPTIONS]"].contains(word));
             assert!(is_whole, "{}: no command `qiang {mention}`", path.display());
             for flag in flags_in(&mention) {
                 assert!(
