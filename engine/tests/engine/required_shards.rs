@@ -15,7 +15,8 @@ use qiang_engine::{Command, Refusal, Replica, Shard, ShardIndex, UnixMs};
 
 use crate::support::{SingleStep, create, grab, order_id, pin, promotion_id};
 
-const PROMOTIONS: [&str; 6] = ["A", "B", "C", "D", "E", "F"];
+/// Each is on a different shard.
+const PROMOTIONS: [&str; 4] = ["A", "E", "C", "D"];
 
 fn context() -> DecisionContext {
     DecisionContext::at(UnixMs(1_000))
@@ -71,12 +72,12 @@ fn unusual_shards() -> Vec<Shard> {
     let mut shards = empty.clone();
     for (command, lost_part) in [
         (grab_of("twice", &["A"]), None),
-        (grab_of("twice", &["B"]), None),
+        (grab_of("twice", &["E"]), None),
         (grab_of("shadowed", &["C"]), None),
         (cancel("shadowed", &["D"], None), None),
-        (grab_of("cart", &["A", "B", "C"]), None),
-        (grab_of("no-primary", &["A", "B", "C"]), Some(0)),
-        (grab_of("no-secondary", &["A", "B", "C"]), Some(1)),
+        (grab_of("cart", &["A", "E", "C"]), None),
+        (grab_of("no-primary", &["A", "E", "C"]), Some(0)),
+        (grab_of("no-secondary", &["A", "E", "C"]), Some(1)),
     ] {
         // Each is decided on empty shards, so it does not see the other orders of its id.
         let decision = ShardSet::new(&empty).decide(primary_shard(&command), &command, &context());
@@ -101,7 +102,7 @@ fn commands() -> impl Strategy<Value = Command> {
         "no-secondary",
         "new",
     ];
-    let promotion = || prop::sample::select(&PROMOTIONS[..4]);
+    let promotion = || prop::sample::select(&PROMOTIONS);
     let parts = (
         0..5_u8,
         prop::sample::select(orders),

@@ -109,7 +109,10 @@ fn a_leader_whose_clock_is_ahead_starts_no_sale_early_and_all_nodes_report_the_s
     let status = qiang(&cluster, 2, &["raft", "status"]);
     let reported = status.stderr;
     assert!(reported.contains("node 1: its clock is "), "{reported}");
-    assert!(reported.contains(" s ahead of the time"), "{reported}");
+    assert!(
+        reported.contains(" s ahead of the cluster time"),
+        "{reported}"
+    );
     let metrics = node.get("/metrics").text;
     let offset = metrics.lines().find_map(|line| {
         let seconds = line.strip_prefix("qiang_clock_offset_seconds{node=\"1\"} ")?;
