@@ -21,8 +21,8 @@ use crate::shard::{BlockReader, SaveCursor, SavedBlock, read_block, write_block}
 /// The version of the head that is written today.
 const HEAD_VERSION: u8 = 2;
 
-/// Encoded bytes that one wave buffers for each thread, about a million orders. A larger shard takes
-/// several waves. Unit tests use a size that their small shards exceed.
+/// Encoded bytes that one wave buffers for each thread, about a million orders. A larger shard
+/// takes several waves. Unit tests use a size that their small shards exceed.
 const WAVE_BYTES_PER_THREAD: usize = if cfg!(test) { 16 << 10 } else { 64 << 20 };
 
 /// The limit for all threads together.

@@ -62,8 +62,8 @@ fn primary_shard(command: &Command) -> ShardIndex {
     }
 }
 
-/// Shards with two orders of one id, an order beside a cancel in advance of its id, a complete cart,
-/// and carts that have lost their primary or a secondary part.
+/// Shards with two orders of one id, an order beside a cancel in advance of its id, a complete
+/// cart, and carts that have lost their primary or a secondary part.
 fn unusual_shards() -> Vec<Shard> {
     let mut empty = vec![Shard::new(1); usize::from(SHARDS)];
     for name in PROMOTIONS {

@@ -21,8 +21,8 @@ use qiang_engine::ShardIndex;
 use qiang_engine::executor::{Executor, Job, Step};
 use qiang_engine::routing::SHARDS;
 
-/// How long a thread polls a job for a ready actor before it leaves the job. Waking the thread again
-/// would take about as long.
+/// How long a thread polls a job for a ready actor before it leaves the job. Waking the thread
+/// again would take about as long.
 const POLL_FOR: Duration = Duration::from_micros(100);
 
 /// For each shard, how long threads have been running its actor.

@@ -1,12 +1,12 @@
 //! Imports promotions from spreadsheets, and exports promotions and orders as CSV. The command line
 //! and the HTTP routes both use this module. It does not talk to a node.
 //!
-//! An import goes through three steps: `file` turns bytes into cells, `headings` works out what each
-//! column means, and `row` turns each row into a promotion. `cell` parses numbers, money and times.
-//! `preview` and `warnings` are what the user sees of a row. `write` is the export.
+//! An import goes through three steps: `file` turns bytes into cells, `headings` works out what
+//! each column means, and `row` turns each row into a promotion. `cell` parses numbers, money and
+//! times. `preview` and `warnings` are what the user sees of a row. `write` is the export.
 //!
-//! Invariant: anything that could change money, time or stock, and that is not understood, stops the
-//! import and is named. Nothing ambiguous is guessed.
+//! Invariant: anything that could change money, time or stock, and that is not understood, stops
+//! the import and is named. Nothing ambiguous is guessed.
 
 pub(crate) mod cell;
 mod error;
@@ -117,7 +117,8 @@ pub(crate) fn read(bytes: &[u8], options: &Options) -> Result<Content, Error> {
     })))
 }
 
-/// The index of the sheet that the user has named, or else of the only one that may have promotions.
+/// The index of the sheet that the user has named, or else of the only one that may have
+/// promotions.
 fn choose_sheet(grids: &[Grid], options: &Options) -> Result<usize, Error> {
     if let Some(name) = &options.sheet {
         let names = || grids.iter().filter_map(|grid| grid.name.clone()).collect();

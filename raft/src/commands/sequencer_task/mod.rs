@@ -277,7 +277,8 @@ impl SequencerTask {
         self.shut_down_raft();
     }
 
-    /// While the shards are stopped: refuses commands and drops log events until the group is reset.
+    /// While the shards are stopped: refuses commands and drops log events until the group is
+    /// reset.
     fn wait_for_reset(&mut self) -> bool {
         let mut was_busy = refuse_queued(&self.group);
         while let Some(event) = self.group.mailbox.take_log() {

@@ -1,8 +1,8 @@
 //! `qiang promo import`: creates promotions from a spreadsheet or from JSON.
 //!
-//! Invariant: nothing from a spreadsheet is created before all its rows have been checked and shown.
-//! Without `--skip-bad`, one refused row holds back all of them. JSON lines are independent of each
-//! other.
+//! Invariant: nothing from a spreadsheet is created before all its rows have been checked and
+//! shown. Without `--skip-bad`, one refused row holds back all of them. JSON lines are independent
+//! of each other.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -224,7 +224,8 @@ fn heading(grid: &Grid, rows: &[u32], at: u32) -> Heading {
 }
 
 /// The text of the cell to the left that extends over the column `at`. It does so if it is merged
-/// that far. CSV has no merged cells, so a known heading also extends over the empty cells after it.
+/// that far. CSV has no merged cells, so a known heading also extends over the empty cells after
+/// it.
 fn spanning(grid: &Grid, row: u32, at: u32) -> &str {
     let mut cells = grid.rows[&row].filled.iter();
     let Some((left, text)) = cells.rfind(|(left, _)| *left < at) else {

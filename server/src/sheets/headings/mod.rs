@@ -1,9 +1,9 @@
 //! Works out what each column of a table means.
 //!
-//! `locate` finds the heading rows, `names` parses a heading, and `select` chooses a column for each
-//! field, following the user's `mapping`. Then `unread` checks the other columns and `notes` checks
-//! the text around the table, in which `statements` finds ends and discounts. `layout` is the
-//! resulting report.
+//! `locate` finds the heading rows, `names` parses a heading, and `select` chooses a column for
+//! each field, following the user's `mapping`. Then `unread` checks the other columns and `notes`
+//! checks the text around the table, in which `statements` finds ends and discounts. `layout` is
+//! the resulting report.
 //!
 //! Invariant: every column is read, or is listed as ignored, or stops the import.
 

@@ -10,8 +10,8 @@ use crate::sheets::cell::{is_one_of, normalized};
 /// The characters that separate the phrases of a heading.
 const PUNCTUATION: [char; 10] = ['(', ')', '[', ']', '【', '】', ',', ';', '、', '。'];
 
-/// The names of each field, in lower case and without spaces or punctuation. If two columns name the
-/// same field, the name that comes first here is read: 活动库存 rather than the warehouse's 库存.
+/// The names of each field, in lower case and without spaces or punctuation. If two columns name
+/// the same field, the name that comes first here is read: 活动库存 rather than the warehouse's 库存.
 const NAMES: [(Field, &str); 22] = [
     (
         Field::Id,

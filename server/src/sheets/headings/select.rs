@@ -14,7 +14,8 @@ use crate::sheets::file::{column_letters, parse_cell_name};
 pub(super) struct Selection {
     /// The columns that the user has told the importer to leave out.
     pub(super) ignored: Vec<u32>,
-    /// Pairs of columns that have an equal claim to one field. The first of each pair is in the table.
+    /// Pairs of columns that have an equal claim to one field. The first of each pair is in the
+    /// table.
     pub(super) ties: Vec<(u32, u32)>,
 }
 

@@ -1,7 +1,7 @@
 //! Turns a row of cells into a promotion, in the format of `POST /v1/promotions`.
 //!
-//! Invariant: a row yields a promotion only if all its cells are valid. Every invalid cell is named,
-//! so one round of corrections is enough.
+//! Invariant: a row yields a promotion only if all its cells are valid. Every invalid cell is
+//! named, so one round of corrections is enough.
 
 mod appearance;
 mod times;

@@ -16,8 +16,8 @@ pub(super) struct Totals {
 }
 
 impl Totals {
-    /// Whether the row is a total that can be skipped: its label says so, and its quantity is the sum
-    /// of all promotions or of those since the last subtotal.
+    /// Whether the row is a total that can be skipped: its label says so, and its quantity is the
+    /// sum of all promotions or of those since the last subtotal.
     pub(super) fn skip(&mut self, row: &RowReader<'_>, quantity: Option<u64>) -> bool {
         let id = row.given(Field::Id).map(|(text, _)| text);
         let has_label = match id {

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use super::workbooks::{RELATIONS, archive};
 use super::{preview, rows};
 
-/// Style 1 is a percentage, 2 has a dollar sign, 3 adds 万, 4 is struck out, 5 shows no decimals, and
-/// 6 shows 4900 as 49.00.
+/// Style 1 is a percentage, 2 has a dollar sign, 3 adds 万, 4 is struck out, 5 shows no decimals,
+/// and 6 shows 4900 as 49.00.
 const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="&quot;$&quot;0.00"/>
     <numFmt numFmtId="165" formatCode="0&quot;万&quot;"/><numFmt numFmtId="166" formatCode="0\.00"/>
     </numFmts><fonts><font><strike val="0"/></font><font><strike/></font></fonts><cellXfs><xf/>
@@ -17,8 +17,8 @@ const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="
 /// Shared string 0 is a struck-out 1 followed by a 5.
 const STRINGS: &str = "<sst><si><r><rPr><strike/></rPr><t>1</t></r><r><t>5</t></r></si></sst>";
 
-/// The XML of rows whose cells are separated by `|`. `49@2` is the number 49 in style 2, a cell that
-/// starts with `<` is XML, and a row that starts with `~` is hidden.
+/// The XML of rows whose cells are separated by `|`. `49@2` is the number 49 in style 2, a cell
+/// that starts with `<` is XML, and a row that starts with `~` is hidden.
 fn data(table: &str) -> String {
     let cell = |text: &str| {
         let (value, style) = text.split_once('@').unwrap_or((text, "0"));

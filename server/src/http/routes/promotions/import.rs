@@ -15,7 +15,8 @@ use crate::service::import::{Imported, Offer};
 use crate::sheets::file::BYTE_ORDER_MARK;
 
 /// The maximum number of lines in one import, which is part of the public API. It matches the limit
-/// for a batch of grabs, and bounds the response, because a result is longer than the shortest line.
+/// for a batch of grabs, and bounds the response, because a result is longer than the shortest
+/// line.
 pub(crate) const LINES_MAX: usize = 8192;
 
 /// The maximum size of one import, which is part of the public API.
