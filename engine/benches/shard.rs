@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use foldhash::fast::FixedState;
-use qiang_engine::batch::{Batch, BatchPart, Tag};
+use qiang_engine::batch::{Batch, BatchId, BatchPart};
 use qiang_engine::command::{CallerLimits, Grab};
 use qiang_engine::order::Item;
 use qiang_engine::promotion::{Channel, Limits, Terms};
@@ -246,15 +246,15 @@ impl Full {
                 .iter()
                 .map(|command| accept(&mut shard, command, &context)),
         );
-        let mut tail = Tag::default();
+        let mut tail = BatchId::default();
         let batches = records.chunks(BATCH).map(|records| {
-            let tag = Tag {
+            let batch_id = BatchId {
                 period: 1,
                 seq: tail.seq + 1,
             };
             let batch = Batch {
-                tag,
-                prev_tag: std::mem::replace(&mut tail, tag),
+                batch_id,
+                prev_id: std::mem::replace(&mut tail, batch_id),
                 parts: vec![BatchPart {
                     shard_index: ShardIndex(0),
                     records: records.to_vec(),

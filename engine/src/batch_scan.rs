@@ -87,7 +87,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::batch::Tag;
+    use crate::batch::BatchId;
     use crate::ids::{ShardIndex, TryId};
     use crate::order::{CartPart, CartRole};
     use crate::promotion::Channel;
@@ -129,7 +129,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_scan_agrees_with_decoding(decided in vec(grants(), 0..8)) {
-            let bytes = Batch::of(Tag::default(), Tag::default(), &decided).encode();
+            let bytes = Batch::of(BatchId::default(), BatchId::default(), &decided).encode();
             let batch = Batch::decode(&bytes).unwrap();
             let mut expected = batch.records().map(|(_, record)| match record {
                 Record::Granted(one) if one.items.len() == 1 && one.cart.is_none() => {

@@ -32,7 +32,7 @@ pub fn refuse(
 ) -> Option<EarlyRefusal> {
     let known_keys = known_keys.filters();
     // Leave a possible retry to the shard actor, which replays the original response.
-    if published.is_unsettled()
+    if published.has_uncommitted_change()
         || known_keys
             .orders()
             .may_have(known_keys.orders().order(&grab.order_id))

@@ -13,7 +13,7 @@ use bytes::Bytes;
 pub use snapshot::{Head, LoadError};
 
 use crate::actor::{Actors, ShardActor, for_each};
-use crate::batch::{Batch, Tag, decode_records, parts_in};
+use crate::batch::{Batch, BatchId, decode_records, parts_in};
 use crate::codec::DecodeError;
 use crate::executor::Executor;
 use crate::ids::ShardIndex;
@@ -30,7 +30,7 @@ pub struct Replica {
     /// The range of shards, if this is not the state of all shards.
     part: Option<Range<usize>>,
     /// The last effective batch.
-    pub tail: Tag,
+    pub last_batch: BatchId,
     /// The log indexes of void batches, in ascending order. Readers of flows skip them.
     pub voids: Vec<u64>,
 }
@@ -92,7 +92,7 @@ impl Replica {
                 .map(|(index, shard)| ShardActor::new(index, shard))
                 .collect(),
             part: None,
-            tail: Tag::default(),
+            last_batch: BatchId::default(),
             voids: Vec::new(),
         }
     }
@@ -161,8 +161,8 @@ impl Replica {
         for (index, bytes) in entries {
             let index = *index;
             let undecodable = |source| Fatal::Decode { index, source };
-            let (tag, previous) = Batch::peek(bytes).map_err(undecodable)?;
-            if self.advance(index, tag, previous) == Applied::Void {
+            let (batch_id, previous) = Batch::peek(bytes).map_err(undecodable)?;
+            if self.advance(index, batch_id, previous) == Applied::Void {
                 continue;
             }
             for part in parts_in(bytes) {
@@ -203,7 +203,7 @@ impl Replica {
     /// Applies one committed batch on the calling thread. This is for tools that have decoded the
     /// batch because they also inspect its records.
     pub fn apply_batch(&mut self, index: u64, batch: &Batch) -> Result<Applied, ApplyError> {
-        let applied = self.advance(index, batch.tag, batch.prev_tag);
+        let applied = self.advance(index, batch.batch_id, batch.prev_id);
         for part in batch.parts.iter().filter(|_| applied == Applied::Effective) {
             if let Some(actor) = self.actor_for(part.shard_index)? {
                 actor.apply(&part.records)?;
@@ -225,12 +225,12 @@ impl Replica {
     }
 
     /// Moves the tail to a batch that follows it, or notes that the batch is void.
-    fn advance(&mut self, index: u64, tag: Tag, previous: Tag) -> Applied {
-        if previous != self.tail {
+    fn advance(&mut self, index: u64, batch_id: BatchId, previous: BatchId) -> Applied {
+        if previous != self.last_batch {
             self.voids.push(index);
             return Applied::Void;
         }
-        self.tail = tag;
+        self.last_batch = batch_id;
         Applied::Effective
     }
 
@@ -302,7 +302,7 @@ impl Clone for Replica {
         Replica {
             actors: self.actors.iter().map(|actor| copy(actor)).collect(),
             part: self.part.clone(),
-            tail: self.tail,
+            last_batch: self.last_batch,
             voids: self.voids.clone(),
         }
     }

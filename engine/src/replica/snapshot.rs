@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::Replica;
 use crate::actor::{ShardActor, for_each};
-use crate::batch::Tag;
+use crate::batch::BatchId;
 use crate::codec::{self, DecodeError};
 use crate::executor::Executor;
 use crate::ids::ShardIndex;
@@ -34,7 +34,7 @@ pub struct Head {
     /// How many shards follow.
     pub shards: usize,
     /// The last effective batch.
-    pub tail: Tag,
+    pub last_batch: BatchId,
     /// The log indexes of void batches, in ascending order.
     pub voids: Vec<u64>,
 }
@@ -58,7 +58,7 @@ impl Replica {
     pub fn head(&self, shards: usize) -> Head {
         Head {
             shards,
-            tail: self.tail,
+            last_batch: self.last_batch,
             voids: self.voids.clone(),
         }
     }
@@ -121,7 +121,7 @@ impl Replica {
         executor: &dyn Executor,
     ) -> Result<Self, LoadError> {
         let mut replica = Replica::new(shards.end, hash_seed).part(shards.clone());
-        (replica.tail, replica.voids) = (head.tail, head.voids.clone());
+        (replica.last_batch, replica.voids) = (head.last_batch, head.voids.clone());
         let (mut wave, mut wave_bytes) = (Wave::new(), 0);
         for shard in shards.map(ShardIndex::from_index) {
             let mut blocks = BlockReader::new(input)?;
@@ -179,7 +179,7 @@ impl Head {
     /// Writes the head.
     pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let mut head = vec![HEAD_VERSION];
-        codec::put(&(self.shards, self.tail, &self.voids), &mut head);
+        codec::put(&(self.shards, self.last_batch, &self.voids), &mut head);
         write_block(out, &head)
     }
 
@@ -196,20 +196,20 @@ impl Head {
     fn decode(head: &[u8]) -> Result<Self, DecodeError> {
         let Some((&HEAD_VERSION, mut rest)) = head.split_first() else {
             // Version 1 is from the data format in which every shard had its own log.
-            let (tail, voids) = codec::decode(head)?;
+            let (last_batch, voids) = codec::decode(head)?;
             return Ok(Head {
                 shards: 1,
-                tail,
+                last_batch,
                 voids,
             });
         };
-        let (shards, tail, voids) = codec::take(&mut rest)?;
+        let (shards, last_batch, voids) = codec::take(&mut rest)?;
         if !rest.is_empty() {
             return Err(DecodeError::Trailing { bytes: rest.len() });
         }
         Ok(Head {
             shards,
-            tail,
+            last_batch,
             voids,
         })
     }

@@ -7,7 +7,7 @@
 
 use super::Sequencer;
 use crate::actor::{ShardActor, for_each};
-use crate::batch::Tag;
+use crate::batch::BatchId;
 use crate::key_filter::{FIRST_KEYS, Filters};
 use crate::limits::ORDERS_PER_THREAD_MIN;
 
@@ -30,7 +30,7 @@ pub(super) struct Rebuild {
     slot: u32,
     /// The newest batch that was pending at the last step. It may have purged orders, which still
     /// exist for everyone else until it is committed.
-    waits_for: Option<Tag>,
+    waits_for: Option<BatchId>,
 }
 
 impl<R> Sequencer<R> {
@@ -52,7 +52,7 @@ impl<R> Sequencer<R> {
         let Some(mut rebuild) = self.rebuild.take().or_else(|| self.start_rebuild()) else {
             return;
         };
-        let mut pending = self.pending.iter().map(|pending| pending.tag);
+        let mut pending = self.pending.iter().map(|pending| pending.batch_id);
         if let Some(actor) = self.replica.actors.get(rebuild.shard) {
             let end = actor.shard.order_slots().min(rebuild.slot + STEP_SLOTS);
             actor.shard.fill_next_filters(rebuild.slot..end);
@@ -61,7 +61,7 @@ impl<R> Sequencer<R> {
                 (rebuild.shard, rebuild.slot) = (rebuild.shard + 1, 0);
             }
             rebuild.waits_for = pending.next_back();
-        } else if pending.all(|tag| Some(tag) != rebuild.waits_for) {
+        } else if pending.all(|batch_id| Some(batch_id) != rebuild.waits_for) {
             self.known_keys.replace(rebuild.filters);
             for actor in &mut self.replica.actors {
                 actor.shard.use_next_filters();

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::{Effect, Fatal, HeldReply, Sequencer};
-use crate::batch::{Batch, Tag};
+use crate::batch::{Batch, BatchId};
 use crate::command::Refusal;
 use crate::ids::ShardIndex;
 use crate::replica::{Replica, Updates};
@@ -24,11 +24,12 @@ impl<R> Sequencer<R> {
             && let [(index, bytes), rest @ ..] = batches
         {
             let index = *index;
-            let tags = Batch::peek(bytes);
-            let (tag, previous) = tags.map_err(|source| Fatal::Decode { index, source })?;
-            if tag == oldest.tag {
+            let batch_ids = Batch::peek(bytes);
+            let (batch_id, previous) =
+                batch_ids.map_err(|source| Fatal::Decode { index, source })?;
+            if batch_id == oldest.batch_id {
                 self.commit_oldest(previous);
-            } else if previous == self.replica.tail {
+            } else if previous == self.replica.last_batch {
                 // Another node's batch took effect, so the pending batches never will.
                 self.abort_pending()?;
                 break;
@@ -36,13 +37,13 @@ impl<R> Sequencer<R> {
                 // A void batch: its predecessor was never committed, or comes later. If this node
                 // proposed it, no other event will report that.
                 self.replica.voids.push(index);
-                self.handle_refused(tag)?;
+                self.handle_refused(batch_id)?;
             }
             batches = rest;
         }
-        let tail = self.replica.tail;
+        let last_batch = self.replica.last_batch;
         self.replica.apply_entries(batches, &*self.executor)?;
-        if self.replica.tail != tail {
+        if self.replica.last_batch != last_batch {
             self.period = None;
             self.replica.note_updates(&*self.executor);
             let updates = self.replica.take_updates();
@@ -61,7 +62,7 @@ impl<R> Sequencer<R> {
         self.applied_index = index;
         self.abort_pending()?;
         self.period = period;
-        self.unsettled_from = Some((ShardIndex(0), 0));
+        self.legacy_orders_from = Some((ShardIndex(0), 0));
         self.seq = 0;
         Ok(())
     }
@@ -94,8 +95,12 @@ impl<R> Sequencer<R> {
 
     /// Handles a proposal that was refused before it was appended, or is void in the log. The chain
     /// of tags is broken there, so neither it nor any later batch can take effect.
-    pub fn handle_refused(&mut self, tag: Tag) -> Result<(), Fatal> {
-        let Some(position) = self.pending.iter().position(|pending| pending.tag == tag) else {
+    pub fn handle_refused(&mut self, batch_id: BatchId) -> Result<(), Fatal> {
+        let Some(position) = self
+            .pending
+            .iter()
+            .position(|pending| pending.batch_id == batch_id)
+        else {
             return Ok(());
         };
         self.period = None;
@@ -104,23 +109,27 @@ impl<R> Sequencer<R> {
 
     /// Handles a proposal whose result is unknown. The leader period ends, and the batch stays
     /// pending until the log shows whether it was committed.
-    pub fn handle_unknown(&mut self, tag: Tag) {
-        if self.pending.iter().any(|pending| pending.tag == tag) {
+    pub fn handle_unknown(&mut self, batch_id: BatchId) {
+        if self
+            .pending
+            .iter()
+            .any(|pending| pending.batch_id == batch_id)
+        {
             self.period = None;
         }
     }
 
     /// The oldest pending batch is committed. The shards have applied it already.
-    fn commit_oldest(&mut self, previous: Tag) {
+    fn commit_oldest(&mut self, previous: BatchId) {
         assert!(
-            previous == self.replica.tail,
+            previous == self.replica.last_batch,
             "the oldest pending batch follows the tail"
         );
         let committed = self
             .pending
             .pop_front()
             .expect("the caller checked that a batch is pending");
-        self.replica.tail = committed.tag;
+        self.replica.last_batch = committed.batch_id;
         self.publish(committed.updates);
         self.effects
             .extend(committed.replies.into_iter().map(HeldReply::send));

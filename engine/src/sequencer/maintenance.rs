@@ -21,24 +21,24 @@ const MANY_PURGED: usize = PURGE_BUDGET / 8;
 impl<R> Sequencer<R> {
     /// Settles the orders that the former two-phase commit left in doubt. Returns whether all are
     /// settled. Nothing else may be decided before that.
-    pub fn settle(&mut self) -> Result<bool, Fatal> {
-        while let Some(from) = self.unsettled_from
+    pub fn resolve_legacy_orders(&mut self) -> Result<bool, Fatal> {
+        while let Some(from) = self.legacy_orders_from
             && self.period.is_some()
             && !self.turn_full()
         {
             let next = self.shard_set().settle(from, self.turn.context.now);
-            self.unsettled_from = next.as_ref().map(|(from, _)| *from);
+            self.legacy_orders_from = next.as_ref().map(|(from, _)| *from);
             if let Some((_, records)) = next {
                 self.accept(&records)?;
             }
         }
-        Ok(self.unsettled_from.is_none())
+        Ok(self.legacy_orders_from.is_none())
     }
 
     /// Expires unpaid orders, up to a budget. An order expires only if its deadline has passed even
     /// when the turn's clock is `clock_error_ms` ahead.
     pub fn expire_orders(&mut self, clock_error_ms: u64) -> Result<(), Fatal> {
-        if self.period.is_none() || !self.settle()? {
+        if self.period.is_none() || !self.resolve_legacy_orders()? {
             return Ok(());
         }
         // Expiry may write as many records as the commands did, so that it keeps up with sales.
@@ -66,7 +66,7 @@ impl<R> Sequencer<R> {
     /// second. Returns whether there is more to purge, in which case the next call should come
     /// sooner.
     pub fn run_maintenance(&mut self, retention: Retention) -> Result<bool, Fatal> {
-        if self.period.is_none() || !self.settle()? {
+        if self.period.is_none() || !self.resolve_legacy_orders()? {
             return Ok(false);
         }
         let now = self.turn.context.now;
@@ -86,7 +86,7 @@ impl<R> Sequencer<R> {
     /// `latest` is the turn's time, or a later time that is known to have passed. It prevents a
     /// clock that is far behind from reopening a sale that is over.
     pub fn undo_early_ends(&mut self, latest: UnixMs) -> Result<(), Fatal> {
-        if self.period.is_none() || !self.settle()? {
+        if self.period.is_none() || !self.resolve_legacy_orders()? {
             return Ok(());
         }
         let now = self.turn.context.now;

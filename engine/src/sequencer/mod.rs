@@ -3,8 +3,8 @@
 //!
 //! Its host is the sequencer's task in the `raft` crate, which feeds it two streams. The log
 //! delivers committed entries and the results of proposals (`log`). Clients send commands in small
-//! slices, which are decided a *turn* at a time (`turn`, `run`). Everything that a turn accepts
-//! becomes one batch, which is proposed as one log entry.
+//! slices, which are decided a *turn* at a time (`turn`, `dispatch`). Everything that a turn
+//! accepts becomes one batch, which is proposed as one log entry.
 //!
 //! The shards are ahead of the log by the *pending* batches, so replies wait:
 //!
@@ -15,11 +15,11 @@
 //! Invariant: no reply shows a state that a failover could undo. To ensure that, the oldest pending
 //! batch always follows the log's tail, and every other pending batch follows the one before it.
 
+mod dispatch;
 mod filters;
+mod find_shards;
 mod log;
 mod maintenance;
-mod run;
-mod screen;
 mod turn;
 
 use std::collections::VecDeque;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::batch::{BatchSize, Tag};
+use crate::batch::{BatchId, BatchSize};
 use crate::command::{CommandResults, Refusal};
 use crate::executor::Executor;
 use crate::ids::{ShardIndex, UnixMs};
@@ -49,7 +49,7 @@ pub enum Effect<R> {
     /// Propose an encoded batch to the log.
     Propose {
         /// The tag by which the host reports the result of the proposal.
-        tag: Tag,
+        batch_id: BatchId,
         /// The encoded batch.
         bytes: Bytes,
     },
@@ -80,7 +80,7 @@ impl<R> HeldReply<R> {
 /// A batch that was proposed and is not yet known to be committed.
 #[derive(Debug)]
 struct Pending<R> {
-    tag: Tag,
+    batch_id: BatchId,
     /// The encoded batch. It is decoded only if it has to be reverted.
     bytes: Bytes,
     /// How many changes it holds.
@@ -99,7 +99,7 @@ struct Turn<R> {
     /// How many changes it has accepted. A change over several shards has a record on each.
     changes: usize,
     /// Replies that were decided before the turn had a record.
-    unconfirmed: Vec<HeldReply<R>>,
+    awaiting_lease: Vec<HeldReply<R>>,
     /// Replies that wait for the turn's batch.
     replies: Vec<HeldReply<R>>,
 }
@@ -124,14 +124,14 @@ pub struct Sequencer<R> {
     seq: u64,
     pending: VecDeque<Pending<R>>,
     turn: Turn<R>,
-    submitted: run::Submitted<R>,
+    submitted: dispatch::Submitted<R>,
     effects: Vec<Effect<R>>,
     known_keys: KnownKeys,
     /// New filters that are being built to replace those in `known_keys`.
     rebuild: Option<filters::Rebuild>,
     /// Where to continue settling orders that the former two-phase commit left in doubt. `None`
     /// once all are settled.
-    unsettled_from: Option<(ShardIndex, u32)>,
+    legacy_orders_from: Option<(ShardIndex, u32)>,
     /// The shard whose expired orders come first in the next turn.
     first_to_expire: usize,
 }
@@ -164,14 +164,14 @@ impl<R> Sequencer<R> {
                 context: DecisionContext::at(UnixMs(0)),
                 size: BatchSize::default(),
                 changes: 0,
-                unconfirmed: Vec::new(),
+                awaiting_lease: Vec::new(),
                 replies: Vec::new(),
             },
-            submitted: run::Submitted::default(),
+            submitted: dispatch::Submitted::default(),
             effects: Vec::new(),
             known_keys,
             rebuild: None,
-            unsettled_from: None,
+            legacy_orders_from: None,
             first_to_expire: 0,
         };
         sequencer.register_keys();
@@ -221,7 +221,7 @@ impl<R> Sequencer<R> {
             self.refuse_all(pending.replies, &Refusal::OutcomeUnknown);
         }
         let mut replies = std::mem::take(&mut self.turn.replies);
-        replies.append(&mut self.turn.unconfirmed);
+        replies.append(&mut self.turn.awaiting_lease);
         self.refuse_all(replies, &Refusal::Unavailable);
         self.refuse_submitted();
         self.effects

@@ -3,7 +3,7 @@
 
 use super::{Effect, Fatal, HeldReply, Pending, Sequencer};
 use crate::actor::{ShardActor, for_each};
-use crate::batch::{Batch, BatchSize, Tag};
+use crate::batch::{Batch, BatchId, BatchSize};
 use crate::command::Refusal;
 use crate::limits::{
     CLOCK_PAUSE_MS_MAX, ENTRIES_IN_FLIGHT_MAX, PROMOTIONS_PER_THREAD_MIN, UNCOMMITTED_CHANGES_FEW,
@@ -62,7 +62,7 @@ impl<R> Sequencer<R> {
     /// decided. Without the lease, a reply becomes `unavailable` unless a record of this turn
     /// confirms it.
     pub fn end_turn(&mut self, has_lease: bool) {
-        self.release_unconfirmed(has_lease);
+        self.release_awaiting_lease(has_lease);
         let Some(period) = self.period.filter(|_| !self.turn.is_empty()) else {
             debug_assert!(
                 self.turn.replies.is_empty(),
@@ -79,17 +79,17 @@ impl<R> Sequencer<R> {
             move |actor: &mut ShardActor| actor.end_turn(at),
         );
         self.seq += 1;
-        let tag = Tag {
+        let batch_id = BatchId {
             period,
             seq: self.seq,
         };
         let previous = self
             .pending
             .back()
-            .map_or(self.replica.tail, |pending| pending.tag);
+            .map_or(self.replica.last_batch, |pending| pending.batch_id);
         let actors = &mut self.replica.actors;
         let parts = actors.iter().map(|actor| (actor.index, &actor.records));
-        let bytes = Batch::join(tag, previous, parts);
+        let bytes = Batch::join(batch_id, previous, parts);
         for actor in actors {
             actor.records.clear();
         }
@@ -97,13 +97,13 @@ impl<R> Sequencer<R> {
         // The next turn is likely to have as many replies as this one.
         let next_replies = Vec::with_capacity(self.turn.replies.len());
         self.pending.push_back(Pending {
-            tag,
+            batch_id,
             bytes: bytes.clone(),
             changes: std::mem::take(&mut self.turn.changes),
             updates: self.replica.take_updates(),
             replies: std::mem::replace(&mut self.turn.replies, next_replies),
         });
-        self.effects.push(Effect::Propose { tag, bytes });
+        self.effects.push(Effect::Propose { batch_id, bytes });
     }
 
     /// Accepts a change that the leader makes without a command, such as an expiry. If some node
@@ -125,8 +125,8 @@ impl<R> Sequencer<R> {
     ///
     /// They need the lease or a record of this turn. An earlier pending batch is not enough:
     /// another leader may commit it after having sold more.
-    fn release_unconfirmed(&mut self, has_lease: bool) {
-        let replies = self.turn.unconfirmed.drain(..);
+    fn release_awaiting_lease(&mut self, has_lease: bool) {
+        let replies = self.turn.awaiting_lease.drain(..);
         match self.pending.back_mut() {
             Some(newest) if has_lease => newest.replies.extend(replies),
             None if has_lease => self.effects.extend(replies.map(HeldReply::send)),

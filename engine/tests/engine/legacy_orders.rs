@@ -20,7 +20,7 @@ use qiang_engine::record::{GrantRecord, ReturnedFrom};
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::sequencer::{Effect, Sequencer};
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
-use qiang_engine::{Command, OrderId, Record, Replica, Shard, ShardIndex, Tag, TryId, UnixMs};
+use qiang_engine::{BatchId, Command, OrderId, Record, Replica, Shard, ShardIndex, TryId, UnixMs};
 
 use crate::support::SingleStep;
 use crate::support::{create, ip, order_id, pin, promotion_id};
@@ -194,12 +194,12 @@ fn shards(left: &[LegacyOrder]) -> Vec<Shard> {
 }
 
 /// Ends a turn, and returns the batch that it proposes, if anything was decided.
-fn end_turn(sequencer: &mut Sequencer<()>) -> Option<(Tag, Bytes)> {
+fn end_turn(sequencer: &mut Sequencer<()>) -> Option<(BatchId, Bytes)> {
     sequencer.end_turn(true);
     let mut effects = Vec::new();
     sequencer.take_effects(&mut effects);
     effects.into_iter().find_map(|effect| match effect {
-        Effect::Propose { tag, bytes } => Some((tag, bytes)),
+        Effect::Propose { batch_id, bytes } => Some((batch_id, bytes)),
         _ => None,
     })
 }
@@ -222,7 +222,7 @@ fn later_leaders_do_not_settle_an_order_again() {
         index += 1;
         sequencer.handle_blank(index, Some(index)).unwrap();
         sequencer.begin_turn(DecisionContext::at(AT.plus_ms(index)));
-        assert!(sequencer.settle().unwrap());
+        assert!(sequencer.resolve_legacy_orders().unwrap());
         for order in (0..CARTS.len()).filter(|_| confirms) {
             let (order_id, promotion_hint) = (id(order), None);
             let confirm = Command::Confirm {
@@ -257,7 +257,7 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
     for period in 1..=2 {
         sequencer.handle_blank(period, Some(period)).unwrap();
         sequencer.begin_turn(DecisionContext::at(AT.plus_ms(10)));
-        assert!(sequencer.settle().unwrap());
+        assert!(sequencer.resolve_legacy_orders().unwrap());
         for (order, promotions) in CARTS.iter().enumerate() {
             let nothing = |promotion: &usize| Item {
                 promotion_id: promotion_id(PROMOTIONS[*promotion]),
@@ -280,9 +280,9 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
                     .unwrap();
             }
         }
-        let (tag, bytes) = end_turn(&mut sequencer).unwrap();
+        let (batch_id, bytes) = end_turn(&mut sequencer).unwrap();
         if period == 1 {
-            sequencer.handle_refused(tag).unwrap();
+            sequencer.handle_refused(batch_id).unwrap();
             assert!(sequencer.replica().shards().eq(before.shards()));
         } else {
             let batch = Batch::decode(&bytes).unwrap();
@@ -311,11 +311,11 @@ proptest! {
         for period in 1..=2 {
             sequencer.handle_blank(period, Some(period)).unwrap();
             sequencer.begin_turn(DecisionContext::at(AT.plus_ms(10)));
-            prop_assert!(sequencer.settle().unwrap());
-            let Some((tag, bytes)) = end_turn(&mut sequencer) else { continue };
+            prop_assert!(sequencer.resolve_legacy_orders().unwrap());
+            let Some((batch_id, bytes)) = end_turn(&mut sequencer) else { continue };
             if period == 1 {
                 // A refused batch is reverted exactly, and then decided again.
-                sequencer.handle_refused(tag).unwrap();
+                sequencer.handle_refused(batch_id).unwrap();
                 prop_assert!(sequencer.replica().shards().eq(before.shards()));
             } else {
                 follower.apply_batch(period, &Batch::decode(&bytes).unwrap()).unwrap();

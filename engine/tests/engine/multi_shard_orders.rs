@@ -182,12 +182,12 @@ impl Shop {
         let mut effects = Vec::new();
         self.sequencer.take_effects(&mut effects);
         let proposed = effects.iter().find_map(|effect| match effect {
-            Effect::Propose { tag, bytes } => Some((*tag, bytes.clone())),
+            Effect::Propose { batch_id, bytes } => Some((*batch_id, bytes.clone())),
             _ => None,
         });
-        if let Some((tag, bytes)) = proposed {
+        if let Some((batch_id, bytes)) = proposed {
             if std::mem::take(&mut self.refuses) {
-                self.sequencer.handle_refused(tag).unwrap();
+                self.sequencer.handle_refused(batch_id).unwrap();
                 self.begin_period();
             } else {
                 self.index += 1;

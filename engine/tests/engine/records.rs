@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use qiang_engine::batch::{Batch, BatchPart, Tag};
+use qiang_engine::batch::{Batch, BatchId, BatchPart};
 use qiang_engine::codec::{self, DecodeError};
 use qiang_engine::order::{
     ATOMIC_TRY, AsGranted, Buyer, CartPart, CartRole, GrantedItem, Item, Items, Order, OrderState,
@@ -456,7 +456,7 @@ fn a_batch_of_version_1_decodes_as_the_only_shards() {
     let decoded = Batch::decode(&bytes).unwrap();
     assert_eq!(decoded.parts, parts);
     let peeked = Batch::peek(&bytes).unwrap();
-    assert_eq!(peeked, (decoded.tag, decoded.prev_tag));
+    assert_eq!(peeked, (decoded.batch_id, decoded.prev_id));
     let records = Batch::records_of(ShardIndex(0), &bytes).unwrap();
     assert_eq!(records, parts[0].records);
     assert_eq!(Batch::records_of(ShardIndex(1), &bytes).unwrap(), []);
@@ -470,11 +470,11 @@ fn a_batch_of_version_2_decodes_and_encodes_as_it_was_written() {
         records: records.to_vec(),
     };
     let batch = Batch {
-        tag: Tag {
+        batch_id: BatchId {
             period: 0x0102_0304_0506_0708,
             seq: 2,
         },
-        prev_tag: Tag {
+        prev_id: BatchId {
             period: 9,
             seq: u64::MAX,
         },
@@ -487,7 +487,10 @@ fn a_batch_of_version_2_decodes_and_encodes_as_it_was_written() {
     let bytes = golden("batch_of_shards", &batch.encode());
     assert_eq!(Batch::decode(&bytes).unwrap(), batch);
     assert_eq!(hex(&batch.encode()), hex(&bytes));
-    assert_eq!(Batch::peek(&bytes).unwrap(), (batch.tag, batch.prev_tag));
+    assert_eq!(
+        Batch::peek(&bytes).unwrap(),
+        (batch.batch_id, batch.prev_id)
+    );
     for part in &batch.parts {
         let records = Batch::records_of(part.shard_index, &bytes).unwrap();
         assert_eq!(records, part.records);
@@ -498,7 +501,7 @@ fn a_batch_of_version_2_decodes_and_encodes_as_it_was_written() {
         records.map(|record| (part.shard_index, record.clone()))
     });
     let decided: Vec<_> = decided.collect();
-    let encoded = Batch::of(batch.tag, batch.prev_tag, &decided).encode();
+    let encoded = Batch::of(batch.batch_id, batch.prev_id, &decided).encode();
     assert_eq!(hex(&encoded), hex(&bytes), "as an actor encodes it");
 }
 
@@ -553,8 +556,8 @@ fn an_invalid_id_does_not_decode() {
 #[test]
 fn an_invalid_batch_gives_a_specific_error() {
     let batch = Batch {
-        tag: Tag::default(),
-        prev_tag: Tag::default(),
+        batch_id: BatchId::default(),
+        prev_id: BatchId::default(),
         parts: vec![BatchPart {
             shard_index: ShardIndex(0),
             records: vec![examples().remove(4).1],

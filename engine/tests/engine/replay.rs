@@ -4,7 +4,7 @@
 
 use proptest::prelude::*;
 
-use qiang_engine::batch::{Batch, BatchPart, Tag};
+use qiang_engine::batch::{Batch, BatchId, BatchPart};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::replica::Applied;
 use qiang_engine::shard::ApplyError;
@@ -67,17 +67,20 @@ impl Follower {
 
     fn apply_waiting(&mut self) {
         self.seq += 1;
-        let tag = Tag {
+        let batch_id = BatchId {
             period: 5,
             seq: self.seq,
         };
         let batch = Batch {
-            tag,
-            prev_tag: self.replica.tail,
+            batch_id,
+            prev_id: self.replica.last_batch,
             parts: vec![of_one(std::mem::take(&mut self.waiting))],
         };
         let bytes = batch.encode();
-        assert_eq!(Batch::peek(&bytes).unwrap(), (batch.tag, batch.prev_tag));
+        assert_eq!(
+            Batch::peek(&bytes).unwrap(),
+            (batch.batch_id, batch.prev_id)
+        );
         let decoded = Batch::decode(&bytes).unwrap();
         assert_eq!(decoded, batch);
         assert_eq!(
@@ -96,8 +99,8 @@ impl Follower {
             "a saved state is loaded as it was"
         );
         assert_eq!(
-            (loaded.tail, &loaded.voids),
-            (self.replica.tail, &self.replica.voids)
+            (loaded.last_batch, &loaded.voids),
+            (self.replica.last_batch, &self.replica.voids)
         );
         self.replica = loaded;
     }
@@ -209,22 +212,25 @@ fn a_checkpoint_of_another_state_stops_the_replica() {
 #[test]
 fn a_batch_that_does_not_follow_the_tail_is_void() {
     let records = two_grabs(0).records;
-    let batch = |period, seq, prev_tag, record: &Record| Batch {
-        tag: Tag { period, seq },
-        prev_tag,
+    let batch = |period, seq, prev_id, record: &Record| Batch {
+        batch_id: BatchId { period, seq },
+        prev_id,
         parts: vec![of_one(vec![record.clone()])],
     };
     let mut replica = Replica::new(1, 0);
-    let first = batch(4, 1, Tag::default(), &records[0]);
+    let first = batch(4, 1, BatchId::default(), &records[0]);
     assert_eq!(replica.apply_batch(1, &first).unwrap(), Applied::Effective);
     // Its predecessor (4, 2) was refused and never came into the log.
-    let orphan = batch(4, 3, Tag { period: 4, seq: 2 }, &records[1]);
+    let orphan = batch(4, 3, BatchId { period: 4, seq: 2 }, &records[1]);
     let before = replica.clone();
     assert_eq!(replica.apply_batch(2, &orphan).unwrap(), Applied::Void);
     assert!(replica.shards().eq(before.shards()));
-    let next = batch(9, 1, first.tag, &records[1]);
+    let next = batch(9, 1, first.batch_id, &records[1]);
     assert_eq!(replica.apply_batch(3, &next).unwrap(), Applied::Effective);
-    assert_eq!((replica.tail, replica.voids), (next.tag, vec![2]));
+    assert_eq!(
+        (replica.last_batch, replica.voids),
+        (next.batch_id, vec![2])
+    );
 }
 
 #[test]

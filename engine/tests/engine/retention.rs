@@ -128,10 +128,10 @@ impl Host {
         for (id, published) in &self.published {
             assert_eq!(Some(&published.promotion()), committed.promotion(id));
             if self.shard().promotion(id).is_none() {
-                assert!(published.is_unsettled(), "{id} is about to go");
+                assert!(published.has_uncommitted_change(), "{id} is about to go");
             }
             assert!(
-                self.sequencer.pending() > 0 || !published.is_unsettled(),
+                self.sequencer.pending() > 0 || !published.has_uncommitted_change(),
                 "{id}"
             );
         }

@@ -164,7 +164,7 @@ impl Shared {
             });
             let change = changes.next();
             assert_eq!(
-                published.is_unsettled(),
+                published.has_uncommitted_change(),
                 change.is_some(),
                 "{id}: {change:?}"
             );
@@ -195,9 +195,9 @@ impl Shared {
         let Some(bytes) = self.proposed.pop() else {
             return;
         };
-        let (tag, _) = Batch::peek(&bytes).unwrap();
+        let (batch_id, _) = Batch::peek(&bytes).unwrap();
         self.refusal_bases.pop();
-        self.sequencer.handle_refused(tag).unwrap();
+        self.sequencer.handle_refused(batch_id).unwrap();
         self.check_settled();
         while !self.proposed.is_empty() {
             self.commit();
@@ -276,7 +276,7 @@ proptest! {
         shared.follower.save(&mut saved, &SingleThread).unwrap();
         let loaded = Replica::load(&mut saved.as_slice(), 9, &SingleThread).unwrap();
         prop_assert!(loaded.shards().eq(shared.follower.shards()));
-        prop_assert_eq!(loaded.tail, shared.follower.tail);
+        prop_assert_eq!(loaded.last_batch, shared.follower.last_batch);
     }
 }
 
@@ -322,7 +322,7 @@ proptest! {
         prop_assert!(input.is_empty());
         let next = Replica::load(&mut next.as_slice(), 6, &SingleThread).unwrap();
         prop_assert!(next.shards().eq(shared.follower.shards()));
-        prop_assert_eq!(next.tail, shared.follower.tail);
+        prop_assert_eq!(next.last_batch, shared.follower.last_batch);
         prop_assert_eq!(next.voids, shared.follower.voids);
     }
 }
@@ -392,8 +392,8 @@ fn records_for_an_unknown_shard_stop_the_replica() {
     let mut replica = Replica::new(1, 0);
     let decided = [(ShardIndex(1), crate::records::examples().remove(0).1)];
     let bytes = Batch::of(
-        qiang_engine::Tag { period: 1, seq: 1 },
-        replica.tail,
+        qiang_engine::BatchId { period: 1, seq: 1 },
+        replica.last_batch,
         &decided,
     )
     .encode();
@@ -468,14 +468,14 @@ fn a_replay_reports_the_first_damaged_entry_of_any_shard() {
         digest: 1,
         at: UnixMs(0),
     };
-    let tag = |seq| qiang_engine::Tag {
+    let batch_id = |seq| qiang_engine::BatchId {
         period: u64::from(seq > 0),
         seq,
     };
     let entries = [(1, 3), (2, 0)].map(|(index, shard)| {
         let batch = Batch::of(
-            tag(index),
-            tag(index - 1),
+            batch_id(index),
+            batch_id(index - 1),
             &[(ShardIndex(shard), wrong.clone())],
         );
         (index, batch.encode())

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use qiang_engine::batch::{Batch, BatchPart, Tag};
+use qiang_engine::batch::{Batch, BatchId, BatchPart};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::replica::Applied;
@@ -84,7 +84,7 @@ impl SequencerScript {
     }
 
     /// Another node decides a command on the committed state.
-    fn foreign(&self, tag: Tag, command: &str) -> Bytes {
+    fn foreign(&self, batch_id: BatchId, command: &str) -> Bytes {
         let command = ScriptLine::of(command).command();
         let all = ShardSet::new(self.follower.shards());
         let records = match all.decide(ShardIndex(0), &command, &self.context) {
@@ -92,8 +92,8 @@ impl SequencerScript {
             other => panic!("the other node accepts only: {other:?}"),
         };
         Batch {
-            tag,
-            prev_tag: self.follower.tail,
+            batch_id,
+            prev_id: self.follower.last_batch,
             parts: vec![BatchPart {
                 shard_index: ShardIndex(0),
                 records: records.into_iter().map(|(_, record)| record).collect(),
@@ -103,9 +103,9 @@ impl SequencerScript {
     }
 
     fn take_proposal(&mut self, name: &str) -> Bytes {
-        let tag = tag(name);
+        let batch_id = batch_id(name);
         self.proposed
-            .remove(&(tag.period, tag.seq))
+            .remove(&(batch_id.period, batch_id.seq))
             .unwrap_or_else(|| panic!("{name} was not proposed"))
     }
 
@@ -124,15 +124,15 @@ impl SequencerScript {
                 };
                 format!("reply to {to}: {said}")
             }
-            Effect::Propose { tag, bytes } => {
+            Effect::Propose { batch_id, bytes } => {
                 let batch = Batch::decode(&bytes).unwrap();
-                self.proposed.insert((tag.period, tag.seq), bytes);
+                self.proposed.insert((batch_id.period, batch_id.seq), bytes);
                 let records = batch.parts.iter().flat_map(|part| &part.records);
                 let records: Vec<_> = records.map(Record::type_name).collect();
                 format!(
                     "propose {} after {}: {}",
-                    format_tag(batch.tag),
-                    format_tag(batch.prev_tag),
+                    format_tag(batch.batch_id),
+                    format_tag(batch.prev_id),
                     records.join(", ")
                 )
             }
@@ -156,7 +156,7 @@ impl SequencerScript {
         assert_eq!(self.sequencer.applied_index(), self.index);
         if self.sequencer.pending() == 0 {
             let replica = self.sequencer.replica();
-            assert_eq!(replica.tail, self.follower.tail);
+            assert_eq!(replica.last_batch, self.follower.last_batch);
             assert!(
                 replica.shards().eq(self.follower.shards()),
                 "nothing pending, yet the states differ"
@@ -203,19 +203,22 @@ impl Script for SequencerScript {
                 let bytes = self.take_proposal(words.word(0));
                 said.push(self.append(&bytes));
             }
-            "refused" => self.sequencer.handle_refused(tag(words.word(0))).unwrap(),
-            "unknown" => self.sequencer.handle_unknown(tag(words.word(0))),
+            "refused" => self
+                .sequencer
+                .handle_refused(batch_id(words.word(0)))
+                .unwrap(),
+            "unknown" => self.sequencer.handle_unknown(batch_id(words.word(0))),
             "foreign" => {
                 let (name, command) = line["foreign".len()..]
                     .split_once(':')
                     .expect("tag: command");
-                let bytes = self.foreign(tag(name.trim()), command.trim());
+                let bytes = self.foreign(batch_id(name.trim()), command.trim());
                 said.push(self.append(&bytes));
             }
             "snapshot" => {
                 // Another node's state after one more entry that this one never saw.
                 let command = line["snapshot".len()..].trim();
-                let bytes = self.foreign(Tag { period: 99, seq: 1 }, command);
+                let bytes = self.foreign(BatchId { period: 99, seq: 1 }, command);
                 let index = self.next_index();
                 self.follower
                     .apply_batch(index, &Batch::decode(&bytes).unwrap())
@@ -254,14 +257,14 @@ impl Script for SequencerScript {
 }
 
 /// `7.2` is the second batch of leader period 7.
-fn tag(name: &str) -> Tag {
+fn batch_id(name: &str) -> BatchId {
     let (period, seq) = name.split_once('.').expect("period.seq");
-    Tag {
+    BatchId {
         period: period.parse().unwrap(),
         seq: seq.parse().unwrap(),
     }
 }
 
-fn format_tag(tag: Tag) -> String {
-    format!("{}.{}", tag.period, tag.seq)
+fn format_tag(batch_id: BatchId) -> String {
+    format!("{}.{}", batch_id.period, batch_id.seq)
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use openraft::error::ClientWriteError;
 use openraft::raft::ClientWriteResult;
-use qiang_engine::Tag;
+use qiang_engine::BatchId;
 
 use crate::group::shard_group::ShardGroup;
 use crate::log::types::{LogId, Payload, ProposalCallback, TypeConfig};
@@ -15,7 +15,7 @@ use crate::mailbox::LogEvent;
 
 /// Proposes a decided batch to Raft as one entry. Raft accepts it only under `leadership`, the
 /// leadership under which the batch was decided.
-pub fn propose(group: &ShardGroup, leadership: Option<LogId>, tag: Tag, bytes: Bytes) {
+pub fn propose(group: &ShardGroup, leadership: Option<LogId>, batch_id: BatchId, bytes: Bytes) {
     let mailbox = group.mailbox.clone();
     let callback =
         ProposalCallback::new(
@@ -23,12 +23,12 @@ pub fn propose(group: &ShardGroup, leadership: Option<LogId>, tag: Tag, bytes: B
                 // Committed. The sequencer learns that from the entry itself, in log order.
                 Some(Ok(_)) => {}
                 Some(Err(ClientWriteError::ForwardToLeader(_))) => {
-                    mailbox.push_log(LogEvent::Refused { tag });
+                    mailbox.push_log(LogEvent::Refused { batch_id });
                 }
-                Some(Err(_)) | None => mailbox.push_log(LogEvent::Unknown { tag }),
+                Some(Err(_)) | None => mailbox.push_log(LogEvent::Unknown { batch_id }),
             },
         );
-    let refused = || group.mailbox.push_log(LogEvent::Refused { tag });
+    let refused = || group.mailbox.push_log(LogEvent::Refused { batch_id });
     let (Some(raft), Some(leadership)) = (group.raft(), leadership) else {
         return refused();
     };

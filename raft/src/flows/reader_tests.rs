@@ -2,7 +2,7 @@
 
 use openraft::async_runtime::watch::WatchSender;
 use openraft::entry::RaftEntry;
-use qiang_engine::{ShardIndex, Tag, TryId};
+use qiang_engine::{BatchId, ShardIndex, TryId};
 use qiang_storage::{GroupId, Store};
 use tempfile::TempDir;
 
@@ -48,11 +48,11 @@ impl TestLog {
             at,
         };
         let records = vec![(ShardIndex(0), record); records];
-        let tag = Tag {
+        let batch_id = BatchId {
             period: 1,
             seq: index,
         };
-        let batch = Batch::of(tag, Tag::default(), &records).encode();
+        let batch = Batch::of(batch_id, BatchId::default(), &records).encode();
         let entry = Entry::new_normal(log_id(index), Payload(batch));
         let written = Box::new(|written: Result<(), _>| written.expect("the write succeeds"));
         self.reader

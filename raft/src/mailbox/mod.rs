@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use crossbeam::queue::SegQueue;
 use qiang_engine::command::CommandSlice;
-use qiang_engine::{Command, Refusal, Replica, ShardIndex, Tag};
+use qiang_engine::{BatchId, Command, Refusal, Replica, ShardIndex};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -38,9 +38,9 @@ pub enum LogEvent {
     /// A snapshot replaces the state.
     Snapshot { index: u64, replica: Box<Replica> },
     /// A proposal was rejected before it was appended to the log.
-    Refused { tag: Tag },
+    Refused { batch_id: BatchId },
     /// A proposal's outcome is not known.
-    Unknown { tag: Tag },
+    Unknown { batch_id: BatchId },
     /// The group was stopped on this node. Later events start from an empty state.
     Reset,
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use qiang_engine::replica::Head;
 use qiang_engine::routing::{LogLayout, SHARDS};
-use qiang_engine::{Batch, ShardId, Tag};
+use qiang_engine::{Batch, BatchId, ShardId};
 use qiang_storage::{GroupId, OpenError, ReadError, SnapshotReader, Store};
 
 use self::entries::{EntryReader, list};
@@ -186,7 +186,7 @@ impl Offline {
         }
         let snapshot = self.newest_snapshot(log)?;
         let reached = snapshot.as_ref().map(SnapshotReader::index);
-        let mut chain = TagChain::new(next, snapshot).map_err(to_error)?;
+        let mut chain = BatchChain::new(next, snapshot).map_err(to_error)?;
         let mut entries = self.entries(log, reached)?;
         while let Some((index, value)) = entries.next()? {
             chain.advance_to(index);
@@ -194,8 +194,8 @@ impl Offline {
                 let Some(bytes) = bytes else {
                     return Ok(Vec::new());
                 };
-                let (tag, prev_tag) = Batch::peek(&bytes).map_err(io::Error::other)?;
-                if chain.is_void(index, tag, prev_tag) || next_entry(after) > index {
+                let (batch_id, prev_id) = Batch::peek(&bytes).map_err(io::Error::other)?;
+                if chain.is_void(index, batch_id, prev_id) || next_entry(after) > index {
                     return Ok(Vec::new());
                 }
                 Batch::records_of(shard_index, &bytes).map_err(io::Error::other)
@@ -348,31 +348,31 @@ impl Offline {
 
 /// Identifies void batches from their tags, without replaying them.
 #[derive(Debug)]
-struct TagChain {
+struct BatchChain {
     /// The snapshot lists the void batches up to this index.
     known_through: Option<u64>,
     voids: Vec<u64>,
     /// The tag of the last effective batch. It is unknown after a missing entry, and the next batch
     /// then counts as effective.
-    tail: Option<Tag>,
+    last_batch: Option<BatchId>,
     next: u64,
 }
 
-impl TagChain {
+impl BatchChain {
     fn new(first_index: u64, snapshot: Option<SnapshotReader>) -> io::Result<Self> {
         let Some(mut snapshot) = snapshot else {
-            return Ok(TagChain {
+            return Ok(BatchChain {
                 known_through: None,
                 voids: Vec::new(),
-                tail: (first_index <= 1).then(Tag::default),
+                last_batch: (first_index <= 1).then(BatchId::default),
                 next: first_index,
             });
         };
         let head = Head::read(&mut snapshot).map_err(|error| in_file(&snapshot, &error))?;
-        Ok(TagChain {
+        Ok(BatchChain {
             known_through: Some(snapshot.index()),
             voids: head.voids,
-            tail: Some(head.tail),
+            last_batch: Some(head.last_batch),
             next: first_index,
         })
     }
@@ -389,17 +389,17 @@ impl TagChain {
     /// Records that the batch at `index` is missing.
     fn mark_missing(&mut self, index: u64) {
         if Some(index) > self.known_through {
-            self.tail = None;
+            self.last_batch = None;
         }
     }
 
-    fn is_void(&mut self, index: u64, tag: Tag, prev_tag: Tag) -> bool {
+    fn is_void(&mut self, index: u64, batch_id: BatchId, prev_id: BatchId) -> bool {
         if Some(index) <= self.known_through {
             return self.voids.binary_search(&index).is_ok();
         }
-        let is_void = self.tail.is_some_and(|tail| tail != prev_tag);
+        let is_void = self.last_batch.is_some_and(|last| last != prev_id);
         if !is_void {
-            self.tail = Some(tag);
+            self.last_batch = Some(batch_id);
         }
         is_void
     }

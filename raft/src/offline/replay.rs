@@ -48,7 +48,7 @@ pub enum ReplaySource {
 /// Shards that are replayed in one pass: the log's number, and their indexes in that log.
 pub type ShardRange = (u16, Range<usize>);
 
-/// The result of replaying a [`ShardSet`].
+/// The result of replaying a [`ShardRange`].
 #[derive(Debug)]
 pub struct Replayed {
     /// The shards.

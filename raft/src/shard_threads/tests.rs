@@ -17,7 +17,7 @@ use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::sequencer::{Effect, Sequencer};
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::{
-    Answer, Command, OrderId, Pin, PromotionId, Replica, Shard, ShardIndex, Tag, UnixMs,
+    Answer, BatchId, Command, OrderId, Pin, PromotionId, Replica, Shard, ShardIndex, UnixMs,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -63,7 +63,7 @@ struct Leader {
     /// Whether it is the reference, which finishes each command before it submits the next.
     is_serial: bool,
     now: UnixMs,
-    proposed: Vec<(Tag, Bytes)>,
+    proposed: Vec<(BatchId, Bytes)>,
     log: Vec<(u64, Bytes)>,
     /// Indexed by command number.
     results: Vec<Option<CommandResult>>,
@@ -130,8 +130,8 @@ impl Leader {
 
     /// Raft refuses the newest proposal. The others are committed.
     fn refuse_newest(&mut self) {
-        if let Some((tag, _)) = self.proposed.pop() {
-            self.sequencer.handle_refused(tag).unwrap();
+        if let Some((batch_id, _)) = self.proposed.pop() {
+            self.sequencer.handle_refused(batch_id).unwrap();
         }
         self.commit_all();
         self.start_period();
@@ -142,7 +142,7 @@ impl Leader {
         self.sequencer.take_effects(&mut effects);
         for effect in effects {
             match effect {
-                Effect::Propose { tag, bytes } => self.proposed.push((tag, bytes)),
+                Effect::Propose { batch_id, bytes } => self.proposed.push((batch_id, bytes)),
                 Effect::Publish(changes) => {
                     for change in changes {
                         change.publish(|_, _| {});
@@ -179,7 +179,7 @@ fn assert_same_state(replica: &Replica, reference: &Replica, what: &str) {
         replica.shards().eq(reference.shards()),
         "{what}: the states differ"
     );
-    assert_eq!(replica.tail, reference.tail, "{what}");
+    assert_eq!(replica.last_batch, reference.last_batch, "{what}");
 }
 
 fn promotion_id(number: usize) -> PromotionId {

@@ -8,7 +8,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::RaftStateMachine;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::promotion::{Counters, Promotion, Terms};
-use qiang_engine::{Batch, PromotionId, Record, ShardIndex, Tag, UnixMs};
+use qiang_engine::{Batch, BatchId, PromotionId, Record, ShardIndex, UnixMs};
 use qiang_storage::{GroupId, Store};
 use tempfile::TempDir;
 
@@ -75,8 +75,8 @@ impl TestLog {
     }
 }
 
-fn tag(index: u64) -> Tag {
-    Tag {
+fn batch_id(index: u64) -> BatchId {
+    BatchId {
         period: 1,
         seq: index,
     }
@@ -98,8 +98,8 @@ fn entry(index: u64) -> Bytes {
     let record = Record::PromotionCreated {
         promotion: Box::new(promotion),
     };
-    let before = index.checked_sub(1).map_or(Tag::default(), tag);
-    let batch = Batch::of(tag(index), before, &[(ShardIndex(0), record)]).encode();
+    let before = index.checked_sub(1).map_or(BatchId::default(), batch_id);
+    let batch = Batch::of(batch_id(index), before, &[(ShardIndex(0), record)]).encode();
     encode_entry(&Entry::new_normal(log_id(index), Payload(batch)))
 }
 

@@ -1,7 +1,7 @@
 //! The command line, with one module per command group. Commands query a node over HTTP or read a
 //! data directory. They print data on stdout and everything else on stderr.
 //!
-//! Invariant: the exit code depends only on the kind of [`Failure`], so the same cause gives the
+//! Invariant: the exit code depends only on the kind of `Failure`, so the same cause gives the
 //! same exit code in every command.
 
 mod config;

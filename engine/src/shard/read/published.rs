@@ -43,18 +43,20 @@ pub(crate) struct SharedCounters {
     pub(crate) attempts: Attempts,
     /// The number of unpublished batches that make the promotion unsettled. Any thread may read it.
     /// Only one thread at a time writes it: the actor during a job, or the host between jobs.
-    unsettled: AtomicU32,
+    uncommitted_changes: AtomicU32,
 }
 
 impl SharedCounters {
-    fn unsettle(&self) {
-        let unsettled = self.unsettled.load(Ordering::Relaxed);
-        self.unsettled.store(unsettled + 1, Ordering::Release);
+    fn begin_change(&self) {
+        let uncommitted_changes = self.uncommitted_changes.load(Ordering::Relaxed);
+        self.uncommitted_changes
+            .store(uncommitted_changes + 1, Ordering::Release);
     }
 
-    fn settle(&self) {
-        let unsettled = self.unsettled.load(Ordering::Relaxed);
-        self.unsettled.store(unsettled - 1, Ordering::Release);
+    fn end_change(&self) {
+        let uncommitted_changes = self.uncommitted_changes.load(Ordering::Relaxed);
+        self.uncommitted_changes
+            .store(uncommitted_changes - 1, Ordering::Release);
     }
 }
 
@@ -74,7 +76,7 @@ pub struct ViewUpdate {
     published: Arc<PublishedPromotion>,
     kind: UpdateKind,
     /// Whether the promotion is unsettled until this update is published or withdrawn.
-    settles: bool,
+    ends_change: bool,
 }
 
 #[derive(Debug)]
@@ -112,17 +114,17 @@ impl ViewUpdate {
             UpdateKind::Remove => change_view(&self.published, Visibility::Ends),
         }
         // Readers must see the change before they see the promotion as settled.
-        if self.settles {
-            self.published.shared.settle();
+        if self.ends_change {
+            self.published.shared.end_change();
         }
     }
 
-    fn remove(number: u32, published: Arc<PublishedPromotion>, settles: bool) -> Self {
+    fn remove(number: u32, published: Arc<PublishedPromotion>, ends_change: bool) -> Self {
         ViewUpdate {
             number,
             published,
             kind: UpdateKind::Remove,
-            settles,
+            ends_change,
         }
     }
 }
@@ -153,8 +155,8 @@ impl PublishedPromotion {
 
     /// Whether an unpublished batch changes the promotion's version or remaining units. Call this
     /// first, so that later reads are at least as new as anything that a client has seen.
-    pub fn is_unsettled(&self) -> bool {
-        self.shared.unsettled.load(Ordering::Acquire) != 0
+    pub fn has_uncommitted_change(&self) -> bool {
+        self.shared.uncommitted_changes.load(Ordering::Acquire) != 0
     }
 
     /// Its terms.
@@ -181,8 +183,8 @@ impl Shard {
         updates.reserve(touched.len());
         for (number, before) in touched.drain(..) {
             self.is_touched[number as usize] = false;
-            let unsettles = self.refusal_basis(number) != before;
-            self.update_view(number, unsettles, updates);
+            let affects_refusals = self.refusal_basis(number) != before;
+            self.update_view(number, affects_refusals, updates);
         }
         self.touched = touched;
     }
@@ -194,8 +196,8 @@ impl Shard {
 
     /// Drops the newest update, because its batch was reverted. Readers never see it.
     pub(crate) fn withdraw(&mut self, update: ViewUpdate) {
-        if update.settles {
-            update.published.shared.settle();
+        if update.ends_change {
+            update.published.shared.end_change();
         }
         let newest = &mut self.published[update.number as usize];
         match update.kind {
@@ -243,7 +245,7 @@ impl Shard {
     }
 
     /// Adds the updates that bring the view of this number to the shard's current state.
-    fn update_view(&mut self, number: u32, unsettles: bool, updates: &mut Vec<ViewUpdate>) {
+    fn update_view(&mut self, number: u32, affects_refusals: bool, updates: &mut Vec<ViewUpdate>) {
         let (newest, shared) = (
             &mut self.published[number as usize],
             &self.shared[number as usize],
@@ -273,14 +275,14 @@ impl Shard {
                 None => return,
             },
         };
-        if unsettles {
-            shared.unsettle();
+        if affects_refusals {
+            shared.begin_change();
         }
         updates.push(ViewUpdate {
             number,
             published,
             kind,
-            settles: unsettles,
+            ends_change: affects_refusals,
         });
     }
 }

@@ -37,8 +37,8 @@ impl SequencerTask {
                 LogEvent::Snapshot { index, replica } => {
                     sequencer.handle_snapshot(index, *replica)?;
                 }
-                LogEvent::Refused { tag } => sequencer.handle_refused(tag)?,
-                LogEvent::Unknown { tag } => sequencer.handle_unknown(tag),
+                LogEvent::Refused { batch_id } => sequencer.handle_refused(batch_id)?,
+                LogEvent::Unknown { batch_id } => sequencer.handle_unknown(batch_id),
                 LogEvent::Reset => self.reset(sequencer),
             }
         }

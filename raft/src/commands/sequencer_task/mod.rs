@@ -218,7 +218,9 @@ impl SequencerTask {
         for effect in self.effects.drain(..) {
             match effect {
                 Effect::Reply { to, outcomes } => to.send(outcomes),
-                Effect::Propose { tag, bytes } => propose(&self.group, self.leadership, tag, bytes),
+                Effect::Propose { batch_id, bytes } => {
+                    propose(&self.group, self.leadership, batch_id, bytes);
+                }
                 Effect::Publish(changes) => changes
                     .into_iter()
                     .for_each(|change| self.context.read_view.publish(change)),

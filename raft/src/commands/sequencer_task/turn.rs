@@ -45,7 +45,7 @@ impl SequencerTask {
             rate_percent: policy.rate_percent,
             protocol: self.group.protocol(),
         });
-        let had_commands = sequencer.settle()? && self.decide_queued(sequencer)?;
+        let had_commands = sequencer.resolve_legacy_orders()? && self.decide_queued(sequencer)?;
         sequencer.expire_orders(self.context.clock.uncertainty_ms())?;
         if self.next_maintenance_at <= Instant::now() {
             self.run_maintenance(sequencer, now, policy.order_retention_ms)?;

@@ -20,14 +20,14 @@ const CHUNK_COMMANDS: usize = 64;
 
 /// A command with the shards that it requires in the state before the run.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Screened {
+pub(super) struct RoutedCommand {
     pub(super) task: Task,
     /// The hash of its order id, if it is about an order.
     pub(super) order_key: Option<Key>,
 }
 
 /// The job that screens the slices of a run.
-pub(super) struct ScreenJob {
+pub(super) struct FindShardsJob {
     slices: Arc<Vec<CommandSlice>>,
     /// The threads read all shards. The sequencer takes the actors back when the job is done.
     actors: RwLock<Actors>,
@@ -39,10 +39,10 @@ pub(super) struct ScreenJob {
 
 struct SliceChunk {
     slices: Range<usize>,
-    screened: OnceLock<Vec<Screened>>,
+    routed: OnceLock<Vec<RoutedCommand>>,
 }
 
-impl ScreenJob {
+impl FindShardsJob {
     /// Screens the slices, with at most `extra_threads` besides the calling thread.
     pub(super) fn run(
         actors: &mut Actors,
@@ -51,7 +51,7 @@ impl ScreenJob {
         executor: &dyn Executor,
         extra_threads: usize,
     ) -> Arc<Self> {
-        let job = Arc::new(ScreenJob {
+        let job = Arc::new(FindShardsJob {
             chunks: chunks_of(&slices),
             slices,
             actors: RwLock::new(std::mem::take(actors)),
@@ -65,15 +65,15 @@ impl ScreenJob {
     }
 
     /// The screened commands, chunk by chunk, in the order of the run.
-    pub(super) fn chunks(&self) -> impl Iterator<Item = &[Screened]> {
-        let chunks = self.chunks.iter().map(|chunk| chunk.screened.get());
-        chunks.map(|screened| &screened.expect("an executor finishes its job")[..])
+    pub(super) fn chunks(&self) -> impl Iterator<Item = &[RoutedCommand]> {
+        let chunks = self.chunks.iter().map(|chunk| chunk.routed.get());
+        chunks.map(|routed| &routed.expect("an executor finishes its job")[..])
     }
 
-    fn screen(&self, slices: Range<usize>) -> Vec<Screened> {
+    fn find_shards(&self, slices: Range<usize>) -> Vec<RoutedCommand> {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
         let shards = ShardSet::new(actors.iter().map(|actor| &actor.shard));
-        let mut screened = Vec::with_capacity(CHUNK_COMMANDS);
+        let mut routed = Vec::with_capacity(CHUNK_COMMANDS);
         for (position, slice) in slices.clone().zip(&self.slices[slices]) {
             for (offset, command) in (0..).zip(slice.commands()) {
                 let (primary, required) = shards.named_shards(slice.shard(), command);
@@ -86,21 +86,21 @@ impl ScreenJob {
                     rendezvous: 0,
                 };
                 let order_key = command.order_id().map(|id| self.order_filter.order(id));
-                screened.push(Screened { task, order_key });
+                routed.push(RoutedCommand { task, order_key });
             }
         }
-        self.locate_orders(&shards, &mut screened);
-        screened
+        self.locate_orders(&shards, &mut routed);
+        routed
     }
 
     /// Looks up the order ids that the filter may know. Nearly all ids of grabs are new, and the
     /// filter proves that without a lookup on sixteen shards.
-    fn locate_orders(&self, shards: &ShardSet<'_>, screened: &mut [Screened]) {
-        let keys = screened.iter().map(|one| one.order_key.unwrap_or_default());
+    fn locate_orders(&self, shards: &ShardSet<'_>, routed: &mut [RoutedCommand]) {
+        let keys = routed.iter().map(|one| one.order_key.unwrap_or_default());
         let may_be_known = self.order_filter.may_have_each(&keys.collect::<Vec<_>>());
-        let known = screened.iter_mut().zip(may_be_known);
+        let known = routed.iter_mut().zip(may_be_known);
         let known = known.filter(|(_, may_be_known)| *may_be_known);
-        let known = known.filter_map(|(Screened { task, .. }, _)| {
+        let known = known.filter_map(|(RoutedCommand { task, .. }, _)| {
             let slice = &self.slices[task.slice as usize];
             let command = &slice.commands()[usize::from(task.command)];
             Some((task, command.order_id()?, command.promotion_hint()))
@@ -118,7 +118,7 @@ impl ScreenJob {
     }
 }
 
-impl Job for ScreenJob {
+impl Job for FindShardsJob {
     fn step(&self, _preferred: ShardIndex) -> Step {
         let next = |started: usize| (started < self.chunks.len()).then_some(started + 1);
         let Ok(number) = self
@@ -128,8 +128,8 @@ impl Job for ScreenJob {
             let is_done = self.finished.load(Ordering::Acquire) == self.chunks.len();
             return if is_done { Step::Done } else { Step::Idle };
         };
-        let SliceChunk { slices, screened } = &self.chunks[number];
-        screened.get_or_init(|| self.screen(slices.clone()));
+        let SliceChunk { slices, routed } = &self.chunks[number];
+        routed.get_or_init(|| self.find_shards(slices.clone()));
         self.finished.fetch_add(1, Ordering::Release);
         Step::Ran(None)
     }
@@ -143,7 +143,7 @@ fn chunks_of(slices: &[CommandSlice]) -> Vec<SliceChunk> {
         if commands >= CHUNK_COMMANDS || end == slices.len() {
             chunks.push(SliceChunk {
                 slices: first..end,
-                screened: OnceLock::new(),
+                routed: OnceLock::new(),
             });
             (first, commands) = (end, 0);
         }

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 
-use super::screen::{ScreenJob, Screened};
+use super::find_shards::{FindShardsJob, RoutedCommand};
 use super::{Effect, Fatal, HeldReply, Sequencer};
 use crate::actor::decide_queued;
 use crate::batch::BatchSize;
@@ -69,14 +69,14 @@ impl<R> Sequencer<R> {
         let slices = Arc::new(std::mem::take(&mut self.submitted.slices));
         let order_filter = self.known_keys.filters().orders().clone();
         // The distribution over the shards is not known yet, so use as many threads as last time.
-        let screened = ScreenJob::run(
+        let routed = FindShardsJob::run(
             &mut self.replica.actors,
             slices.clone(),
             order_filter,
             &*self.executor,
             self.extra_threads,
         );
-        let plan = self.plan(&screened);
+        let plan = self.plan(&routed);
         let actors = &mut self.replica.actors;
         let queued = actors.iter().map(|actor| actor.queue.len());
         self.extra_threads = extra_threads_for(queued, COMMANDS_PER_THREAD_MIN);
@@ -105,15 +105,15 @@ impl<R> Sequencer<R> {
     }
 
     /// Puts each command into the queue of every shard that it requires.
-    fn plan(&mut self, screened: &ScreenJob) -> Plan {
-        let commands = screened.chunks().map(<[Screened]>::len).sum();
+    fn plan(&mut self, routed: &FindShardsJob) -> Plan {
+        let commands = routed.chunks().map(<[RoutedCommand]>::len).sum();
         let mut plan = Plan {
             outcome_holders: Vec::with_capacity(commands),
             rendezvous: Vec::new(),
         };
         let mut earlier = EarlierCommands::with_capacity(commands);
-        for chunk in screened.chunks() {
-            for &Screened {
+        for chunk in routed.chunks() {
+            for &RoutedCommand {
                 mut task,
                 order_key,
             } in chunk
@@ -147,12 +147,13 @@ impl<R> Sequencer<R> {
     fn collect(&mut self, outcome_holders: &[ShardIndex]) {
         let actors = &mut self.replica.actors;
         // The first slice that a record of this turn confirms.
-        let mut confirmed_from = if self.turn.is_empty() { usize::MAX } else { 0 };
+        let mut first_awaiting_commit = if self.turn.is_empty() { usize::MAX } else { 0 };
         for actor in actors.iter_mut() {
             let accepted = std::mem::take(&mut actor.accepted);
             self.turn.size += accepted.size;
             self.turn.changes += accepted.changes;
-            confirmed_from = confirmed_from.min(accepted.first_slice.unwrap_or(usize::MAX));
+            first_awaiting_commit =
+                first_awaiting_commit.min(accepted.first_slice.unwrap_or(usize::MAX));
         }
         self.submitted.size_max = BatchSize::default();
         let mut holders = outcome_holders.iter();
@@ -162,8 +163,8 @@ impl<R> Sequencer<R> {
                 let outcome = actors[shard.index()].outcomes.pop_front();
                 outcomes.push(outcome.expect("every command was decided"));
             }
-            if slice < confirmed_from {
-                self.turn.unconfirmed.push(HeldReply { to, outcomes });
+            if slice < first_awaiting_commit {
+                self.turn.awaiting_lease.push(HeldReply { to, outcomes });
             } else {
                 self.turn.replies.push(HeldReply { to, outcomes });
             }
@@ -185,13 +186,13 @@ impl EarlierCommands {
 
     /// The entry of a key. The caller must add at least one shard, which marks the slot as taken.
     fn shards_mut(&mut self, Key(hash): Key) -> &mut ShardMask {
-        let (tag, last) = ((hash >> 48) as u16, self.0.len() - 1);
+        let (batch_id, last) = ((hash >> 48) as u16, self.0.len() - 1);
         let mut slot = hash as usize & last;
-        while self.0[slot].1 != ShardMask::NONE && self.0[slot].0 != tag {
+        while self.0[slot].1 != ShardMask::NONE && self.0[slot].0 != batch_id {
             slot = (slot + 1) & last;
         }
         let entry = &mut self.0[slot];
-        entry.0 = tag;
+        entry.0 = batch_id;
         &mut entry.1
     }
 }
