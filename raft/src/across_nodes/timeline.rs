@@ -1,7 +1,7 @@
 //! Support for the server's timeline: reading the log batch by batch, and querying other nodes for
 //! their counts. The server defines the requests and responses. They are opaque bytes here.
 //!
-//! Invariant: only committed batches that are not void are returned.
+//! Invariant: only committed batches are returned, and void (skipped) batches are left out.
 
 use std::io;
 use std::time::Duration;
@@ -65,7 +65,8 @@ impl Node {
             let (may_fill, next) = (false, old.next_index);
             return Ok(LogChunk::Gap { may_fill, next });
         }
-        // Read the gaps before the runs, so that an entry backfilled in between shows in both.
+        // Read the list of gaps before the list of present entries. An entry that is backfilled in
+        // between then appears in both lists, rather than in neither.
         let is_asked_for = log.gaps().iter().any(|gap| gap.contains(&index));
         let run = log.runs().into_iter().find(|run| run.end > index);
         let next = run.map_or(end, |run| run.start.min(end));
@@ -78,7 +79,8 @@ impl Node {
         for (index, value) in (index..).zip(&values) {
             batches.extend(batch_in(index, value)?.filter(|_| !group.is_void(index)));
         }
-        // If the group was reset meanwhile, it no longer knew which entries are void.
+        // A reset of the group during the read clears its list of void batches, so the result could
+        // include skipped batches.
         if values.is_empty() || *group.applied.borrow() + 1 < end {
             return Ok(LogChunk::End);
         }

@@ -96,8 +96,8 @@ fn unreadable(group: GroupId, source: impl Into<io::Error>) -> TakeError {
     }
 }
 
-/// A backup whose cuts are chosen and whose files are open. Its content is fixed, however late it
-/// is written.
+/// A backup that is ready to be written. Its files are open, and the last entry to include from
+/// each group (the cut) is chosen. So its content is fixed, however late it is written.
 pub struct Backup {
     header: Header,
     shards: ShardSource,

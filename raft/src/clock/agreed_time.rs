@@ -136,8 +136,9 @@ impl AgreedTime {
         self.lock().others.retain(|node, _| is_member(*node));
     }
 
-    /// If the clocks are split into two halves that disagree: how many milliseconds the earlier
-    /// half is behind the agreed time. Otherwise 0.
+    /// How far the agreed time may be ahead of the true time, in milliseconds. It is 0 unless the
+    /// nodes' clocks form two equal groups that disagree. Then it is how far the slower group is
+    /// behind the agreed time.
     pub fn uncertainty_ms(&self) -> u64 {
         let clocks = self.lock();
         let ([earlier, _], median) = (clocks.median_pair(), clocks.median());
@@ -225,7 +226,8 @@ impl Clocks {
         [origins[(count - 1) / 2], origins[count / 2]]
     }
 
-    /// Logs each clock that leaves the tolerance, and each that is well within it again.
+    /// Logs when a clock's skew exceeds the tolerance, and again when the skew is back well within
+    /// it.
     fn log_skew(&mut self, offsets: &BTreeMap<u64, i64>) {
         self.to_error.retain(|node| offsets.contains_key(node));
         for (&id, &ahead_ms) in offsets {

@@ -1,15 +1,17 @@
-//! Early refusal: rejects grabs from the read view, without waking the sequencer. It absorbs the
-//! rush before a sale starts and after it sells out.
+//! Early refusal: rejects grabs without waking the sequencer. It uses the read view, which is the
+//! published state of every promotion. It absorbs the rush before a sale starts and after it sells
+//! out.
 //!
 //! Invariant: an early refusal is the response that the shard actor would have given at some point
 //! after the request arrived. This holds because:
 //!
 //! - The read view holds only committed state, and is updated before any reply is sent.
-//! - The read view has all earlier commits before a new leader period is announced.
-//! - An uncommitted batch may become visible on other nodes first, so grabs of an unsettled
-//!   promotion go to the sequencer.
+//! - A new leader refuses nothing early until its read view has all earlier commits.
+//! - If a promotion has an uncommitted change, its grabs go to the sequencer. That change may
+//!   become visible on other nodes first.
 //! - The lease proves that no other leader has committed anything newer.
-//! - Grabs with keys that a shard may know, committed or pending, go to the sequencer.
+//! - A grab goes to the sequencer if a shard may already know its order id, pin or IP address, even
+//!   from an uncommitted change.
 
 use std::sync::atomic::Ordering;
 
@@ -43,13 +45,15 @@ impl EarlyRefusalCheck {
         grab: &Grab,
     ) -> Option<Rejection> {
         let term = group.leader_term()?;
-        // Those commands arrived first. One may free a unit, or be this same grab.
+        // The undecided commands arrived before this grab. One of them may free a unit, or may be
+        // an earlier attempt of this grab.
         if group.mailbox.has_undecided() {
             return None;
         }
         let item = grab.items.first()?;
         let policy = self.policy.get();
-        // The sequencer's time does not follow a small backward step of the clock.
+        // The sequencer ignores a small backward step of the clock. To match it, never use a time
+        // before its last decision.
         let decided_at = UnixMs(group.decided_at.load(Ordering::Acquire));
         let context = DecisionContext {
             now: self.clock.now().max(decided_at),
@@ -65,8 +69,8 @@ impl EarlyRefusalCheck {
                     (&group.known_keys, shard_index),
                     &context,
                 )?;
-                // Check the lease after reading the view, and for the term that was read before.
-                // That proves that no other node was leader in between.
+                // Check the lease after reading the view, for the `term` that was read before the
+                // view. A valid lease then proves that no other node was leader in between.
                 if !group.is_confirmed_leader(term, self.lease.get()) {
                     return None;
                 }

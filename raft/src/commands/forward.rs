@@ -9,8 +9,8 @@ use crate::mailbox::command_batch::{CommandResult, PerCommand};
 /// nodes treat the result as an unknown shard and respond with `NotLeader`.
 pub const RELAY_FLAG: u16 = 1 << 15;
 
-/// The shard number for grabs that each go to their own shard. Older nodes treat it as an unknown
-/// shard, and the grabs are then sent again shard by shard.
+/// A special shard number: the leader routes each grab in the request to that grab's own shard.
+/// Older nodes treat it as an unknown shard, and the sender then retries one shard at a time.
 pub const ANY_SHARD: ShardId = ShardId(1 << 14);
 
 /// Client commands that are forwarded to the leader. `C` is a list of commands, or a reference to

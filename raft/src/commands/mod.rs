@@ -1,5 +1,5 @@
-//! The path of a command: to the leader, into a turn of the sequencer, and into the log as a
-//! proposal.
+//! The path of a command. It is routed to the leader, decided by the leader's sequencer, and
+//! proposed to the Raft log as part of a batch.
 
 mod by_shard;
 pub mod early_refusal;

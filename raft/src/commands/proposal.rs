@@ -13,8 +13,8 @@ use crate::group::shard_group::ShardGroup;
 use crate::log::types::{LogId, Payload, ProposalCallback, TypeConfig};
 use crate::mailbox::LogEvent;
 
-/// Proposes a decided batch to Raft as one entry. Raft accepts it only under `leadership`, the
-/// leadership under which the batch was decided.
+/// Proposes a decided batch to Raft as one entry. `leadership` identifies the leader and term that
+/// decided the batch. Raft refuses the entry if either has changed since then.
 pub fn propose(group: &ShardGroup, leadership: Option<LogId>, batch_id: BatchId, bytes: Bytes) {
     let mailbox = group.mailbox.clone();
     let callback =

@@ -1,4 +1,4 @@
-//! Retries of commands, and their results so far.
+//! Tracks the retries of commands, and their results so far.
 //!
 //! Invariant: a command with an unknown outcome is retried only if it is idempotent. If that retry
 //! is refused for any reason, the outcome stays unknown, because the first attempt may still take
@@ -63,7 +63,7 @@ fn is_final(command: &Command, outcome: &CommandResult) -> bool {
     }
 }
 
-/// The commands of a request whose first attempt was not final, with their results so far.
+/// The commands of a request that needs a retry, with their results so far.
 pub struct RetryState<'a> {
     commands: &'a [Command],
     outcomes: PerCommand<Option<CommandResult>>,

@@ -36,8 +36,8 @@ const BACKOFF_MAX: Duration = Duration::from_millis(40);
 /// How long a relay node waits for the leader. It exceeds any timeout on the originating node.
 const RELAY_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The most commands in one forwarded request. A rejection may include an order of about 15 KB, and
-/// all results must fit in one frame.
+/// The maximum number of commands in one forwarded request. All their results must fit in one
+/// frame, and one rejection may include an order of about 15 KB.
 const FORWARDED_MAX: usize = 1024;
 
 /// The node to which commands are sent.
@@ -266,7 +266,8 @@ impl Router {
             let leader = Some(self.groups.node_id);
             return answer(to, ForwardResponse::NotLeader { leader });
         }
-        // Refuse only a prefix early. A later command may depend on one that goes to the sequencer.
+        // Early refusal stops at the first command that must go to the sequencer, because the later
+        // commands may depend on that one.
         let refuse = |command| self.refuse_command(shard, command);
         let refused: PerCommand<CommandResult> = commands.iter().map_while(refuse).collect();
         commands.drain(..refused.len());
@@ -281,8 +282,8 @@ impl Router {
         group.mailbox.submit(index_of(shard), &batch);
     }
 
-    /// The node to send commands to. It is the leader, or the relay node if one is in use and the
-    /// leader is still unreachable.
+    /// The node to send commands to. Normally this is the leader. While the leader is unreachable,
+    /// it is the relay node, if one is in use.
     fn target(&self, attempt: usize) -> Option<Target> {
         let leader = self.leader(attempt);
         if self.relay.current().is_some() {
@@ -376,7 +377,8 @@ impl Router {
         if shard != ANY_SHARD || !matches!(result, AttemptResult::NotLeader { leader: None }) {
             return result;
         }
-        // An older leader responds like this to `ANY_SHARD`, so retry shard by shard.
+        // A leader that runs an older version does not know `ANY_SHARD` and responds with
+        // `NotLeader`. So send the grabs again, one shard at a time.
         let grabs = ByShard::of(commands);
         let chunks = grabs.chunks(FORWARDED_MAX);
         grabs.in_order(self.forward_chunks(target, chunks, deadline).await)

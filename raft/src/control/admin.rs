@@ -1,7 +1,7 @@
 //! Administrative operations, which any node accepts: changing the desired state or the
 //! configuration, and reading the status of every node. The meta leader makes the changes.
 //!
-//! Invariant: a change is made in the incarnation in which it was requested, or not at all.
+//! Invariant: a change is made only in the incarnation (cluster epoch) in which it was requested.
 //! Otherwise a node that was waiting to be added during a recovery would stay in the old
 //! incarnation for ever.
 

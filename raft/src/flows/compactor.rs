@@ -34,7 +34,7 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// seconds, as measured in docs/operations/performance.md.
 const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
 
-/// Bytes of a snapshot that load about as fast as one small entry is replayed.
+/// Loading this many bytes of a snapshot takes about as long as replaying one small log entry.
 const SNAPSHOT_BYTES_PER_ENTRY: u64 = 512;
 
 /// The delay after a failed snapshot, for example on a full disk.
@@ -205,8 +205,8 @@ async fn release_old_entries(
     Ok(())
 }
 
-/// Makes an idle leader write a no-op entry. Every node needs two different entries for its two
-/// snapshots to end at.
+/// Makes an idle leader write a no-op entry. Expired flows are deleted only when two snapshots
+/// cover them, and a second snapshot needs a new entry to end at.
 fn write_blank_if_idle(groups: &Groups, raft: &GroupRaft) {
     let is_idle = raft.with_metrics(|metrics| {
         metrics.last_log_index == metrics.last_applied.map(|applied| applied.index)

@@ -1,4 +1,5 @@
-//! Reads flows: the committed records of one shard, in log order, without void batches.
+//! Reads flows: the committed records of one shard, in log order. Void (skipped) batches are left
+//! out.
 //!
 //! A cursor is `index << 16 | position`. Cursors are unique and increase in commit order, so a
 //! reader that remembers its last cursor neither misses nor repeats a flow. The last record of an
@@ -33,14 +34,16 @@ const READ_BYTES: usize = 1 << 20;
 /// Minimum interval between two reads of a waiting reader, however often its shard gets new flows.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Bytes of the first and of the largest read of an expiry scan. Each read is four times the
-/// previous one, so a scan reads a third more than the maximum in total.
+/// The sizes in bytes of the first and the largest read when scanning for expired entries. Each
+/// read is four times the size of the previous one. So all reads together are a third larger than
+/// the largest.
 const SCAN_BYTES_MIN: usize = 1 << 16;
 const SCAN_BYTES_MAX: usize = 16 << 20;
 
-/// A page ends after this many bytes of entries, even if it has fewer flows than requested. A page
-/// is held in memory and sent between nodes as one message. It uses the heartbeat lane, where a
-/// reader can long-poll without the connection appearing silent.
+/// A page ends after this many bytes of entries, even if it has fewer flows than requested. The
+/// limit is needed because a page is held in memory and sent between nodes as one message. Pages
+/// share the connection that carries heartbeats, so a long poll does not make the connection look
+/// dead.
 const PAGE_BYTES: usize = 1 << 20;
 
 const _: () = assert!(PAGE_BYTES < FRAME_BYTES_MAX / 4);
@@ -169,8 +172,8 @@ pub enum FlowError {
 
 impl FlowError {
     /// Combines the errors of two logs that both lacked the requested flows. The result is
-    /// `Forgotten` only if no other node may have them, and it then carries the older of the two
-    /// cursors.
+    /// `Forgotten` only if no other node may have the flows. Its `oldest` cursor is then the lower
+    /// of the two.
     pub(crate) fn or(self, other: FlowError) -> FlowError {
         match (self, other) {
             (Self::Unavailable, known) | (known, Self::Unavailable) => known,
@@ -264,7 +267,8 @@ impl FlowReader {
                 }
             }
         }
-        // If the group was reset meanwhile, it no longer knew which entries are void.
+        // A reset of the group during the read clears its list of void batches, so the result could
+        // include skipped records.
         if *self.group.applied.borrow() < applied {
             return Err(FlowError::Unavailable);
         }
@@ -374,8 +378,8 @@ impl FlowReader {
 #[derive(Debug, Default)]
 pub struct ExpiryScan {
     next: u64,
-    /// The entries since the last expired one that were skipped because their timestamps are in the
-    /// future: their first index and their earliest timestamp.
+    /// Describes the entries after the last expired one whose timestamps are in the future. The
+    /// scan has skipped them. Holds their first index and their earliest timestamp.
     ahead: Option<(u64, UnixMs)>,
 }
 

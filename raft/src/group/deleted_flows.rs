@@ -1,11 +1,12 @@
-//! Tracks each shard's last flow among the entries that retention has deleted.
+//! Remembers where each shard's last flow (change event) was, among the log entries that retention
+//! has deleted.
 //!
-//! A reader's cursor stays at the last flow of its shard while the shared log grows. This record
-//! distinguishes the reader of an idle shard, which has missed nothing, from a reader that is too
-//! late.
+//! All shards share one log. So the reader of an idle shard keeps an old cursor while the log
+//! grows, and the entries after that cursor are eventually deleted. This summary shows whether the
+//! reader has missed any flow of its shard.
 //!
-//! Invariant: an unknown entry counts as a flow of every shard. So a lost, damaged or outdated file
-//! can cause a reader to be rejected, but never lets it miss a flow.
+//! Invariant: an entry with unknown contents is assumed to hold flows of every shard. So a lost,
+//! damaged or outdated file can cause a reader to be rejected, but never lets it miss a flow.
 
 use std::fs;
 use std::io;
@@ -28,7 +29,7 @@ const READ_BYTES: usize = 1 << 20;
 /// A summary of the deleted prefix of the sales log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeletedFlows {
-    /// The history that the summary belongs to.
+    /// The id of the change feed (its history id) that the summary belongs to.
     history: String,
     /// The summary covers the entries before this index.
     end: u64,
@@ -37,7 +38,8 @@ pub struct DeletedFlows {
 }
 
 impl DeletedFlows {
-    /// Loads the stored summary. It is empty if it belongs to another history.
+    /// Loads the stored summary. Returns an empty summary if the stored one has a different history
+    /// id.
     pub fn load(store: &Store) -> Self {
         let text = fs::read_to_string(store.dir().join(FILE)).unwrap_or_default();
         let mut known = Self::parse(&text).unwrap_or_default();
@@ -72,7 +74,8 @@ impl DeletedFlows {
 
     /// Adds the entries before `end`, which are about to be deleted. Blocks on the disk.
     pub fn scan(&mut self, log: &GroupLog, end: u64, is_void: impl Fn(u64) -> bool) {
-        // Entries from before the logs were merged use different shard indexes.
+        // Do not read entries from before the legacy logs were merged into one, because they number
+        // their shards differently.
         let joined = log.joined_up_to().map_or(0, |joined| joined + 1);
         self.skip_unread(log.first_index().unwrap_or(end).max(joined).min(end));
         while self.end < end {

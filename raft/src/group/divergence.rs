@@ -1,11 +1,12 @@
-//! Rejects Raft messages from a log that has diverged from the committed local log.
+//! Rejects Raft messages from a node whose log contradicts the entries committed on this node.
 //!
-//! A node that has lost its log, or runs on an old copy, may elect itself and lead a fresh group in
-//! a higher term than the real one. Raft would treat that leader as newer and truncate committed
-//! entries here. This can be detected: a real leader has every earlier commit, and terms never
-//! decrease within one log.
+//! A node that has lost its log, or runs on an old copy, may elect itself in a higher term than the
+//! real leader's. Raft would treat it as the newer leader and truncate committed entries here. Two
+//! rules expose such a node: a real leader has every earlier commit, and terms never decrease
+//! within one log.
 //!
-//! Invariant: no message that violates this order reaches a group, so committed entries stay.
+//! Invariant: a message that breaks these rules never reaches Raft, so committed entries are never
+//! truncated.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -59,8 +60,9 @@ impl Groups {
                 log.last().map_err(error_text)?,
                 log.vote().map_err(error_text)?,
             );
-            // After a crash, others may have entries that this node sent but had not synced. That
-            // no longer applies once it has become leader again.
+            // A candidate with a longer log does not always prove data loss here. Before a crash,
+            // this node may have sent entries that it had not synced. It proves data loss only if
+            // this node has become leader again since then.
             let leads = last.map(|last| last.leader_id) == vote.map(|vote| vote.leader_id);
             return Err(if leads && request.last_log_id > last {
                 self.stop_permanently(&name(group), request.vote.leader_id.node_id)
@@ -153,9 +155,12 @@ impl Groups {
 }
 
 impl LogStore {
-    /// Whether the leader's message proves that this sole voter has lost entries: no other node can
-    /// have been elected since its last entry, and nothing can commit without it. Unknown entries
-    /// alone prove nothing, because a deposed leader may send entries that no other node ever had.
+    /// Whether a leader's message proves that this node, the group's only voter, has lost entries.
+    ///
+    /// No node can be elected, and no entry committed, without the only voter. So a leader newer
+    /// than the last local entry is proof, and so is a committed entry that is missing here. An
+    /// unknown uncommitted entry is not proof, because a deposed leader may send entries that no
+    /// other node ever had.
     fn is_missing_entries(
         &self,
         leader: &VoteOf<TypeConfig>,
@@ -168,9 +173,9 @@ impl LogStore {
         Ok(leader.leader_id > last.leader_id || !commit.is_none_or(has))
     }
 
-    /// Whether an entry can be in the same log as the `committed` one. An unreadable local entry is
-    /// no evidence of divergence: a new leader may probe any index, and retries until it gets a
-    /// response.
+    /// Whether the entry `it` can be in the same log as the entry `committed`. An unreadable local
+    /// entry does not count as a conflict. Otherwise a new leader that probes that index would be
+    /// rejected and would retry for ever.
     fn is_compatible(&self, it: &LogId, committed: &LogId) -> bool {
         let is_below = it.index < committed.index;
         let own = is_below.then(|| self.id_at(it.index).ok().flatten());
@@ -192,9 +197,12 @@ impl DivergedPeers {
     }
 }
 
-/// Advice on which node to replace when a leader's log contradicts what node `own` has committed. A
-/// forced recovery continues from the longest surviving log. That log may lack entries committed by
-/// an interrupted earlier recovery or by the lost majority.
+/// Returns advice for the operator on which node to replace, when a leader's log contradicts what
+/// node `own` has committed.
+///
+/// This can also happen after a forced recovery, which continues from the longest surviving log.
+/// That log may lack entries that the lost nodes, or an interrupted earlier recovery, had
+/// committed.
 fn advice(leader: u64, own: u64, is_recovered: bool) -> String {
     let leaders =
         format!("node {leader} has lost its log, or runs on an old copy; replace node {leader}");

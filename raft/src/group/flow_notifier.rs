@@ -1,8 +1,9 @@
-//! Notifies waiting readers of new flows, per shard. All shards share one log. This lets a reader
-//! sleep through other shards' entries and skip them afterwards.
+//! Notifies waiting readers when their shard has new flows (change events). All shards share one
+//! log, so a reader would otherwise wake up for every entry. With this module, it sleeps through
+//! other shards' entries and skips them afterwards.
 //!
-//! Invariant: an entry is recorded before it is published as applied, and readers are notified
-//! after that.
+//! Invariant: each entry goes through three steps in order. It is recorded here, it is published as
+//! applied, and then readers are notified.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,7 +14,7 @@ use qiang_engine::{Batch, ShardId};
 
 use crate::runtime::watch;
 
-/// No entry.
+/// A placeholder for a log index, which means "no entry".
 const NONE: u64 = u64::MAX;
 
 /// The notification state of all shards. The sequencer's task records and notifies, and readers
@@ -22,12 +23,12 @@ const NONE: u64 = u64::MAX;
 pub struct FlowNotifier([ShardState; SHARDS as usize]);
 
 struct ShardState {
-    /// No applied entry after this one has flows of the shard.
+    /// A log index. No applied entry after it has flows of this shard.
     last: AtomicU64,
     /// The first recorded entry of which readers have not been notified.
     first_unnotified: AtomicU64,
-    /// The channel of the waiting readers. It carries a single notification, so that a slow reader
-    /// never sees a later index in its place.
+    /// The channel of the waiting readers. Each channel is used for one notification only.
+    /// Otherwise a second notification could overwrite the first before a slow reader has seen it.
     waiting: Mutex<Option<watch::Sender<u64>>>,
 }
 
@@ -72,8 +73,9 @@ impl FlowNotifier {
         self.0[usize::from(shard.0)].last.load(Ordering::Acquire)
     }
 
-    /// Subscribes to the shard's next notification. Its value is the first index that may have new
-    /// flows: all of the shard's flows before that index are already applied now.
+    /// Subscribes to the shard's next notification. The notification carries the first log index
+    /// that may have new flows. All of the shard's flows before that index were already applied
+    /// when the reader subscribed.
     pub fn next(&self, shard: ShardId) -> watch::Receiver<u64> {
         let mut waiting = self.0[usize::from(shard.0)].lock();
         let waiting = waiting.get_or_insert_with(|| watch::Sender::new(0));

@@ -55,7 +55,8 @@ pub struct Groups {
     pub node_runtime: NodeRuntime,
     /// Held while a group is started or stopped.
     open: tokio::sync::Mutex<Lifecycle>,
-    /// Set while a recovery attempt has stopped all groups. Locked during each step of a recovery.
+    /// Set while a disaster recovery has stopped all groups on this node. Each step of the recovery
+    /// holds this lock.
     pub recovery_fence: tokio::sync::Mutex<Option<RecoveryFence>>,
 }
 
@@ -153,9 +154,9 @@ impl Groups {
         }
     }
 
-    /// Whether a leader may still hold a lease that this node acknowledged and has forgotten. A new
-    /// Raft instance does not know what the previous one acknowledged, so it must not vote until
-    /// that lease has expired.
+    /// Whether a leader may still hold a lease that this node acknowledged before its Raft instance
+    /// restarted. The new instance has no record of that acknowledgement, so it must not vote until
+    /// any such lease has expired.
     pub fn lease_may_be_active(&self, group: GroupId) -> bool {
         self.times(group)
             .is_some_and(|times| times.last_ack.elapsed() < self.timing.liveness_timeout())
@@ -197,7 +198,8 @@ impl Groups {
             .store
             .groups()
             .map_err(|error| group_error("of this node", &error))?;
-        // Legacy logs hold only flows and are not Raft groups.
+        // Skip the legacy logs, which date from when the shards had several logs. They are kept
+        // only for flow readers and are not Raft groups.
         Ok(groups
             .into_iter()
             .filter(|id| GROUPS.contains(id))
@@ -350,8 +352,8 @@ impl Groups {
             };
             (Machine::Sales(to_sequencer), shards.follower_acks.clone())
         } else {
-            // The meta leader serves nothing under a lease alone, so its acknowledgements are not
-            // used.
+            // The meta group does not use leader leases to answer clients, so nothing reads its
+            // follower acknowledgements.
             let meta = MetaMachine::new(self.meta_state.clone());
             (Machine::Meta(meta), Arc::default())
         };
@@ -399,7 +401,8 @@ impl Groups {
         let Some(raft) = self.raft(group) else {
             return;
         };
-        // Unpublish the instance first: callers treat a stopped instance as a fault.
+        // Remove the shared handle before stopping the instance. Callers that find a stopped
+        // instance treat it as a fault.
         self.set_raft(group, None);
         // This fails only if Raft has already stopped because of a fault.
         let _ = raft.shutdown().await;
@@ -414,9 +417,11 @@ impl Groups {
         }
     }
 
-    /// Whether this node once had a longer log than a candidate whose last entry is `candidate`.
-    /// Older versions deleted a group's log when the node left the group, and stored its last log
-    /// id as a tombstone. The node must not vote as if it had never acknowledged those entries.
+    /// Whether this node once had a longer log than an election candidate, whose last entry is
+    /// `candidate`. If so, this node must not vote for it.
+    ///
+    /// Older versions deleted a group's log when the node left the group, and kept only the last
+    /// log id (the tombstone). The node had acknowledged the deleted entries, so they still count.
     pub fn had_longer_log(&self, group: GroupId, candidate: Option<LogId>) -> io::Result<bool> {
         let log = self.store.log(group).map_err(io::Error::other)?;
         Ok(LogStore::new(log).tombstone()? > candidate)

@@ -65,8 +65,8 @@ pub struct SnapshotInstall {
     pub vote: VoteOf<TypeConfig>,
     /// The snapshot's last log id and membership.
     pub meta: SnapshotMetaOf<TypeConfig>,
-    /// Its last log index.
+    /// The snapshot's last log index.
     pub index: u64,
-    /// Its length in bytes.
+    /// The snapshot's length in bytes.
     pub bytes: u64,
 }

@@ -13,7 +13,8 @@ use crate::runtime::watch;
 /// Applies the meta group's entries to the meta state.
 pub struct MetaMachine {
     state: MetaState,
-    /// The published state. A restarted group publishes again only once it has caught up with this.
+    /// The state that readers see. After the group restarts, nothing is published until the replay
+    /// has caught up with this state.
     published: watch::Sender<MetaState>,
 }
 

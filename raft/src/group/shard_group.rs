@@ -29,7 +29,8 @@ use crate::shard_threads::ShardThreads;
 pub struct ShardGroup {
     /// The published statistics, by shard number.
     shards: Vec<ShardStats>,
-    /// The Bloom filters of known keys, for early refusal.
+    /// Bloom filters of the order ids, pins and IP addresses that the shards know. Early refusal
+    /// uses them.
     pub known_keys: KnownKeys,
     pub mailbox: Mailbox,
     /// The threads that run the shard actors.
@@ -42,7 +43,7 @@ pub struct ShardGroup {
     pub paused: AtomicBool,
     /// The last term in which this node started a leadership transfer, successful or not.
     revoked_term: AtomicU64,
-    /// The protocol that the cluster is known to use.
+    /// The protocol version that all nodes of the cluster are known to support.
     protocol: AtomicU16,
     /// The log index of the last committed entry that the sequencer has handled.
     pub applied: watch::Sender<u64>,
@@ -50,14 +51,15 @@ pub struct ShardGroup {
     pub notifier: FlowNotifier,
     /// Tracks which shards had flows in the entries that retention deleted.
     deleted: Mutex<DeletedFlows>,
-    /// Log indexes of void batches, ascending.
+    /// The log indexes of void (skipped) batches, ascending. A batch is void if it was decided on
+    /// top of a batch that was never applied.
     pub voids: RwLock<Vec<u64>>,
     /// Why the group was stopped, if it was.
     stopped: RwLock<Option<String>>,
     pub deciding: AtomicBool,
     pub pending: AtomicUsize,
-    /// The term of the sequencer's leader period. It is 0 outside a period, and until the read view
-    /// has all commits from before the period.
+    /// The term in which the sequencer accepts writes, or 0 if it accepts none. On a new leader, it
+    /// stays 0 until the read view has all earlier commits.
     leader_term: AtomicU64,
     /// The time of the sequencer's last decision, in milliseconds of Unix time.
     pub decided_at: AtomicU64,
@@ -73,16 +75,18 @@ struct ShardStats {
     orders: AtomicU64,
     /// Commands that the shard has decided since the process started.
     decisions: AtomicU64,
-    /// The last log index at which no batch was pending, and the digest at that index.
+    /// The last log index at which no batch was uncommitted, and the digest (hash) of the shard's
+    /// counters at that index.
     digest: Mutex<Option<(u64, u64)>>,
 }
 
 /// The work of one shard's actor.
 #[derive(Debug, Clone, Copy)]
 pub struct ShardLoad {
-    /// Commands that it has decided. A command over several shards counts on each.
+    /// The number of commands that the actor has decided. A command that involves several shards
+    /// counts once on each of them.
     pub decisions: u64,
-    /// How long threads have run it, to decide commands or to apply log entries.
+    /// The total time that the actor has spent deciding commands and applying log entries.
     pub busy: Duration,
 }
 
@@ -136,32 +140,35 @@ impl ShardGroup {
         self.raft.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The term of the current leader period, if any. The lease is not checked. The read view has
-    /// at least all commits from before the period.
+    /// The term in which this node accepts writes, if it does. The lease is not checked. If a term
+    /// is returned, the read view has all commits from before this node began to accept writes.
     pub fn leader_term(&self) -> Option<u64> {
         let term = self.leader_term.load(Ordering::Acquire);
         (term != 0).then_some(term)
     }
 
-    /// The protocol that the cluster is known to use. Records of a later protocol are not written.
+    /// The protocol version that all nodes are known to support. The shards write no log record
+    /// that needs a newer version.
     pub fn protocol(&self) -> u16 {
         self.protocol.load(Ordering::Relaxed)
     }
 
-    /// Lets records of this protocol be written from now on.
+    /// Raises the cluster's protocol version to `protocol`. From now on, the shards may write the
+    /// log record types that this version introduced.
     pub fn upgrade_protocol(&self, protocol: u16) {
         self.protocol.fetch_max(protocol, Ordering::Relaxed);
     }
 
-    /// Revokes this node's lease for `term`. After a leadership transfer, the next leader does not
-    /// wait for the lease to expire, and it may take over at any later time.
+    /// Revokes this node's lease for `term`, because it has started a leadership transfer. The new
+    /// leader may take over at any time from now on, without waiting for the lease to expire.
     pub fn revoke_lease(&self, term: u64) {
         self.revoked_term.fetch_max(term, Ordering::AcqRel);
     }
 
     /// Whether a quorum confirms this node's leadership of `term`, and the lease was not revoked.
     pub fn is_confirmed_leader(&self, term: u64, lease: Duration) -> bool {
-        // A leadership transfer bypasses the lease, and pauses the group first.
+        // During a leadership transfer, the new leader does not wait for this lease to expire.
+        // Every transfer pauses the group first, so a paused group has no valid lease.
         let is_paused = self.paused.load(Ordering::Acquire);
         if is_paused || self.revoked_term.load(Ordering::Acquire) == term {
             return false;
@@ -243,14 +250,14 @@ impl ShardGroup {
         self.pending.store(sequencer.pending(), Ordering::Relaxed);
     }
 
-    /// Publishes the term of the current leader period, if any. The read view must already have all
-    /// earlier commits.
+    /// Publishes the term in which this node accepts writes, or `None` if it accepts none. The read
+    /// view must already have all earlier commits.
     pub fn publish_leader_term(&self, term: Option<u64>) {
         self.leader_term
             .store(term.unwrap_or_default(), Ordering::Release);
     }
 
-    /// Whether the log says that the entry at `index` is void.
+    /// Whether the entry at `index` holds a void batch, which every replica skips.
     pub fn is_void(&self, index: u64) -> bool {
         self.voids
             .read()

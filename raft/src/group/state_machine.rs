@@ -1,7 +1,8 @@
-//! openraft's state machine for both groups: it handles committed entries and snapshots.
+//! openraft's state machine for both Raft groups. It handles committed entries and snapshots.
 //!
-//! Sales entries are passed to the sequencer's mailbox in order, so for that group "applied" means
-//! delivered to the sequencer. Meta entries are applied directly.
+//! Entries of the sales group (the shards) are passed to the sequencer's mailbox in order. So for
+//! that group, "applied" only means delivered to the sequencer. Entries of the meta group (cluster
+//! settings and membership) are applied directly.
 
 use std::io;
 use std::sync::Arc;
@@ -49,8 +50,8 @@ pub enum Machine {
 pub struct ToSequencer {
     pub node_id: u64,
     pub mailbox: Mailbox,
-    /// The term of the stored vote when the group started. This instance was not the leader of any
-    /// term up to that one.
+    /// The term of the stored vote when this Raft instance started. Entries up to that term were
+    /// not proposed by this instance, even if they carry this node's id.
     pub inherited_term: u64,
     /// Total bytes of the delivered batches.
     pub log_bytes: Arc<AtomicU64>,

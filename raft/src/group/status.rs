@@ -7,8 +7,8 @@ use openraft::RaftMetrics;
 use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
 
-/// The status of one shard or of the meta group. The log and sequencer fields are the same for all
-/// shards.
+/// The status of one shard or of the meta group. All shards share one log and one sequencer, so the
+/// fields that describe those are the same for every shard.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -40,7 +40,8 @@ pub struct GroupStatus {
     pub has_quorum: bool,
     /// Whether this node is the leader and currently accepts writes.
     pub deciding: bool,
-    /// Older entries that a snapshot replaced here and that backfill has not fetched yet.
+    /// The number of older log entries that this node has yet to fetch from other nodes (backfill).
+    /// They are missing because it received a snapshot in their place.
     pub lacking_entries: u64,
     /// Batches proposed and not yet committed, of all shards that share the log.
     pub pending_entries: usize,
@@ -140,7 +141,8 @@ mod tests {
     use crate::log::types::StoredMembership;
     use crate::testing::log_id;
 
-    /// Whether a group is changing if the entry at `at` has these voter sets.
+    /// Whether the membership counts as changing, given a membership entry at index `at` with these
+    /// voter sets, and the commit index `committed`.
     fn changing(sets: &[&[u64]], at: u64, committed: u64) -> bool {
         let sets = sets.iter().map(|ids| ids.iter().copied().collect());
         let sets: Vec<BTreeSet<u64>> = sets.collect();

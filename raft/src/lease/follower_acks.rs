@@ -1,9 +1,10 @@
-//! For each follower, the send time of the last request in which it acknowledged this node as
-//! leader.
+//! Records when each follower last acknowledged this node as leader. The recorded time is when the
+//! acknowledged request was sent.
 //!
-//! openraft tracks such times too, but credits a response to all requests up to the same entry,
-//! including those sent after the acknowledged one arrived. A delayed response could then extend a
-//! lease beyond what the follower promised. So a lease requires both openraft's times and these.
+//! openraft tracks such times too, but its times can be too late. It counts one response for all
+//! requests up to the same entry, even for requests that the follower had not received yet. A
+//! delayed response could then extend the lease beyond what the follower promised. So a lease is
+//! valid only if both openraft's times and these times allow it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -13,15 +13,15 @@ use crate::log::types::TypeConfig;
 pub struct Leadership<'a>(pub &'a RaftMetrics<TypeConfig>);
 
 impl Leadership<'_> {
-    /// For proposals that depend on the state: this node is the leader and has applied an entry of
-    /// its own term, and therefore all earlier entries.
+    /// Whether this node is the leader and has applied an entry of its own term, and therefore all
+    /// earlier entries. Use it before a proposal that depends on the current state.
     pub fn is_caught_up(self) -> bool {
         let applied_term = self.0.last_applied.map(|applied| applied.leader_id.term);
         self.claims_leadership() && applied_term == Some(self.0.current_term)
     }
 
-    /// For status reports and idempotent steps: a quorum has responded within `lease`, by
-    /// openraft's own times.
+    /// Whether a quorum has responded to this leader within `lease`, according to openraft. Use it
+    /// for status reports and idempotent steps.
     pub fn has_recent_quorum(self, lease: Duration) -> bool {
         let is_recent = || {
             let acked = self.0.last_quorum_acked;
@@ -30,8 +30,9 @@ impl Leadership<'_> {
         self.claims_leadership() && self.0.state.is_leader() && (self.is_alone() || is_recent())
     }
 
-    /// For client responses that no commit confirms: a quorum acknowledged a request sent within
-    /// `lease`, so no other leader can have been elected since `term` began.
+    /// Whether a quorum acknowledged a request that was sent within `lease`. If so, no other leader
+    /// can have been elected since `term` began. Use it for client responses that do not wait for a
+    /// commit.
     pub fn is_confirmed_leader(
         self,
         term: u64,

@@ -1,7 +1,8 @@
 //! Node liveness. Each pair of nodes exchanges heartbeats a few times a second, once for all their
 //! groups. A heartbeat also carries the sender's lease duration.
 //!
-//! Invariant: a heartbeat's recorded time is never later than a time at which the node was alive.
+//! Invariant: if a heartbeat is recorded with some time, its sender was alive at that time or
+//! later.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,8 +17,8 @@ use crate::options::Timing;
 /// A heartbeat between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHeartbeat {
-    /// The sender's lease duration as a leader, in milliseconds. As a follower it waits longer than
-    /// this.
+    /// The sender's lease duration as a leader, in milliseconds. As a follower, the sender waits
+    /// longer than this before it votes for a new leader.
     pub lease_ms: u64,
 }
 

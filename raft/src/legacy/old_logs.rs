@@ -76,7 +76,7 @@ pub fn join(store: &Store) -> io::Result<()> {
     }
 }
 
-/// The last index and the void entries of each log that is to be merged.
+/// For each log that is to be merged: its last index and its void (skipped) entries.
 fn ends_of(replayed: &[ReplayedLog]) -> OldLogs {
     let end = |log: &ReplayedLog| OldLog {
         last_index: log.last.map_or(0, |last| last.index),

@@ -17,7 +17,7 @@ pub fn name(group: GroupId) -> String {
     match group {
         META_GROUP => "meta".to_owned(),
         SALES => "sales".to_owned(),
-        // One of the several logs of an old backup.
+        // Other ids occur only in old backups, in which the shards were spread over several logs.
         _ => group.0.to_string(),
     }
 }

@@ -132,7 +132,7 @@ impl LogStore {
     }
 }
 
-/// Encodes a log id for the purge marker or the commit marker.
+/// Encodes a log id for storage as the last purged entry or the last committed entry.
 pub fn encode_log_id(log_id: &LogId) -> Bytes {
     Bytes::from(codec::encode(log_id))
 }
@@ -157,7 +157,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(to) => *to,
             Bound::Unbounded => u64::MAX,
         };
-        // Purged entries remain readable as flows, but Raft must not see them.
+        // Entries that Raft has purged stay on disk for readers of the change feed. Raft must not
+        // see them.
         let above_floor = self.log.floor().map_or(0, |(floor, _)| floor + 1);
         let mut next = from
             .max(above_floor)

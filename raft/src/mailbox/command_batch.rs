@@ -119,7 +119,8 @@ impl CommandBatch {
     }
 
     fn set_results(&self, positions: Range<usize>, outcomes: impl Iterator<Item = CommandResult>) {
-        // The list is empty if the caller has timed out. It learns the outcome when it retries.
+        // The list of results is empty if the caller has timed out. The caller then learns the
+        // outcome when it retries.
         if let Some(slots) = self.lock().outcomes.get_mut(positions.clone()) {
             slots
                 .iter_mut()
@@ -147,7 +148,8 @@ impl AsRef<[Command]> for CommandBatch {
     }
 }
 
-/// Splits a batch into the slices that the sequencer takes, each with the handle for its reply.
+/// Splits a batch into slices, which are ranges of consecutive commands that the sequencer takes at
+/// once. Each slice comes with the handle for its reply.
 pub fn slices_of(
     batch: &Arc<CommandBatch>,
     shard: Option<ShardIndex>,

@@ -19,9 +19,9 @@ use crate::mailbox::command_batch::{
 };
 use crate::runtime::{capacity, spawn, yield_to_others};
 
-/// Maximum queued commands. Further commands get `overloaded` at once. [Urgent](Command::is_urgent)
-/// commands may exceed the limit by 100 %. Order lookups may exceed it by 50 %, because a client
-/// reads an order before it ends it.
+/// The maximum number of queued commands. Further commands get `overloaded` at once.
+/// [Urgent](Command::is_urgent) commands may exceed the limit by 100 %. Order lookups may exceed it
+/// by 50 %, because a client reads an order before it confirms or cancels that order.
 const MAILBOX_COMMANDS_MAX: usize = 32_768;
 
 /// Maximum queued log events. Beyond it, the state machine's `apply` waits.
@@ -51,7 +51,7 @@ struct MailboxState {
     searches: SegQueue<(CommandSlice, ReplySender)>,
     commands_waiting: AtomicUsize,
     commands_max: usize,
-    /// Whether the sequencer has taken commands whose turn has not ended.
+    /// Whether the sequencer has taken commands from the queue and has not finished deciding them.
     is_in_turn: AtomicBool,
     log: SegQueue<LogEvent>,
     log_waiting: AtomicUsize,
@@ -211,19 +211,21 @@ impl Mailbox {
     ) -> Option<(CommandSlice, ReplySender)> {
         let (slice, reply) = queue.pop()?;
         let count = slice.positions().len();
-        // In this order, `has_undecided` sees at least one of the two.
+        // Set the flag before lowering the count. Otherwise `has_undecided` could miss these
+        // commands between the two steps.
         self.0.is_in_turn.store(true, Ordering::Relaxed);
         self.0.commands_waiting.fetch_sub(count, Ordering::Release);
         Some((slice, reply))
     }
 
-    /// Reports that all commands taken so far were refused, or decided in a turn that has ended.
+    /// Records that the sequencer has finished with all commands taken so far: each was decided or
+    /// refused.
     pub(crate) fn end_turn(&self) {
         self.0.is_in_turn.store(false, Ordering::Release);
     }
 
-    /// Whether any command is queued or in the current turn. The Bloom filters and the read view
-    /// do not reflect such a command yet.
+    /// Whether any command is queued or is being decided. Early refusal needs this, because its
+    /// Bloom filters and read view do not reflect such a command yet.
     pub(crate) fn has_undecided(&self) -> bool {
         self.0.commands_waiting.load(Ordering::Acquire) > 0
             || self.0.is_in_turn.load(Ordering::Acquire)

@@ -346,14 +346,14 @@ impl Offline {
     }
 }
 
-/// Identifies void batches from their tags, without replaying them.
+/// Identifies void (skipped) batches from their batch ids, without replaying them.
 #[derive(Debug)]
 struct BatchChain {
     /// The snapshot lists the void batches up to this index.
     known_through: Option<u64>,
     voids: Vec<u64>,
-    /// The tag of the last effective batch. It is unknown after a missing entry, and the next batch
-    /// then counts as effective.
+    /// The id of the last applied batch. It is unknown after a missing entry, and the next batch is
+    /// then assumed not to be void.
     last_batch: Option<BatchId>,
     next: u64,
 }
@@ -377,8 +377,8 @@ impl BatchChain {
         })
     }
 
-    /// Advances to the entry at `index`. If entries before it are missing, the tail becomes
-    /// unknown.
+    /// Advances to the entry at `index`. If entries before it are missing, the last applied batch
+    /// becomes unknown.
     fn advance_to(&mut self, index: u64) {
         if index > self.next {
             self.mark_missing(index - 1);

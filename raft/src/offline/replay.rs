@@ -55,7 +55,7 @@ pub struct Replayed {
     pub shards: Vec<Rebuilt>,
     /// Whether the replay started at the very first flow.
     pub is_whole: bool,
-    /// Log indexes of void batches, ascending.
+    /// Log indexes of void (skipped) batches, ascending.
     pub voids: Vec<u64>,
     /// The first replayed log index.
     pub first_index: u64,

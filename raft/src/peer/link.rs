@@ -1,5 +1,5 @@
-//! A link is one lane to one node. It holds the queued requests and the callers that await
-//! responses.
+//! A link carries one kind of traffic (a lane) to one node. It holds the queued requests and the
+//! callers that await responses.
 //!
 //! Invariant: every caller gets exactly one result. `NotSent` means that the request was never
 //! given to a connection. A request on a connection that has ended is `Broken`.

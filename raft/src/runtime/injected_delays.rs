@@ -12,16 +12,16 @@ use tokio::time::{Instant, sleep};
 use super::sim_process::{SimProcess, current};
 use super::{Random, is_simulated, random_below};
 
-/// Delays occur in slow periods, a fifth of the time. These are the longest gap between two periods
-/// and the longest period, in milliseconds.
+/// Delays occur only in slow periods, which cover a fifth of the time. These two constants are the
+/// longest gap between slow periods and the longest slow period, in milliseconds.
 const PERIOD_GAP_MS_MAX: u64 = 800;
 const PERIOD_MS_MAX: u64 = 200;
 
 /// For this long after a paused process resumes, its threads are in a slow period.
 const RESUME_WINDOW: Duration = Duration::from_millis(100);
 
-/// How often a thread is delayed in a slow period, and the longest delay. That is much longer than
-/// a commit takes.
+/// In a slow period, a thread is delayed with a probability of one in `DELAY_ONE_IN`. The longest
+/// delay is much longer than a commit takes.
 const DELAY_ONE_IN: u32 = 3;
 const DELAY_MAX: Duration = Duration::from_millis(60);
 

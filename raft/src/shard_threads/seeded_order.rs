@@ -1,7 +1,7 @@
 //! The executor of a simulation: one thread runs the actors in an order drawn from a seed.
 //!
-//! It shuffles every job, even a turn of one command. So the simulation reaches the orders of
-//! actors and rendezvous that a worker pool can produce, and can repeat each of them.
+//! It shuffles the actors for every job, even for a single command. So the simulation covers the
+//! interleavings that a worker pool can produce, and can repeat each of them.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -221,7 +221,8 @@ fn create_promotions(quantity: u64, terms: &Terms) -> Vec<Call> {
         .collect()
 }
 
-/// A command about one of a few hundred orders, so that ids recur within a run and across runs.
+/// A command about one of a few hundred orders, so that ids recur within one call of `decide` and
+/// across calls.
 fn order_command(random: &mut SmallRng, newest_order: usize) -> Command {
     let order = newest_order - random.random_range(0..300);
     // Usually the promotion that this order is grabbed with, and sometimes another.
@@ -327,8 +328,8 @@ fn play_sale(mut leader: Leader, seed: u64) -> Leader {
         let count = [1, 3, 30][random.random_range(0..3)];
         let calls = (0..count).map(|_| random_call(&mut random, 300 + 60 * turn));
         let mut calls: Vec<Call> = calls.collect();
-        // A slice waits for its turn's entry as a whole. Starting the turn with a write makes the
-        // reference's first commands wait for it too.
+        // The results of a slice are sent together, after the turn's log entry is committed. Start
+        // the turn with a write, so that the reference's first results also wait for that commit.
         calls.insert(0, (None, vec![cancel_in_advance(turn)]));
         leader.turn(&calls);
         if is_refused {

@@ -98,8 +98,8 @@ impl ReplayState {
 
 /// The first entry to replay after the snapshot with this index, or from an empty state.
 ///
-/// Fails if entries are missing in between. The remaining batches would not follow the state's last
-/// batch, so a replay would skip them all as void.
+/// Fails if entries are missing between the snapshot and the log. The remaining batches would not
+/// follow the last applied batch, so a replay would treat them all as void (skipped).
 pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
     if let Some(joined) = log.joined_up_to()
         && snapshot < Some(joined)
@@ -296,7 +296,8 @@ impl SnapshotBuilder {
                 let replayed = replay(&mut state, &self.log, from, to.index, &*self.executor);
                 replayed.map_err(BuildError::Replay)?;
             }
-            // All sets of shards end at the same batch, so the first set provides the header.
+            // The shards are replayed a few at a time, and every pass ends at the same batch. So
+            // the header can be written from the first pass.
             let writer = match &mut writer {
                 Some(writer) => writer,
                 none => {

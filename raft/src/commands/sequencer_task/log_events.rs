@@ -46,8 +46,9 @@ impl SequencerTask {
         Ok(had_events)
     }
 
-    /// A no-op entry of this node's own leadership starts a leader period. A further one in the
-    /// same term and period changes nothing, because the pending batches can still be committed.
+    /// Handles a committed no-op entry. If this node proposed it as leader, the sequencer starts to
+    /// accept writes. If the sequencer already accepts writes in that term, the entry changes
+    /// nothing, because its pending batches can still be committed.
     pub(super) fn handle_blank_entry(
         &mut self,
         sequencer: &mut Sequencer<ReplySender>,
@@ -64,8 +65,8 @@ impl SequencerTask {
         sequencer.handle_blank(index, leader.map(|_| Random.random_range(1..=u64::MAX)))
     }
 
-    /// The group was stopped on this node. Commands that wait for a commit get an unknown outcome,
-    /// and the sequencer restarts with an empty state.
+    /// Resets the sequencer to an empty state, after the group was stopped on this node. Commands
+    /// that are waiting for a commit get `outcome_unknown`.
     pub(super) fn reset(&mut self, sequencer: &mut Sequencer<ReplySender>) {
         let old = std::mem::replace(sequencer, new_sequencer(&self.group));
         self.effects.extend(old.abandon());

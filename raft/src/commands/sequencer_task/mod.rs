@@ -3,8 +3,11 @@
 //! Each iteration has three steps:
 //!
 //! 1. Pass the log's events to the sequencer (`log_events`).
-//! 2. On the leader, run a turn for the commands in the mailbox (`turn`).
-//! 3. Perform the sequencer's effects: propose, publish and reply.
+//! 2. On the leader, run a turn: decide the queued commands as one batch (`turn`).
+//! 3. Perform the actions that the sequencer requests (its effects): propose, publish and reply.
+//!
+//! A leader period is a span of time in which the leader accepts writes. It starts when a no-op
+//! entry of that leader is committed.
 
 mod log_events;
 #[cfg(test)]
@@ -33,15 +36,16 @@ use crate::mailbox::command_batch::ReplySender;
 use crate::options::PolicyCell;
 use crate::runtime::{InjectedDelays, capacity, is_simulated, random_u64, sleep_to_tick, spawn};
 
-/// Log events, and commands, that one iteration takes at most. The limit lets Raft and the peer
-/// connections run in between.
+/// The maximum number of log events that one iteration handles. The same limit applies to commands.
+/// It lets Raft and the peer connections run between iterations.
 const ITERATION_EVENTS_MAX: usize = 1024;
 
-/// The longest sleep of the task. Payment deadlines are checked this often, and they are promised
-/// to within a second.
+/// The longest sleep of the task. Payment deadlines are checked this often, because an unpaid order
+/// must expire within a second of its deadline.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a leader that is not in a leader period waits before it proposes another no-op entry.
+/// The interval at which a leader proposes no-op entries while it cannot accept writes. It accepts
+/// writes once one of them is committed.
 const BLANK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a leader without a quorum keeps commands queued before it refuses them. It is longer
@@ -57,7 +61,8 @@ pub struct SequencerContext {
     pub lease: Lease,
     /// The clock for decisions.
     pub clock: AgreedTime,
-    /// Whether the other nodes report their clocks, and have not done so yet.
+    /// Whether this node must still wait for the other nodes' clock readings before it decides
+    /// commands.
     pub waits_for_clocks: bool,
     /// The clock for retention.
     pub steady_time: SteadyTime,
@@ -75,10 +80,10 @@ pub struct SequencerTask {
     /// [`ITERATION_EVENTS_MAX`], or less in a simulation.
     events_max: usize,
     next_maintenance_at: Instant,
-    /// Since when nothing was decided for lack of a quorum.
+    /// When this leader stopped deciding commands because it had no quorum.
     no_quorum_since: Option<Instant>,
     next_blank_at: Instant,
-    /// When this node's first leader period started.
+    /// When this node first became ready to accept writes as the leader.
     first_period_at: Option<Instant>,
     /// Delays that a simulation injects. Outside a simulation, only `end_round` has an effect: it
     /// yields, so that commands that arrive together are decided together.
@@ -189,13 +194,15 @@ impl SequencerTask {
         };
         sequencer.take_effects(&mut self.effects);
         let had_effects = !self.effects.is_empty();
-        // Before any reply: a client that has its reply must find its flow.
+        // Publish before replying. A client that has its reply must be able to read the flow
+        // (change event) of its command.
         self.group.publish(sequencer);
         if had_effects {
             self.injected_delays.before_acting().await;
         }
         self.apply_effects();
-        // After the effects: an early refusal must not use a read view from before this period.
+        // Publishing the term enables early refusals. Do it only after the effects have updated the
+        // read view, so that no refusal is based on an outdated view.
         let accepts_writes = sequencer.deciding() && !self.context.waits_for_clocks;
         let leadership = self.leadership.filter(|_| accepts_writes);
         self.group
@@ -238,8 +245,9 @@ impl SequencerTask {
         since.elapsed() >= NO_QUORUM_TIMEOUT
     }
 
-    /// On a Raft leader that is not in a leader period: proposes the no-op entry that starts one.
-    /// A refused or lost proposal ends the period, and no election need follow.
+    /// If this node is the Raft leader but does not accept writes, proposes a no-op entry. Writes
+    /// resume when that entry is committed. This is needed because a refused or lost proposal stops
+    /// writes without always causing an election.
     fn seek_leader_period(&mut self) -> Result<(), StopReason> {
         let Some(raft) = self.group.raft() else {
             return Ok(());
@@ -252,7 +260,8 @@ impl SequencerTask {
         if leads && now < self.next_blank_at {
             return Ok(());
         }
-        // A newly elected leader proposes a no-op entry anyway, so that one gets time to commit.
+        // Raft itself proposes a no-op entry after an election. Keep postponing the next one while
+        // this node is a follower, so that Raft's entry has time to commit.
         self.next_blank_at = now + BLANK_INTERVAL;
         if !leads {
             return Ok(());

@@ -1,5 +1,5 @@
-//! Tests of the sequencer task: which no-op (blank) entries start a leader period, when a turn
-//! runs, and what the task publishes.
+//! Tests of the sequencer task. They cover which no-op (blank) entries let a leader accept writes,
+//! when queued commands are decided, and what the task publishes.
 
 use std::sync::Arc;
 use std::thread;
@@ -84,7 +84,7 @@ fn sequencer_with_a_pending_batch(task: &mut SequencerTask) -> Sequencer<ReplySe
     sequencer_with_pending(task, 1)
 }
 
-/// The same, with `records` records in the pending batch.
+/// Like `sequencer_with_a_pending_batch`, with `records` records in the pending batch.
 fn sequencer_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer<ReplySender> {
     let mut sequencer = Sequencer::new(
         Replica::new(1, 0),
@@ -249,7 +249,8 @@ async fn a_turn_takes_one_search_and_all_other_queued_commands() {
 
 #[tokio::test]
 async fn no_grab_is_refused_early_while_the_actors_decide_earlier_commands() {
-    /// Records for each job whether the mailbox would let an early refusal overtake it.
+    /// Each time the actors run a job, records whether the mailbox would allow an early refusal at
+    /// that moment.
     struct Probe(Mailbox, std::sync::Mutex<Vec<bool>>);
 
     impl std::fmt::Debug for Probe {
@@ -278,7 +279,7 @@ async fn no_grab_is_refused_early_while_the_actors_decide_earlier_commands() {
     probe.1.lock().unwrap().clear();
     mailbox.put(ShardIndex(0), &CommandBatch::new([create("A")]));
     task.run_turn(&mut sequencer).unwrap();
-    // The jobs screen, decide and end the turn.
+    // The three jobs find the shards, decide the commands and end the turn.
     assert_eq!(*probe.1.lock().unwrap(), [true; 3]);
     assert!(!mailbox.has_undecided());
 }

@@ -1,4 +1,5 @@
-//! Runs one turn on the leader: commands from the mailbox, then expiry and maintenance.
+//! Runs one turn on the leader. A turn decides the commands in the mailbox, expires orders and runs
+//! maintenance. Its changes become one log entry.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,11 +18,12 @@ use crate::runtime::spawn;
 /// How often the leader checks for ended promotions and data past its retention.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The same interval while there is much to purge. Grabs still get most of the time.
+/// Replaces [`MAINTENANCE_INTERVAL`] while there is a backlog of data to purge. Grabs still get
+/// most of the time.
 const MAINTENANCE_INTERVAL_BEHIND: Duration = Duration::from_millis(10);
 
-/// How long a node that leads right after its start waits for the other voters' clock readings.
-/// They have just elected it, so they normally respond within one heartbeat.
+/// How long a node waits for the other voters' clock readings, if it becomes leader right after it
+/// starts. The voters have just elected it, so they normally respond within one heartbeat.
 const CLOCK_READINGS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl SequencerTask {
@@ -50,8 +52,8 @@ impl SequencerTask {
         if self.next_maintenance_at <= Instant::now() {
             self.run_maintenance(sequencer, now, policy.order_retention_ms)?;
         }
-        // Check the lease last. A client that sent its command later may already have seen a newer
-        // leader's state.
+        // Check the lease only after all commands of the turn have arrived. An earlier check would
+        // not cover a later command, whose client may already have seen a newer leader's state.
         sequencer.end_turn(self.has_lease());
         self.group.mailbox.end_turn();
         Ok(had_commands)
@@ -75,8 +77,8 @@ impl SequencerTask {
             }
             sequencer.decide()?;
         }
-        // A search takes as long as many grabs, but adds no records that would fill the turn. So
-        // each turn has at most one.
+        // A turn takes at most one order search. A search costs as much time as many grabs, but it
+        // writes no records, so the turn's size limit would not restrict searches.
         if let Some((search, reply)) = self.group.mailbox.take_search() {
             commands += 1;
             sequencer.submit(search, reply);
@@ -101,7 +103,7 @@ impl SequencerTask {
                 .saturating_add(ahead_ms),
         })?;
         if is_behind {
-            // Wake the task for it, because no command may arrive.
+            // Set a timer for the next maintenance, because no command may arrive to wake the task.
             self.next_maintenance_at = Instant::now() + MAINTENANCE_INTERVAL_BEHIND;
             let (at, mailbox) = (self.next_maintenance_at, self.group.mailbox.clone());
             spawn(async move {
@@ -112,9 +114,9 @@ impl SequencerTask {
         Ok(())
     }
 
-    /// Whether a quorum confirms the leadership that started the current leader period. A lease for
-    /// a later term does not count: other nodes may have led in between, and their entries may not
-    /// have reached the sequencer yet.
+    /// Whether this node holds the leader lease for the term in which its sequencer began to accept
+    /// writes. A lease for a later term does not count. Other nodes may have led in between, and
+    /// their entries may not have reached the sequencer yet.
     pub(super) fn has_lease(&self) -> bool {
         self.leadership.is_some_and(|leadership| {
             let term = leadership.leader_id.term;
@@ -123,14 +125,14 @@ impl SequencerTask {
         })
     }
 
-    /// Whether too few voters have reported their clocks to outvote this node's clock, which may
-    /// have been wrong since its machine booted.
+    /// Whether to keep waiting for the other voters' clock readings. This node's clock may have
+    /// been wrong since its machine booted, and only enough other readings can correct it.
     pub(super) fn lacks_clock_readings(&mut self) -> bool {
         let since = *self.first_period_at.get_or_insert_with(Instant::now);
         let voters = self.group.with_metrics(|metrics| members(metrics).0);
         let voters = voters.unwrap_or_default();
         let has_reading = |voter: &&u64| self.context.clock.has_reading(**voter);
-        // It takes two clocks to outvote one.
+        // Overruling this node's clock takes two other clocks, so three readings in total.
         let needed = (voters.len() / 2 + 1).max(3).min(voters.len());
         voters.iter().filter(has_reading).count() < needed
             && since.elapsed() < CLOCK_READINGS_TIMEOUT

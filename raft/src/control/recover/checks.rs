@@ -89,8 +89,8 @@ impl Node {
                 (false, _) => {}
             }
         }
-        // Only silent nodes count. Nodes of an old incarnation do respond, and peers in that same
-        // incarnation still get their heartbeats.
+        // Consider only nodes that did not respond at all. A node of an old incarnation does
+        // respond, and peers in that same incarnation still get its heartbeats.
         let is_silent =
             |id: &&u64| discovery.nodes.contains_key(*id) && discovery.answers[*id].is_err();
         for (id, state) in &survivors {

@@ -100,7 +100,8 @@ impl Node {
     ) -> Result<Recovered, RecoverError> {
         let mut discovery = self.discover_nodes().await;
         let mut checked = self.check_recovery(&discovery, dc, lost, force);
-        // The survivors' liveness and leadership may date from just before the outage.
+        // The check may have failed on outdated data: the survivors may still report live peers and
+        // leaders from just before the outage.
         if checked.is_err() && discovery.only_dc_responds(dc) {
             sleep(self.timing().liveness_timeout()).await;
             discovery = self.discover_nodes().await;

@@ -26,13 +26,13 @@ use crate::peer::{Call, CallError, transfer_time};
 /// number.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
-/// Approximate maximum bytes in flight. After a failure, these must arrive before any
-/// retransmission can.
+/// The approximate maximum number of bytes in flight. After a failure, a retransmission has to wait
+/// behind all these bytes.
 const APPEND_BYTES_IN_FLIGHT_MAX: usize = 1 << 20;
 
-/// How long a new commit index waits for entries that it can be sent with. Under load this halves
-/// the number of messages. It adds at most this delay to a follower's state, which serves only
-/// stale reads.
+/// How long the leader delays sending a new commit index, in the hope of sending it together with
+/// new entries. Under load this halves the number of messages. A follower's state lags by at most
+/// this much more, which affects only stale reads.
 const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
 impl RaftConnection {
@@ -68,8 +68,9 @@ impl SentAppend {
         self,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let response: AppendEntriesResponse<TypeConfig> = response(self.call.await)?;
-        // A real leader announces itself, and its followers report it too. If only the node itself
-        // claims to lead, it may have lost its log, and must not depose the real leader.
+        // Ignore a follower that claims to be the leader itself. It may have lost its log and
+        // elected itself, and must not depose this node. A real new leader would send its own
+        // appends, and the other followers would report it too.
         if let AppendEntriesResponse::HigherVote(vote) = &response
             && vote.committed
             && vote.leader_id.node_id == self.to
@@ -160,9 +161,9 @@ impl InFlight<'_> {
     }
 }
 
-/// Drops a request without entries if another request follows within [`COMMIT_WAIT`]. The later
-/// request carries the same or a higher commit index, and openraft applies its response to earlier
-/// requests too.
+/// Drops an append request that has no entries, if another request follows within [`COMMIT_WAIT`].
+/// This is safe because the later request carries the same or a higher commit index. openraft also
+/// counts the response to it as a response to the earlier requests.
 pub(super) fn coalesce_commits(
     input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {

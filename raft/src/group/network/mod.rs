@@ -1,8 +1,9 @@
 //! openraft's network adapter: it sends a group's RPCs over the node's peer links. `appends` tracks
 //! the entries in flight, and `snapshot` sends snapshots.
 //!
-//! Invariant: `stream_append` takes its first request before it can fail. openraft's backoff waits
-//! inside the request stream, so a node that is down would otherwise be retried in a busy loop.
+//! Invariant: `stream_append` never fails before it has read the first request from its input
+//! stream. openraft implements its retry backoff by delaying that request. Failing earlier would
+//! skip the backoff, and retry an unreachable node in a busy loop.
 
 mod appends;
 mod snapshot;
@@ -41,8 +42,9 @@ use crate::snapshot::SnapshotFile;
 /// After an append of this size, the task yields to others on its thread.
 const LARGE_APPEND_BYTES: usize = 256 << 10;
 
-/// Timeout of an append's response, counted from the previous response and extended by the transfer
-/// time. It exceeds a slow sync, and equals the time after which a silent connection is closed.
+/// How long to wait for the response to an append, counted from the previous response. The time
+/// needed to transfer the request is added. This timeout is longer than a slow fsync, and equals
+/// the time after which a silent connection is closed.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Delay before retrying an unreachable follower. A link that is down fails at once, so this is the
@@ -60,7 +62,8 @@ pub struct Network {
     pub follower_acks: Arc<FollowerAcks>,
 }
 
-/// One group's connection to one peer, on one lane.
+/// One group's connection to one peer, on one lane. A lane is a separate connection for one kind of
+/// traffic.
 pub struct RaftConnection {
     group: GroupId,
     peers: Peers,

@@ -1,7 +1,8 @@
 //! Sends a snapshot to a follower in chunks.
 //!
-//! Invariant: if the file cannot be read completely or is not installed, it is verified, and
-//! quarantined if it is damaged.
+//! Invariant: the sender verifies its snapshot file if it cannot read the file to the end, or if
+//! the follower fails to install it. A damaged file is renamed so that it is not used again
+//! (quarantined).
 
 use std::io::Read;
 use std::sync::Arc;

@@ -197,8 +197,8 @@ impl Credentials {
         self.write(|state| state.known = known);
     }
 
-    /// Whether this node knows `node` as a member. An unknown node has learned of the cluster
-    /// elsewhere, so this node may be running on a copy from before that node joined.
+    /// Whether this node knows `node` as a member. If an unknown node claims to be one, this node
+    /// may be running on a copy of its data from before that node joined.
     pub fn is_member(&self, node: u64) -> bool {
         self.read(|state| {
             let known = state.members.iter().chain(&state.known);
