@@ -15,11 +15,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::protocol;
 
 /// The encoding version of values in which no [`Since`] field is set: bincode 2, little-endian,
-/// with variable-length integers. For other values, the version is the protocol that introduced the
-/// newest field that is set.
+/// with variable-length integers. If such fields are set, the version is the protocol number of the
+/// newest one.
 pub const VERSION: u8 = 1;
 
-/// The first protocol that may add fields.
+/// The first protocol version that can have [`Since`] fields.
 const ADDED_FIELDS_PROTOCOL_MIN: u16 = 13;
 
 /// Memory limit for decoding one value. It is far above the largest value that qiang writes, and

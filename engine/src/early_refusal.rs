@@ -20,7 +20,8 @@ pub struct EarlyRefusal {
 }
 
 /// Checks a grab against the promotion of its first item, in the same order as
-/// [`ShardSet::decide`](crate::shard::ShardSet::decide). The shard index is that promotion's.
+/// [`ShardSet::decide`](crate::shard::ShardSet::decide). The shard index identifies that
+/// promotion's shard.
 ///
 /// Returns `None` if the shard actor must decide. That is always so while an uncommitted batch
 /// could change the outcome. This function does not count attempts.

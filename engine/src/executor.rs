@@ -1,32 +1,34 @@
 //! The interface between the engine and the threads that run its actors.
 //!
-//! The engine starts no thread. It hands a [`Job`] to the host's [`Executor`], which steps the job
-//! until it is done. A node steps it on a worker pool, and a simulation in an order drawn from its
-//! seed.
+//! The engine starts no thread. It hands a [`Job`] to the caller's [`Executor`], which calls
+//! [`Job::step`] until the job is done. A node makes these calls on a worker pool. A simulation
+//! makes them in a random order that its seed determines.
 //!
-//! Invariant: the result of a job does not depend on how many threads step it, or in which order.
+//! Invariant: the result of a job does not depend on how many threads work on it, or in which
+//! order.
 
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use crate::ids::ShardIndex;
 
-/// Runs jobs on the host's threads.
+/// Runs jobs on the caller's threads.
 pub trait Executor: Debug + Send + Sync {
-    /// How many threads can step a job at once, including the calling thread.
+    /// How many threads can work on a job at once, including the calling thread.
     fn threads(&self) -> usize;
 
-    /// Steps `job` until it is done. `extra_threads` says how many threads besides the calling
-    /// thread are worth waking. It is 0 for a job that is small or mostly on one shard.
+    /// Calls [`Job::step`] until `job` is done. `extra_threads` says how many threads besides the
+    /// calling thread are worth waking. It is 0 for a job that is small or mostly on one shard.
     fn run(&self, job: Arc<dyn Job>, extra_threads: usize);
 }
 
-/// Work that any number of threads can step at the same time.
+/// Work that is divided into pieces, which any number of threads can run at the same time.
 pub trait Job: Send + Sync {
     /// Does one piece of the work. The search for a ready actor starts at `preferred`, so that a
     /// thread tends to run the shards that are in its cache.
     ///
-    /// A piece can make other actors ready. A thread that gets [`Step::Ran`] must step again.
+    /// A piece can make other actors ready. A thread that gets [`Step::Ran`] must call this method
+    /// again.
     fn step(&self, preferred: ShardIndex) -> Step;
 }
 
@@ -55,8 +57,8 @@ impl Executor for SingleThread {
     }
 }
 
-/// How many extra threads are worth waking, given the work of each shard and the least work that
-/// pays for a thread. The busiest shard occupies one thread anyway, so only the rest counts.
+/// How many extra threads are worth waking, given the load of each shard and the minimum load that
+/// justifies a thread. The busiest shard is not counted, because it occupies one thread anyway.
 pub(crate) fn extra_threads_for(loads: impl Iterator<Item = usize>, per_thread: usize) -> usize {
     let (total, largest) = loads.fold((0, 0), |(total, largest), load| {
         (total + load, load.max(largest))

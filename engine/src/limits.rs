@@ -11,7 +11,8 @@ pub const ID_BYTES_MAX: usize = 128;
 /// Longest name of a node or a data centre, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
 
-/// Most items in one grab, counted before the same promotion is summed (the public contract).
+/// The most items in one grab, counted before items of the same promotion are merged. This limit is
+/// part of the API.
 pub const ITEMS_MAX: usize = 32;
 
 /// The most units in one item, one promotion or one change of quantity. 2³¹ fits every client's
@@ -47,8 +48,9 @@ pub const ORDERS_MAX: usize = 1 << 26;
 /// long after its deadline.
 pub const DEADLINE_BUCKET_MS_LOG2: u32 = 6;
 
-/// The most expiry records in a turn that also serves commands. If the commands produced more
-/// records, that number is the limit. A million deadlines in one second must not delay grabs.
+/// The most orders that expire in a turn that also serves commands, so that mass expiry does not
+/// delay grabs. If the commands produced more records than this, as many orders may expire as there
+/// are records.
 pub const EXPIRY_BUDGET: usize = 1024;
 
 /// The most expiry records in any turn, reached when there are no commands. Such a turn takes a few
@@ -58,8 +60,9 @@ pub const EXPIRY_BUDGET_IDLE: usize = 6144;
 /// Order slots that the purge scans in one tick.
 pub const PURGE_SCAN_BUDGET: usize = 2048;
 
-/// The most IP addresses on a shard for which a change of the IPv6 prefix is allowed. The recount
-/// takes about ten milliseconds and stalls every replica.
+/// A promotion's IPv6 prefix can be changed only while its shard tracks at most this many IP
+/// addresses. The change recounts their usage, which takes about ten milliseconds and stalls every
+/// replica.
 pub const IPS_RECOUNTED_MAX: usize = 100_000;
 
 /// Order slots that one `FindHolders` command scans. This delays other commands by a few hundred
@@ -102,13 +105,16 @@ pub const UNCOMMITTED_CHANGES_FEW: usize = 8;
 /// shard. With fewer, waking the thread and moving shards between caches costs more than it saves.
 pub const COMMANDS_PER_THREAD_MIN: usize = 96;
 
-/// The same threshold for applying log entries or loading a snapshot, in encoded bytes.
+/// The minimum number of encoded bytes that justifies one more thread, when applying log entries or
+/// loading a snapshot.
 pub const ENTRY_BYTES_PER_THREAD_MIN: usize = 64 * COMMANDS_PER_THREAD_MIN;
 
-/// The same threshold for noting changed promotions, which is less work than deciding.
+/// The minimum number of changed promotions that justifies one more thread, when collecting updates
+/// for the read view.
 pub const PROMOTIONS_PER_THREAD_MIN: usize = 256;
 
-/// The same threshold for scanning orders, to save them or to add them to the Bloom filters.
+/// The minimum number of orders that justifies one more thread, when saving orders or adding them
+/// to the Bloom filters.
 pub const ORDERS_PER_THREAD_MIN: usize = 1_024;
 
 /// Commands in one slice. A slice is never divided between log entries.

@@ -135,7 +135,8 @@ impl OrderState {
         }
     }
 
-    /// Legacy two-phase commit: what the secondary shards must acknowledge in this state.
+    /// Legacy two-phase commit: the outcome that the secondary shards must acknowledge for an order
+    /// in this state.
     pub fn expected_ack(self) -> Told {
         match self {
             OrderState::Tentative => Told::Nothing,
@@ -157,7 +158,7 @@ pub const ATOMIC_TRY: TryId = TryId(0);
 /// This shard's part of a *cart*: an order that spans several shards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CartPart {
-    /// The attempt this part belongs to.
+    /// The id of the attempt to grant the order. All parts of the order have the same id.
     pub try_id: TryId,
     /// The time of the grant. Under the former two-phase commit, the deadline for the secondary
     /// shards.
@@ -245,8 +246,8 @@ struct EncodedOrder {
     more: OrderExtras,
 }
 
-/// Fields that few orders have. Old data has an `Option<CartPart>` at this position, and the first
-/// two variants have the same encoding.
+/// Fields that few orders have. This enum replaced an `Option<CartPart>` in the stored format. Its
+/// first two variants are encoded like `None` and `Some`, so old data still decodes.
 #[derive(Serialize, Deserialize)]
 enum OrderExtras {
     Nothing,

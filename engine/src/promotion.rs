@@ -95,8 +95,9 @@ struct StoredLimits {
     more: MoreLimits,
 }
 
-/// Old data has the per-IP limit as an `Option` at this position. The first two variants have the
-/// same encoding.
+/// The per-IP limit and the limits that were added later. This enum replaced an `Option` in the
+/// stored format. Its first two variants are encoded like `None` and `Some`, so old data still
+/// decodes.
 #[derive(Serialize, Deserialize)]
 enum MoreLimits {
     Nothing,
@@ -243,11 +244,11 @@ impl Default for Terms {
 /// `granted == held + confirmed + returned`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Counters {
-    /// Units offered at creation (o).
+    /// Units offered at creation.
     pub original: u64,
     /// Net units added since creation. Negative if more were removed.
     pub added: i64,
-    /// Units still to be grabbed (b).
+    /// Units still to be grabbed.
     pub remaining: u64,
     /// Units in orders that wait for payment.
     pub held: u64,
@@ -372,6 +373,6 @@ impl Promotion {
 pub struct PromotionView {
     /// The promotion.
     pub promotion: Promotion,
-    /// Attempts in the current rate window (c).
+    /// Attempts in the current rate window.
     pub attempts: u64,
 }

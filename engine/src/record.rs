@@ -37,7 +37,8 @@ pub enum Record {
         /// The time of the decision.
         at: UnixMs,
     },
-    /// Units were granted on one shard. With a cart part, it is a legacy tentative grant.
+    /// Units were granted on one shard. If its `cart` field is set, this is a tentative grant of
+    /// the legacy two-phase commit.
     Granted(GrantRecord),
     /// Legacy two-phase commit: a shard committed its tentative part of an order.
     Sealed {
@@ -293,7 +294,8 @@ impl Record {
         }
     }
 
-    /// The number of order items in the record. It is at least 1, to account for the other fields.
+    /// The number of order items in the record. It is used to estimate the record's size, so a
+    /// record without items counts as 1.
     pub(crate) fn item_count(&self) -> usize {
         let items = match self {
             Record::Granted(granted) | Record::GrantedTogether(granted) => granted.items.len(),

@@ -27,8 +27,8 @@ pub(crate) struct Batcher {
     batch_bytes_max: usize,
     /// A reusable buffer for one value with its checksum.
     encoded: Vec<u8>,
-    /// Whether the previous write was unsynced. At most one write in a row is unsynced, so that the
-    /// WAL check can distinguish corruption from a crash.
+    /// Whether the previous write was unsynced. Two consecutive writes are never both unsynced.
+    /// Recovery relies on that to tell a corrupt write-ahead log from one that a crash truncated.
     unsynced: bool,
 }
 

@@ -304,7 +304,8 @@ pub enum WriteError {
         /// The first index of the append.
         given: u64,
     },
-    /// A truncation below the floor, or a deletion by retention above it.
+    /// The operation is on the wrong side of the floor (the last purged index): a truncation below
+    /// it, or a deletion by retention above it.
     #[error("group {group}: {action} {index} crosses the floor {floor}: nothing was changed")]
     AcrossFloor {
         /// The group.

@@ -41,7 +41,8 @@ pub(crate) enum WriteOperation {
     Change {
         group: Arc<GroupState>,
         edits: Vec<LogEdit>,
-        /// The new `(epoch, end)`, if the change moves the end of the log.
+        /// If the change moves the end of the log: the log's new count of truncations and resets,
+        /// and its new end index.
         end: Option<(u64, u64)>,
         done: Option<WriteCallback>,
     },

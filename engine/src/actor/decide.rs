@@ -25,7 +25,7 @@ use crate::shard::{
 /// One command in an actor's queue.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Task {
-    /// The position of its slice in the run.
+    /// The position of its slice among the submitted slices.
     pub(crate) slice: u32,
     /// The position of the command in that slice.
     pub(crate) command: u8,
@@ -35,12 +35,12 @@ pub(crate) struct Task {
     pub(crate) required: ShardMask,
     /// The required shards that may hold the command's order id.
     pub(crate) order_shards: ShardMask,
-    /// The number of its rendezvous, if it requires several shards.
+    /// The index of its rendezvous, if it requires several shards.
     pub(crate) rendezvous: u32,
 }
 
-/// Runs the actors until their queues are empty. `rendezvous` has the number of actors that each
-/// rendezvous waits for.
+/// Runs the actors until their queues are empty. For each rendezvous, `rendezvous` holds the number
+/// of actors that must reach it.
 pub(crate) fn decide_queued(
     actors: &mut Actors,
     slices: Arc<Vec<CommandSlice>>,
@@ -100,7 +100,7 @@ impl DecideJob {
         self.actors.finish(actor);
     }
 
-    /// Takes the next task. The memory for several tasks is fetched together.
+    /// Takes the actor's next task. Prefetches memory for several tasks at a time.
     fn next_task(&self, actor: &mut ShardActor) -> Option<Task> {
         if actor.prefetched == 0 && !actor.queue.is_empty() {
             actor.prefetched = actor.queue.len().min(PREFETCH_MAX);
@@ -129,7 +129,8 @@ impl DecideJob {
         }
     }
 
-    /// Decides a command over the actors that it requires, and leaves the outcome with the first.
+    /// Decides a command using the actors that it requires, and stores the outcome in the first
+    /// actor.
     fn execute(&self, actors: &mut [Box<ShardActor>], task: Task) {
         if actors.iter().any(|actor| actor.failure.is_some()) {
             return;

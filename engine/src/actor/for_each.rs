@@ -8,8 +8,8 @@ use crate::executor::{Executor, Job, Step, extra_threads_for};
 use crate::ids::ShardIndex;
 use crate::shard::ShardMask;
 
-/// Calls `work` on every actor whose `load` is above 0. `load_per_thread` is the least load that
-/// pays for waking a thread. Returns the results in the order of the shards.
+/// Calls `work` on every actor whose `load` is above 0. `load_per_thread` is the minimum load that
+/// justifies waking another thread. Returns the results in the order of the shards.
 pub(crate) fn for_each<T: Send + 'static>(
     actors: &mut Actors,
     executor: &dyn Executor,

@@ -54,7 +54,8 @@ pub enum Answer {
         orders: Vec<Order>,
         /// The position at which to continue, or `None` at the end.
         next: Option<Position>,
-        /// Identifies this replica's state. Other nodes keep the orders at other positions.
+        /// Identifies the replica that `next` is valid on. Other replicas store the orders at other
+        /// positions.
         state: u16,
     },
 }

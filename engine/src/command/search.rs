@@ -76,8 +76,8 @@ pub enum Position {
 }
 
 impl Position {
-    /// A search that has reached this position has found all held orders with an earlier deadline
-    /// than the returned time.
+    /// Returns a time such that a search at this position has already found all held orders with an
+    /// earlier deadline.
     pub fn held_are_found_before(self) -> UnixMs {
         match self {
             Position::Due { bucket, .. } => {

@@ -1,7 +1,7 @@
 //! A slice: a few consecutive commands of one caller, which the sequencer takes as a unit.
 //!
-//! Invariant: a slice is small enough to go into one log entry on top of a full turn. So its
-//! commands are committed together or not at all, and it gets one reply.
+//! Invariant: a log entry always has room for one more slice, even if its turn is nearly full. So
+//! its commands are committed together or not at all, and it gets one reply.
 
 use std::fmt;
 use std::ops::Range;
@@ -47,7 +47,8 @@ impl CommandSlice {
             for command in (*all).as_ref()[first..].iter().take(SLICE_COMMANDS_MAX) {
                 next += 1;
                 size_max += size_max_of(command);
-                // A promotion's terms can be large, and a search takes long.
+                // End the slice here, because a promotion's terms can be large and a search takes
+                // long.
                 if size_max.terms_bytes > 0 || matches!(command, Command::FindOrders(_)) {
                     break;
                 }
@@ -92,7 +93,7 @@ impl fmt::Debug for CommandSlice {
 fn size_max_of(command: &Command) -> BatchSize {
     let (records, items, terms_bytes) = match command {
         Command::Grab(grab) => (grab.items.len(), grab.items.len(), 0),
-        // A record on each shard, and one more for an order from the two-phase commit.
+        // One record for each shard, plus one if the former two-phase commit created the order.
         Command::Confirm { .. } | Command::Cancel { .. } => {
             (usize::from(SHARDS) + 1, ITEMS_MAX + 1, 0)
         }

@@ -29,9 +29,9 @@ pub struct Replica {
     pub(crate) actors: Actors,
     /// The range of shards, if this is not the state of all shards.
     part: Option<Range<usize>>,
-    /// The last effective batch.
+    /// The id of the last applied batch.
     pub last_batch: BatchId,
-    /// The log indexes of void batches, in ascending order. Readers of flows skip them.
+    /// The log indexes of void (skipped) batches, in ascending order. Readers of flows skip them.
     pub voids: Vec<u64>,
 }
 
@@ -40,7 +40,7 @@ pub struct Replica {
 pub enum Applied {
     /// Its records were applied.
     Effective,
-    /// It does not follow the tail, so it was skipped.
+    /// Its predecessor is not the last applied batch, so it was skipped.
     Void,
 }
 
@@ -100,7 +100,7 @@ impl Replica {
     /// Keeps only a range of the shards. Records of other shards are skipped from now on.
     ///
     /// # Panics
-    /// If the range is out of bounds, or this is already a part.
+    /// If the range is out of bounds, or this replica is already limited to a range.
     #[must_use]
     pub fn part(mut self, shards: Range<usize>) -> Self {
         assert!(self.part.is_none(), "a part cannot be divided again");
@@ -114,7 +114,7 @@ impl Replica {
         self.actors.iter().map(|actor| &actor.shard)
     }
 
-    /// The shards, in order, to change them outside the log.
+    /// The shards, in order, for changes that do not go through the log.
     pub fn shards_mut(&mut self) -> impl Iterator<Item = &mut Shard> {
         self.actors.iter_mut().map(|actor| &mut actor.shard)
     }
@@ -132,7 +132,7 @@ impl Replica {
         &self.actors[index.index() - self.first_shard()].shard
     }
 
-    /// One shard, to apply records to it outside the log.
+    /// One shard, for applying records that do not come from the log.
     ///
     /// # Panics
     /// If this replica does not have it.
@@ -224,7 +224,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Moves the tail to a batch that follows it, or notes that the batch is void.
+    /// Records this batch as the last applied one. If its predecessor is not the last applied
+    /// batch, records it as void instead.
     fn advance(&mut self, index: u64, batch_id: BatchId, previous: BatchId) -> Applied {
         if previous != self.last_batch {
             self.voids.push(index);
@@ -234,7 +235,8 @@ impl Replica {
         Applied::Effective
     }
 
-    /// The actor for a shard's records, or `None` if this replica is a part that skips them.
+    /// The actor that applies a shard's records, or `None` if the shard is outside this replica's
+    /// range.
     fn actor_for(&mut self, shard: ShardIndex) -> Result<Option<&mut ShardActor>, ApplyError> {
         if self.skips(shard) {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! Saves and loads a replica. The format is a head, followed by the blocks of each shard in order.
+//! Saves and loads a replica. The format is a header ([`Head`]), followed by the blocks of each
+//! shard in order.
 //!
 //! The file is sequential, so the actors work in waves: the calling thread reads or writes the
 //! bytes of a few shards, and their actors decode or encode them in parallel.
@@ -18,24 +19,24 @@ use crate::limits::{ENTRY_BYTES_PER_THREAD_MIN, ORDERS_PER_THREAD_MIN, SHARDS};
 pub use crate::shard::LoadError;
 use crate::shard::{BlockReader, SaveCursor, SavedBlock, read_block, write_block};
 
-/// The version of the head that is written today.
+/// The header version that this binary writes.
 const HEAD_VERSION: u8 = 2;
 
 /// Encoded bytes that one wave buffers for each thread, about a million orders. A larger shard
 /// takes several waves. Unit tests use a size that their small shards exceed.
 const WAVE_BYTES_PER_THREAD: usize = if cfg!(test) { 16 << 10 } else { 64 << 20 };
 
-/// The limit for all threads together.
+/// The most bytes that one wave buffers for all threads together.
 const WAVE_BYTES_MAX: usize = 4 * WAVE_BYTES_PER_THREAD;
 
-/// The start of a saved replica.
+/// The header of a saved replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
     /// How many shards follow.
     pub shards: usize,
-    /// The last effective batch.
+    /// The id of the last applied batch.
     pub last_batch: BatchId,
-    /// The log indexes of void batches, in ascending order.
+    /// The log indexes of void (skipped) batches, in ascending order.
     pub voids: Vec<u64>,
 }
 
@@ -48,13 +49,14 @@ struct Saving {
 }
 
 impl Replica {
-    /// Writes the head and all shards.
+    /// Writes the header and all shards.
     pub fn save(&mut self, out: &mut impl Write, executor: &dyn Executor) -> io::Result<()> {
         self.head(self.actors.len()).write(out)?;
         self.save_shards(out, executor)
     }
 
-    /// The head of a saved state with this many shards. Every part of a state has the same head.
+    /// The header of a snapshot with this many shards. It does not depend on which range of shards
+    /// this replica holds.
     pub fn head(&self, shards: usize) -> Head {
         Head {
             shards,
@@ -63,7 +65,7 @@ impl Replica {
         }
     }
 
-    /// Writes this replica's shards. The head and all lower shards must have been written before.
+    /// Writes this replica's shards. The header and all lower shards must have been written before.
     pub fn save_shards(&mut self, out: &mut impl Write, executor: &dyn Executor) -> io::Result<()> {
         let progress: Arc<[Mutex<Saving>; SHARDS as usize]> = Arc::default();
         let end = self.first_shard() + self.actors.len();
@@ -112,7 +114,7 @@ impl Replica {
         Ok(Replica { part: None, ..all })
     }
 
-    /// Reads a range of shards. The head and all lower shards must have been read before.
+    /// Reads a range of shards. The header and all lower shards must have been read before.
     pub fn load_part(
         head: &Head,
         shards: Range<usize>,
@@ -176,14 +178,14 @@ fn lock(saving: &Mutex<Saving>) -> MutexGuard<'_, Saving> {
 }
 
 impl Head {
-    /// Writes the head.
+    /// Writes the header.
     pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let mut head = vec![HEAD_VERSION];
         codec::put(&(self.shards, self.last_batch, &self.voids), &mut head);
         write_block(out, &head)
     }
 
-    /// Reads a head.
+    /// Reads a header.
     pub fn read(input: &mut impl Read) -> Result<Self, LoadError> {
         let head = Self::decode(&read_block(input)?)?;
         if head.shards > usize::from(SHARDS) {
@@ -224,7 +226,7 @@ mod tests {
     use crate::order::ReturnReason;
     use crate::shard::{Decision, DecisionContext, Shard, ShardSet};
 
-    /// Claims several threads, so that a wave has several shards.
+    /// An executor that reports several threads, so that a wave covers several shards.
     #[derive(Debug)]
     struct Wide(usize);
 

@@ -1,6 +1,7 @@
-//! A run: the slices that the shard actors decide in parallel. A turn has one or more runs.
+//! Has the shard actors decide the submitted commands in parallel. A turn calls
+//! [`Sequencer::decide`] one or more times, and each call has four steps:
 //!
-//! 1. **Screen**, in parallel: find the shards that each command requires.
+//! 1. **Find the shards** that each command requires, in parallel.
 //! 2. **Plan**, in order: put each command into the queues of those shards.
 //! 3. **Decide**, in parallel: the actors decide, apply and encode.
 //! 4. **Collect**, in order: gather the outcomes into one reply for each slice.
@@ -44,7 +45,7 @@ impl<R> Default for Submitted<R> {
 
 /// The result of planning, besides the actors' queues.
 struct Plan {
-    /// For each command, the actor that will have its outcome.
+    /// For each command, the actor that will store its outcome.
     outcome_holders: Vec<ShardIndex>,
     /// For each rendezvous, how many actors it waits for.
     rendezvous: Vec<AtomicU8>,
@@ -119,8 +120,8 @@ impl<R> Sequencer<R> {
             } in chunk
             {
                 if let Some(key) = order_key {
-                    // Screening saw the state before the run. An earlier command of the run may
-                    // create this order on any shard that it requires.
+                    // The shards were found before any submitted command was decided. An earlier
+                    // submitted command may still create this order, on any shard that it requires.
                     let earlier = earlier.shards_mut(key);
                     task.order_shards |= *earlier;
                     task.required |= task.order_shards;
@@ -146,7 +147,8 @@ impl<R> Sequencer<R> {
     /// Adds what the actors accepted to the turn, and queues a reply for each slice.
     fn collect(&mut self, outcome_holders: &[ShardIndex]) {
         let actors = &mut self.replica.actors;
-        // The first slice that a record of this turn confirms.
+        // Replies from this slice on wait for the turn's batch to commit. Earlier replies were
+        // decided before the turn had a record, so they wait for the lease.
         let mut first_awaiting_commit = if self.turn.is_empty() { usize::MAX } else { 0 };
         for actor in actors.iter_mut() {
             let accepted = std::mem::take(&mut actor.accepted);
@@ -172,7 +174,7 @@ impl<R> Sequencer<R> {
     }
 }
 
-/// The shards that the commands of a run have required so far, by order id.
+/// For each order id, the shards that earlier commands required in this call of `decide`.
 ///
 /// It is a hash table with linear probing that stores only a part of each hash. If two ids are
 /// mistaken for each other, a command requires more shards than necessary, which is harmless.

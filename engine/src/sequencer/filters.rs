@@ -28,8 +28,8 @@ pub(super) struct Rebuild {
     /// The shard and the order slot to continue at.
     shard: usize,
     slot: u32,
-    /// The newest batch that was pending at the last step. It may have purged orders, which still
-    /// exist for everyone else until it is committed.
+    /// The newest batch that was pending when the rebuild last scanned orders. The new filters wait
+    /// for it, because the orders that it purges still exist until it is committed.
     waits_for: Option<BatchId>,
 }
 
@@ -47,7 +47,7 @@ impl<R> Sequencer<R> {
         );
     }
 
-    /// Does one step of rebuilding the filters, if they need it. The host calls it between turns.
+    /// Does one step of rebuilding the filters, if they need it. Call it between turns.
     pub fn rebuild_filters(&mut self) {
         let Some(mut rebuild) = self.rebuild.take().or_else(|| self.start_rebuild()) else {
             return;

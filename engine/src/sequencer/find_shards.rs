@@ -15,10 +15,10 @@ use crate::ids::ShardIndex;
 use crate::key_filter::{Key, KeyFilter};
 use crate::shard::{PREFETCH_MAX, Prefetcher, ShardMask, ShardSet};
 
-/// Commands that a thread screens in one step: enough for their cache misses to overlap.
+/// How many commands a thread takes at a time: enough for their cache misses to overlap.
 const CHUNK_COMMANDS: usize = 64;
 
-/// A command with the shards that it requires in the state before the run.
+/// A command with the shards that it requires, as found before any submitted command is decided.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RoutedCommand {
     pub(super) task: Task,
@@ -26,7 +26,7 @@ pub(super) struct RoutedCommand {
     pub(super) order_key: Option<Key>,
 }
 
-/// The job that screens the slices of a run.
+/// The job that finds the shards for the submitted commands.
 pub(super) struct FindShardsJob {
     slices: Arc<Vec<CommandSlice>>,
     /// The threads read all shards. The sequencer takes the actors back when the job is done.
@@ -43,7 +43,8 @@ struct SliceChunk {
 }
 
 impl FindShardsJob {
-    /// Screens the slices, with at most `extra_threads` besides the calling thread.
+    /// Finds the shards for all commands in the slices. Uses at most `extra_threads` besides the
+    /// calling thread.
     pub(super) fn run(
         actors: &mut Actors,
         slices: Arc<Vec<CommandSlice>>,
@@ -64,7 +65,7 @@ impl FindShardsJob {
         job
     }
 
-    /// The screened commands, chunk by chunk, in the order of the run.
+    /// The commands with their shards, chunk by chunk, in the order in which they were submitted.
     pub(super) fn chunks(&self) -> impl Iterator<Item = &[RoutedCommand]> {
         let chunks = self.chunks.iter().map(|chunk| chunk.routed.get());
         chunks.map(|routed| &routed.expect("an executor finishes its job")[..])
@@ -93,8 +94,8 @@ impl FindShardsJob {
         routed
     }
 
-    /// Looks up the order ids that the filter may know. Nearly all ids of grabs are new, and the
-    /// filter proves that without a lookup on sixteen shards.
+    /// Finds the shards that hold each order id, unless the Bloom filter shows that the id is new.
+    /// Nearly all grabs have a new id, so this usually avoids a lookup on sixteen shards.
     fn locate_orders(&self, shards: &ShardSet<'_>, routed: &mut [RoutedCommand]) {
         let keys = routed.iter().map(|one| one.order_key.unwrap_or_default());
         let may_be_known = self.order_filter.may_have_each(&keys.collect::<Vec<_>>());

@@ -34,8 +34,8 @@ impl<R> Sequencer<R> {
                 self.abort_pending()?;
                 break;
             } else {
-                // A void batch: its predecessor was never committed, or comes later. If this node
-                // proposed it, no other event will report that.
+                // A void (skipped) batch: its predecessor was never committed, or comes later. If
+                // this node proposed it, no other event will report that.
                 self.replica.voids.push(index);
                 self.handle_refused(batch_id)?;
             }
@@ -85,7 +85,8 @@ impl<R> Sequencer<R> {
         self.applied_index = index;
         let shards = self.replica.shards_mut();
         let mut updates: Vec<_> = shards.flat_map(Shard::publish_all).collect();
-        // Promotions that are published here may have been purged in the snapshot.
+        // The snapshot may no longer contain some published promotions, so remove those from the
+        // read view.
         for (old, new) in old.into_shards().zip(self.replica.shards()) {
             updates.extend(old.unpublish_missing(new));
         }
@@ -93,8 +94,9 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Handles a proposal that was refused before it was appended, or is void in the log. The chain
-    /// of tags is broken there, so neither it nor any later batch can take effect.
+    /// Handles a proposal that Raft refused to append, or that is void in the log. Each batch
+    /// depends on the one before it, so neither this batch nor any later pending batch can take
+    /// effect.
     pub fn handle_refused(&mut self, batch_id: BatchId) -> Result<(), Fatal> {
         let Some(position) = self
             .pending

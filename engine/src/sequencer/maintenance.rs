@@ -12,15 +12,15 @@ use crate::limits::{EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE, PROMOTION_END_BUDGET, PUR
 use crate::record::Record;
 use crate::shard::{Records, Retention, ShardSet};
 
-/// A turn with fewer records than this has as large an expiry budget as an idle turn.
+/// A turn with fewer records than this may expire as many orders as a turn without commands.
 const FEW_RECORDS: usize = 64;
 
 /// If a turn purges this many orders and promotions, more are likely to be due.
 const MANY_PURGED: usize = PURGE_BUDGET / 8;
 
 impl<R> Sequencer<R> {
-    /// Settles the orders that the former two-phase commit left in doubt. Returns whether all are
-    /// settled. Nothing else may be decided before that.
+    /// Resolves the orders that the former two-phase commit left in doubt. Returns whether all are
+    /// resolved. No command may be decided until they are.
     pub fn resolve_legacy_orders(&mut self) -> Result<bool, Fatal> {
         while let Some(from) = self.legacy_orders_from
             && self.period.is_some()
@@ -35,8 +35,8 @@ impl<R> Sequencer<R> {
         Ok(self.legacy_orders_from.is_none())
     }
 
-    /// Expires unpaid orders, up to a budget. An order expires only if its deadline has passed even
-    /// when the turn's clock is `clock_error_ms` ahead.
+    /// Expires unpaid orders, up to a budget. The clock may be up to `clock_error_ms` ahead, so an
+    /// order expires only that long after its deadline.
     pub fn expire_orders(&mut self, clock_error_ms: u64) -> Result<(), Fatal> {
         if self.period.is_none() || !self.resolve_legacy_orders()? {
             return Ok(());
@@ -127,7 +127,8 @@ impl<R> Sequencer<R> {
         Ok(orders.sum())
     }
 
-    /// Purges promotions of a shard while the turn has space for their terms. Returns how many.
+    /// Purges promotions of a shard until the turn's batch reaches its size limit for promotion
+    /// terms. Returns how many it purged.
     fn purge_promotions(
         &mut self,
         shard: ShardIndex,

@@ -1,7 +1,7 @@
 //! The sequencer: puts commands in order, has the shard actors decide them, and proposes the
 //! results to the log. It is a pure state machine.
 //!
-//! Its host is the sequencer's task in the `raft` crate, which feeds it two streams. The log
+//! Its caller is the sequencer's task in the `raft` crate, which feeds it two streams. The log
 //! delivers committed entries and the results of proposals (`log`). Clients send commands in small
 //! slices, which are decided a *turn* at a time (`turn`, `dispatch`). Everything that a turn
 //! accepts becomes one batch, which is proposed as one log entry.
@@ -13,7 +13,8 @@
 //!   decided is committed. If none was pending, it is sent at once.
 //!
 //! Invariant: no reply shows a state that a failover could undo. To ensure that, the oldest pending
-//! batch always follows the log's tail, and every other pending batch follows the one before it.
+//! batch always follows the last applied batch, and every other pending batch follows the one
+//! before it.
 
 mod dispatch;
 mod filters;
@@ -35,7 +36,7 @@ use crate::key_filter::KnownKeys;
 use crate::replica::{Fatal, Replica, Updates};
 use crate::shard::{DecisionContext, ViewUpdate};
 
-/// An action for the host. The host must perform the effects in order. `R` is the host's handle
+/// An action for the caller, which must perform the effects in order. `R` is the caller's handle
 /// for replying to one slice.
 #[derive(Debug)]
 pub enum Effect<R> {
@@ -48,7 +49,7 @@ pub enum Effect<R> {
     },
     /// Propose an encoded batch to the log.
     Propose {
-        /// The tag by which the host reports the result of the proposal.
+        /// The id with which the caller reports the result of the proposal.
         batch_id: BatchId,
         /// The encoded batch.
         bytes: Bytes,
@@ -57,7 +58,7 @@ pub enum Effect<R> {
     Publish(Vec<ViewUpdate>),
 }
 
-/// A reply that is decided and may not be sent yet.
+/// A reply that is decided but must not be sent yet.
 #[derive(Debug)]
 struct HeldReply<R> {
     to: R,
@@ -98,7 +99,8 @@ struct Turn<R> {
     size: BatchSize,
     /// How many changes it has accepted. A change over several shards has a record on each.
     changes: usize,
-    /// Replies that were decided before the turn had a record.
+    /// Replies that wait for the lease check, because they were decided before the turn had a
+    /// record.
     awaiting_lease: Vec<HeldReply<R>>,
     /// Replies that wait for the turn's batch.
     replies: Vec<HeldReply<R>>,
@@ -129,8 +131,8 @@ pub struct Sequencer<R> {
     known_keys: KnownKeys,
     /// New filters that are being built to replace those in `known_keys`.
     rebuild: Option<filters::Rebuild>,
-    /// Where to continue settling orders that the former two-phase commit left in doubt. `None`
-    /// once all are settled.
+    /// The shard and order slot at which to continue resolving the orders that the former two-phase
+    /// commit left in doubt. `None` once all are resolved.
     legacy_orders_from: Option<(ShardIndex, u32)>,
     /// The shard whose expired orders come first in the next turn.
     first_to_expire: usize,
@@ -205,7 +207,7 @@ impl<R> Sequencer<R> {
         actors.map(|actor| std::mem::take(&mut actor.decisions))
     }
 
-    /// Moves the effects for the host to `into`.
+    /// Moves the effects that the caller must perform to `into`.
     pub fn take_effects(&mut self, into: &mut Vec<Effect<R>>) {
         if into.is_empty() {
             std::mem::swap(into, &mut self.effects);

@@ -31,7 +31,8 @@ impl<R> Sequencer<R> {
     /// Starts a turn.
     ///
     /// If the clock was set back a little, time pauses until the clock has caught up. If it was set
-    /// back a lot, it was wrong before and the new time is used, as another leader's would be.
+    /// back a lot, the earlier time is assumed to have been wrong, and the new time is used at
+    /// once.
     pub fn begin_turn(&mut self, context: DecisionContext) {
         let last = self.turn.context.now;
         let was_corrected = context.now.plus_ms(CLOCK_PAUSE_MS_MAX) < last;
@@ -59,8 +60,8 @@ impl<R> Sequencer<R> {
     /// Ends the turn. Its accepted changes become one batch, which is pending from now on.
     ///
     /// `has_lease` is whether this node holds the leader lease, checked after all commands were
-    /// decided. Without the lease, a reply becomes `unavailable` unless a record of this turn
-    /// confirms it.
+    /// decided. Without the lease, a reply becomes `unavailable` unless this turn has a record,
+    /// whose commit proves that this node was still the leader.
     pub fn end_turn(&mut self, has_lease: bool) {
         self.release_awaiting_lease(has_lease);
         let Some(period) = self.period.filter(|_| !self.turn.is_empty()) else {
@@ -123,8 +124,9 @@ impl<R> Sequencer<R> {
 
     /// Releases the replies that were decided before the turn had a record.
     ///
-    /// They need the lease or a record of this turn. An earlier pending batch is not enough:
-    /// another leader may commit it after having sold more.
+    /// Such a reply is valid only if this node was still the leader. Either the lease or the commit
+    /// of this turn's batch proves that. The commit of an earlier batch does not, because a new
+    /// leader may commit that batch and sell more units.
     fn release_awaiting_lease(&mut self, has_lease: bool) {
         let replies = self.turn.awaiting_lease.drain(..);
         match self.pending.back_mut() {

@@ -26,14 +26,16 @@ impl fmt::Display for GroupId {
 pub(crate) enum MetaKind {
     /// The index of the first stored entry.
     First = 1,
-    /// The index and marker of the last purged entry.
+    /// The index of the last entry that Raft has purged, with the opaque bytes that Raft stored for
+    /// it.
     Floor = 2,
     /// The last saved vote, as opaque bytes.
     Vote = 3,
-    /// The index and marker of the last entry saved as committed.
+    /// The index of the last entry saved as committed, with the opaque bytes that Raft stored for
+    /// it.
     Committed = 4,
-    /// A range of indexes that a snapshot was installed over. The key holds the first index, and
-    /// the value holds the last.
+    /// A range of entries that is missing because the node installed a snapshot instead of
+    /// receiving them. The key holds the first index, and the value holds the last.
     Gap = 5,
     /// The group's last position before it left this node, as opaque bytes. Only older versions
     /// write it.
@@ -130,7 +132,8 @@ pub(crate) fn decode_value<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8],
     }
 }
 
-/// Encodes an index followed by opaque bytes. Floors and committed indexes use this format.
+/// Encodes an index followed by opaque bytes. The last purged index and the committed index use
+/// this format.
 pub(crate) fn index_and_marker(index: u64, marker: &[u8]) -> Vec<u8> {
     let mut payload = Vec::with_capacity(8 + marker.len());
     payload.extend_from_slice(&index.to_be_bytes());

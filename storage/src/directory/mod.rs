@@ -36,8 +36,9 @@ use crate::{Identity, IdentityError, OldLogs, OpenError, legacy};
 
 const LOCK: &str = "lock";
 const IDENTITY_NEW: &str = "identity.json.new";
-/// This differs from the name used during creation. If `identity.json` is lost, a leftover file
-/// must not look like an unfinished creation, which would be restarted and delete the database.
+/// The temporary file for an updated identity. Creating a directory uses a different name on
+/// purpose. Otherwise, if `identity.json` were lost, a leftover file would look like an unfinished
+/// creation, and restarting the creation would delete the database.
 pub(crate) const IDENTITY_NEXT: &str = "identity.json.next";
 const DATABASE: &str = "db";
 /// A file that every RocksDB database has.

@@ -16,9 +16,9 @@ use crate::operation::LogEdit;
 use crate::{GroupId, WriteError};
 
 impl GroupLog {
-    /// The index ranges that are missing because a snapshot was installed over them, in order.
-    /// Other nodes may have these entries. Ranges that retention has already passed are not
-    /// included.
+    /// The ranges of entries that are missing because the node installed a snapshot instead of
+    /// receiving them, in order. Other nodes may have these entries. Ranges that retention has
+    /// already passed are not included.
     pub fn gaps(&self) -> Vec<Range<u64>> {
         let state = self.group.state();
         state.gaps.iter().map(|gap| gap.0..gap.1 + 1).collect()
@@ -67,7 +67,8 @@ impl GroupLog {
         self.wait(&durable)
     }
 
-    /// Durably writes entries into a gap and returns the log's epoch. Returns `None` if they do not
+    /// Durably writes entries into a gap. Returns the log's `epoch`, a counter of truncations and
+    /// resets that lets the caller detect a concurrent one. Returns `None` if the entries do not
     /// lie in one gap.
     fn put_into_gap(
         &self,
@@ -111,8 +112,8 @@ fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> 
     state
         .gaps
         .splice(gap..=gap, before.into_iter().chain(after));
-    // The tail does not contain the filled entries, so reads of them must go to disk. Evicting
-    // older entries is safe: they were submitted earlier and are therefore durable.
+    // The cache of recent entries does not contain the filled entries, so reads of them must go to
+    // disk. Evicting older entries is safe: they were submitted earlier and are therefore durable.
     state.tail.evict_before(filled.end);
     let mut edits = Vec::new();
     if before.is_none() {

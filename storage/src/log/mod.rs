@@ -112,8 +112,9 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Raises the floor to `through` and stores `marker` with it. The entries below the floor stay
-    /// readable as flows. Does nothing if the floor is already as high.
+    /// Raises the floor (the last purged index) to `through`, and stores the opaque `marker` with
+    /// it. The entries below the floor stay readable as flows. Does nothing if the floor is already
+    /// as high.
     ///
     /// A floor beyond the last entry means that a snapshot was installed. Raft's log is then empty
     /// and continues at `through + 1`. Entries that were never saved as committed are removed,
@@ -400,7 +401,8 @@ fn truncate(state: &mut LogState, id: GroupId, kept_end: u64) -> Option<Vec<LogE
     Some(edits)
 }
 
-/// Moves the end of the log back to `end` and starts a new epoch.
+/// Moves the end of the log back to `end`. Increments `epoch`, so that late notifications about the
+/// removed entries are ignored.
 fn cut(state: &mut LogState, end: u64) {
     state.end = Some(end);
     state.tail.truncate(end);
@@ -433,8 +435,8 @@ fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<LogEdit>
     state.gaps.push(gap);
     edits.push(fill::put_gap(id, gap));
     state.end = Some(end);
-    // The kept entries may not be durable yet. They stay in the tail until the writer reports them
-    // durable.
+    // The kept entries may not be durable yet. They stay in the tail cache until the writer reports
+    // them durable.
     state.tail.truncate(kept_end);
     state.tail.skip_to(end);
     state.committed_end = end;
@@ -442,8 +444,8 @@ fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<LogEdit>
 }
 
 /// The edit that persists the first index. Entries below it count as deleted, even if a table file
-/// still contains them. Once a log has a floor, this value is never removed. It is at most the
-/// index of the next append.
+/// still contains them. Once Raft has purged any entry, the stored first index is never removed. It
+/// never exceeds the index of the next append.
 fn put_first(id: GroupId, first: u64) -> LogEdit {
     LogEdit::Put {
         key: meta_key(id, MetaKind::First).to_vec(),

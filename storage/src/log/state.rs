@@ -21,8 +21,8 @@ pub(crate) struct GroupState {
     pub(crate) order: Mutex<()>,
     /// Held only briefly, by callers and by the writer.
     state: Mutex<LogState>,
-    /// The end of the entries that the writer has put into batches, and the epoch in which they
-    /// were submitted. Only the writer changes these.
+    /// The index after the last entry that the writer has put into a batch, and the value of
+    /// `LogState::epoch` when that entry was submitted. Only the writer changes these.
     written_end: AtomicU64,
     written_epoch: AtomicU64,
 }
@@ -35,7 +35,7 @@ pub(crate) struct LogState {
     pub(crate) floor: Option<(u64, Bytes)>,
     /// The index of the next append. `None` if the log was never written, and may start anywhere.
     pub(crate) end: Option<u64>,
-    /// Index ranges that are missing because a snapshot was installed over them, as ordered
+    /// The ranges of entries that are missing because a snapshot was installed instead, as sorted
     /// inclusive pairs. Each is within `first..end` or directly before `first`.
     pub(crate) gaps: Vec<(u64, u64)>,
     pub(crate) vote: Option<Bytes>,
@@ -65,14 +65,15 @@ impl GroupState {
         }
     }
 
-    /// Records that the writer has batched all entries below `end` that were submitted in `epoch`.
+    /// Records that the writer has put all entries below `end` into batches. `epoch` is the log's
+    /// count of truncations and resets when they were submitted.
     pub(crate) fn on_written(&self, epoch: u64, end: u64) {
         self.written_end.store(end, Ordering::Relaxed);
         self.written_epoch.store(epoch, Ordering::Relaxed);
     }
 
-    /// The committed index and its marker, if the current entry at that index is already in a
-    /// batch. An entry that a queued truncation will remove does not count.
+    /// The committed index and its opaque marker, if the writer has already put the entry at that
+    /// index into a batch. An entry that a queued truncation will remove does not count.
     pub(crate) fn written_committed(&self) -> Option<(u64, Bytes)> {
         let state = self.state();
         let is_written = |(index, _): &&(u64, Bytes)| {
@@ -139,7 +140,8 @@ impl LogState {
         runs
     }
 
-    /// Records that all entries below `end` that were submitted in `epoch` are durable.
+    /// Records that all entries below `end` are durable. `epoch` is the log's count of truncations
+    /// and resets when they were submitted.
     pub(crate) fn on_durable(&mut self, epoch: u64, end: u64) {
         if epoch == self.epoch && end > self.durable_end {
             self.durable_end = end;

@@ -168,8 +168,8 @@ pub(crate) fn files(database: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
     Ok(found)
 }
 
-/// Finds the first damaged file. A file is damaged if more intact batches follow its readable part,
-/// in it and in later files, than a crash can leave.
+/// Finds the first damaged file. It counts the intact batches after a file's readable part,
+/// including those in later files. The file is damaged if there are more than a crash can leave.
 fn first_damage(scans: &[WalScan]) -> Option<&WalScan> {
     let (mut last, mut damaged, mut lost) = (None::<&WalScan>, None, 0);
     for scan in scans {

@@ -1,5 +1,6 @@
 //! The primitives of `apply` and `revert`: insert an order, remove it, or move it and its units to
-//! another state. Each keeps the usage, the deadlines, the digest and `unsettled` consistent.
+//! another state. Each also updates the usage per buyer, the deadline lists, the digest and the set
+//! of unresolved legacy orders.
 
 use std::net::IpAddr;
 
@@ -221,7 +222,8 @@ impl Shard {
         }
     }
 
-    /// Sets the state of an order that is in no deadline list and has no term in the digest.
+    /// Sets an order's state. The order must already be removed from its deadline list and from the
+    /// digest.
     pub(crate) fn set_order_state(&mut self, slot: u32, state: OrderState) {
         self.orders.get_mut(slot).set_state(state);
         let order_id = self.texts.get(self.orders.get(slot).id);

@@ -1,14 +1,14 @@
-//! Applies the records of the former two-phase commit, and settles orders that it left in doubt.
+//! Applies the records of the former two-phase commit, and resolves orders that it left in doubt.
 //!
 //! When each shard had its own log, a multi-shard order was a distributed transaction. Each shard
 //! reserved its units (a *tentative* grant). The primary shard then committed (*sealed*) the order
 //! and notified the secondary shards, which did the same. Finally, the primary recorded what all of
-//! them had acknowledged (*told*). For such an order, that record is still written, in the entry
-//! that decides the order, so the order never needs to be settled again.
+//! them had acknowledged (*told*). When such an order is paid or returned today, the same log entry
+//! includes a *told* record, so the order never needs to be resolved again.
 //!
-//! Invariant: `unsettled` holds a shard's tentative orders, and the orders of which it is the
-//! primary and whose secondaries may not know the current state. They are settled before anything
-//! else is decided.
+//! Invariant: `unsettled` holds the orders in doubt. These are the shard's tentative orders and, on
+//! a primary shard, the orders whose state the secondaries may not know. They are resolved before
+//! anything else is decided.
 
 use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::order::{
@@ -151,8 +151,8 @@ impl Shard {
 }
 
 impl ShardSet<'_> {
-    /// Finds the next unsettled order, starting at the shard and slot `from`. Returns the position
-    /// at which to continue and the records that settle the order, or `None` if all are settled.
+    /// Finds the next order in doubt, starting at the shard and slot `from`. Returns the position
+    /// at which to continue and the records that resolve the order, or `None` if all are resolved.
     ///
     /// The primary shard decides. If it has not committed the order, all parts are aborted.
     /// Otherwise the secondaries take its state.

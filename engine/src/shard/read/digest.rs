@@ -1,11 +1,11 @@
-//! An order-independent running hash over promotions and orders. Each of them contributes one term
-//! to a wrapping sum. `apply` updates the sum by subtracting the old term and adding the new one.
+//! An order-independent running hash over promotions and orders. Each of them contributes one hash
+//! to a wrapping sum. `apply` updates the sum by subtracting the old hash and adding the new one.
 
 use crate::order::OrderState;
 use crate::promotion::{CloseReason, Promotion};
 use crate::routing::murmur_hash_64a;
 
-/// The digest term of a promotion: a hash of its id, counters and lifecycle state.
+/// What a promotion adds to the digest: a hash of its id, counters and lifecycle state.
 pub(crate) fn promotion_term(promotion: &Promotion) -> u64 {
     let counters = &promotion.counters;
     let closed = match promotion.closed {
@@ -30,7 +30,7 @@ pub(crate) fn promotion_term(promotion: &Promotion) -> u64 {
     .fold(id, mix)
 }
 
-/// The digest term of an order: a hash of its id and state.
+/// What an order adds to the digest: a hash of its id and state.
 pub(crate) fn order_term(order_id: &[u8], state: OrderState) -> u64 {
     let state = match state {
         OrderState::Tentative => 1,

@@ -125,8 +125,9 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The position after a shard's bucket: the same bucket on the next shard, or else the next
-    /// bucket, or else the first slot.
+    /// The position at which to continue after one shard's deadline bucket. That is the same bucket
+    /// on the next shard, or the next bucket after the last shard. After the last bucket, the scan
+    /// of all slots begins.
     fn next_bucket_position(
         &self,
         bucket: u64,

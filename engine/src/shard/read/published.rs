@@ -1,19 +1,19 @@
 //! Publishes promotions to readers on other threads, each as it was last committed.
 //!
 //! When a batch has been decided, the actor describes what it changed as [`ViewUpdate`]s
-//! ([`Shard::take_touched`]). The host publishes them once the batch is committed. Nearly every
+//! ([`Shard::take_touched`]). The node publishes them once the batch is committed. Nearly every
 //! update changes only counters, which are overwritten in place. Any other change replaces the
 //! whole [`PublishedPromotion`].
 //!
 //! Before its updates are published here, a batch may already be committed and visible on another
-//! node. If it changes a promotion's version or remaining units, the promotion is *unsettled* for
-//! that time, and no grab of it is refused early.
+//! node. So no grab is refused early while its promotion has an *uncommitted change*: a change of
+//! its version or remaining units that is decided but not published here yet.
 //!
 //! Invariants:
 //! - Updates are published in the order in which they were taken, or withdrawn newest first.
 //! - While a promotion's version is the same, only its counters have changed.
-//! - While a promotion is settled, nobody has seen a committed version or remaining quantity other
-//!   than the published one.
+//! - While a promotion has no uncommitted change, nobody has seen a committed version or remaining
+//!   quantity other than the published one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -32,17 +32,19 @@ pub struct PublishedPromotion {
     /// The promotion. Its counters are stale, so use `counters` instead.
     promotion: Promotion,
     counters: AtomicCell<Counters>,
-    /// Tells apart the promotions that have had the same number.
+    /// Distinguishes promotions that reused the same number on the shard.
     generation: u32,
     shared: Arc<SharedCounters>,
 }
 
-/// The state that a shard shares with all published versions of one promotion number.
+/// The atomic counters that a shard shares with readers. All published versions of a promotion use
+/// the same counters.
 #[derive(Debug, Default)]
 pub(crate) struct SharedCounters {
     pub(crate) attempts: Attempts,
-    /// The number of unpublished batches that make the promotion unsettled. Any thread may read it.
-    /// Only one thread at a time writes it: the actor during a job, or the host between jobs.
+    /// The number of unpublished batches that change the promotion's version or remaining units.
+    /// Any thread may read it. Only one thread at a time writes it: the actor during a job, or the
+    /// sequencer's thread between jobs.
     uncommitted_changes: AtomicU32,
 }
 
@@ -75,7 +77,7 @@ pub struct ViewUpdate {
     number: u32,
     published: Arc<PublishedPromotion>,
     kind: UpdateKind,
-    /// Whether the promotion is unsettled until this update is published or withdrawn.
+    /// Whether this update counts as an uncommitted change until it is published or withdrawn.
     ends_change: bool,
 }
 
@@ -88,7 +90,7 @@ enum UpdateKind {
     Remove,
 }
 
-/// What the host must do with a promotion in its read view.
+/// How the caller must change its read view for a promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Visibility {
     /// Insert it, replacing any promotion with the same id.
@@ -113,7 +115,7 @@ impl ViewUpdate {
             UpdateKind::Put(_) => change_view(&self.published, Visibility::Begins),
             UpdateKind::Remove => change_view(&self.published, Visibility::Ends),
         }
-        // Readers must see the change before they see the promotion as settled.
+        // Readers must see the new values before the count of uncommitted changes drops.
         if self.ends_change {
             self.published.shared.end_change();
         }
@@ -226,7 +228,8 @@ impl Shard {
         updates
     }
 
-    /// The updates that remove this shard's promotions that its replacement does not have.
+    /// The updates that remove promotions from the read view if this shard has them and
+    /// `replacement` does not.
     pub(crate) fn unpublish_missing(self, replacement: &Shard) -> impl Iterator<Item = ViewUpdate> {
         let published = (0..)
             .zip(self.published)
@@ -244,7 +247,7 @@ impl Shard {
         })
     }
 
-    /// Adds the updates that bring the view of this number to the shard's current state.
+    /// Adds the updates that bring the read view up to date for the promotion with this number.
     fn update_view(&mut self, number: u32, affects_refusals: bool, updates: &mut Vec<ViewUpdate>) {
         let (newest, shared) = (
             &mut self.published[number as usize],

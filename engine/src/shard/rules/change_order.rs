@@ -54,7 +54,8 @@ impl ShardSet<'_> {
             if change.restock {
                 returned
             } else {
-                // Empty the order first, so that a retry of this change can be recognised.
+                // Set the order's quantities to 0 before returning it, so that a retry of this
+                // change can be recognised.
                 let mut records = self.change_parts(primary, &changed);
                 records.extend(returned.into_iter().map(without_units));
                 records

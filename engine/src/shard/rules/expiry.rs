@@ -28,10 +28,10 @@ impl Shard {
             .collect()
     }
 
-    /// The record that reopens a promotion that a fast clock ended too early: its end is after
-    /// `latest`, the latest possible current time. A margin for clock skew keeps leaders with
-    /// correct clocks from undoing each other's work. After the record is applied, the next call
-    /// returns another.
+    /// The record that reopens a promotion that was ended too early because a clock was ahead. Such
+    /// a promotion has an end time after `latest`, the latest possible current time. A margin for
+    /// clock skew keeps leaders with correct clocks from undoing each other's work. After the
+    /// record is applied, the next call returns another.
     pub fn ended_early(&self, now: UnixMs, latest: UnixMs) -> Option<Record> {
         let by_any_clock = latest.plus_ms(2 * CLOCK_TOLERANCE_MS);
         let promotion = self.promotions.timed_out_after(by_any_clock).next()?;

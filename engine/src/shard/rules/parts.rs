@@ -22,7 +22,7 @@ pub(crate) struct OrderPart {
 type OrderParts = SmallVec<[OrderPart; 1]>;
 
 impl Shard {
-    /// The slot of an order, if it belongs to this attempt.
+    /// The slot of an order, if the order was granted under this attempt id.
     fn slot_of_try(&self, order_id: &OrderId, try_id: TryId) -> Option<u32> {
         let slot = self.order_slot(order_id);
         slot.filter(|slot| self.cart(*slot).is_some_and(|cart| cart.try_id == try_id))
@@ -58,9 +58,9 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The order with this id that has the given promotion, or else a tombstone with this id. A
-    /// tombstone applies to the id regardless of promotions. An order of other promotions never
-    /// matches.
+    /// Finds the order with this id that includes the given promotion. If there is none, finds a
+    /// tombstone with this id (left by a cancel that arrived before its grab), whichever promotion
+    /// it names.
     fn find_with(&self, order_id: &OrderId, promotion_hint: &PromotionId) -> Option<OrderPart> {
         let cancelled = || self.orders(order_id).find(|part| self.is_tombstone(*part));
         self.order_with(order_id, promotion_hint).or_else(cancelled)

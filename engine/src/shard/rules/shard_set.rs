@@ -56,7 +56,8 @@ impl<'a> ShardSet<'a> {
         all
     }
 
-    /// Some of `count` shards. The command's order id is on no shard outside `order_shards`.
+    /// A subset of the `count` shards. The command's order id is looked up only on `order_shards`,
+    /// so no other shard may hold it.
     pub(crate) fn subset(
         shards: impl Iterator<Item = (ShardIndex, &'a Shard)>,
         count: usize,

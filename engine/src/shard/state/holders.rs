@@ -45,8 +45,8 @@ impl Line {
 }
 
 impl Shard {
-    /// Some orders that hold units of a promotion under these usage entries, each entry's newest
-    /// first.
+    /// Some of the orders that hold units of a promotion for the given pins or IP addresses. The
+    /// orders of each pin or address are listed newest first.
     pub(crate) fn holders(
         &self,
         promotion: u32,

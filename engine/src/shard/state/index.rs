@@ -15,14 +15,16 @@
 /// The number of partitions of a large index.
 pub(crate) const PARTITIONS: usize = 256;
 
-/// Extra positions after the last home, for entries that were pushed right.
+/// Extra positions at the end of a partition, for entries that collisions pushed past its nominal
+/// size.
 const SPILL: usize = 16;
 
-/// The minimum number of homes in an allocated partition. A partition grows when it is seven
-/// eighths full, and shrinks when it is less than one eighth full.
+/// The minimum nominal size of an allocated partition, in entries. A partition grows when it is
+/// seven eighths full, and shrinks when it is less than one eighth full.
 const HOMES_MIN: usize = 16;
 
-/// The cache lines that a typical search or insertion reads, starting at the entry's home.
+/// How many cache lines a typical search or insertion reads, from the position that the hash points
+/// to.
 const LINES_AHEAD: usize = 2;
 
 /// Marks an empty position. It sorts after every entry. No entry equals it, because slots are below
@@ -45,7 +47,8 @@ pub(crate) struct Vacancy {
 #[derive(Debug, Clone, Default)]
 struct Partition {
     entries: Box<[u64]>,
-    /// The number of home positions. A few spill positions follow them.
+    /// The nominal size: the number of positions that a hash can point to. A few overflow positions
+    /// follow them.
     homes: usize,
     used: usize,
 }
@@ -67,9 +70,9 @@ fn entry_of(hash: u64, slot: u32) -> u64 {
     hash >> 32 << 32 | u64::from(slot)
 }
 
-/// Selects a partition by the lower bits of the hash. The shares rise evenly from the first
-/// partition to the last, which gets twice as many keys. So partitions grow at different times, and
-/// each can reuse the memory that the previous one freed.
+/// Selects a partition by the lower bits of the hash. Keys are spread unevenly on purpose: the last
+/// partition gets twice as many as the first. So partitions grow at different times, and each can
+/// reuse the memory that the previous one freed.
 fn partition_of(hash: u64, partitions: usize) -> usize {
     let share = hash & 0xffff;
     let bent = share + ((share * (0x1_0000 - share)) >> 16) / 3;
@@ -108,12 +111,13 @@ impl Index {
         }
     }
 
-    /// The slot with this hash for which `is` holds.
+    /// Finds the slot that has this hash and satisfies the predicate `is`.
     pub(crate) fn find(&self, hash: u64, is: impl FnMut(u32) -> bool) -> Option<u32> {
         self.find_or_vacancy(hash, is).ok()
     }
 
-    /// The slot with this hash for which `is` holds, or else the position at which to insert one.
+    /// Finds the slot that has this hash and satisfies the predicate `is`. If there is none,
+    /// returns the position at which to insert one.
     pub(crate) fn find_or_vacancy(
         &self,
         hash: u64,
@@ -180,8 +184,8 @@ impl Partition {
             .expect("the position is below the table size")
     }
 
-    /// The position of the entry with this tag for whose slot `is` holds, or else the position at
-    /// which to insert one.
+    /// Finds the position of the entry that has this tag (the upper half of the hash) and whose
+    /// slot satisfies `is`. If there is none, returns the position at which to insert one.
     fn find(&self, tag: u32, mut is: impl FnMut(u32) -> bool) -> Result<usize, usize> {
         // Entries with a smaller tag are less than this value. A gap never is.
         let least = u64::from(tag) << 32;
@@ -233,7 +237,7 @@ impl Partition {
     }
 
     /// Removes an entry and shifts the following entries left, up to the next gap or the next entry
-    /// that is at its home.
+    /// that is at its ideal position.
     fn remove(&mut self, position: usize) {
         let at_home = |(position, entry): (usize, &u64)| {
             *entry == GAP || self.home(tag_of(*entry)) == position
@@ -249,8 +253,8 @@ impl Partition {
         }
     }
 
-    /// Resizes to `homes` home positions. Each entry moves as close to its new home as the order
-    /// allows.
+    /// Changes the nominal size to `homes`. Each entry moves as close to its new ideal position as
+    /// the sort order allows.
     fn resize(&mut self, homes: usize) {
         self.homes = HOMES_MIN.max(homes);
         let mut entries = vec![GAP; self.homes + SPILL];
@@ -316,7 +320,7 @@ mod tests {
     #[test]
     fn entries_pushed_beyond_the_last_place_are_found() {
         let mut index = Index::new(1);
-        // All entries have the last home, and each new one pushes all earlier ones right.
+        // All hashes point to the last position, and each new entry pushes all earlier ones right.
         let hash = |slot: u32| u64::from(u32::MAX - slot) << 32;
         for slot in 0..200 {
             index.insert(hash(slot), slot);

@@ -16,7 +16,8 @@ use crate::promotion::Channel;
 /// No slot.
 pub(crate) const NONE: u32 = u32::MAX;
 
-/// Marks a `prev` link that names a bucket: the order is the first of its list.
+/// A flag in the `prev` link of the first order in a list. It means that the link refers to the
+/// deadline bucket, not to another order.
 const BUCKET: u32 = 1 << 31;
 
 /// One promotion's part of an order.
@@ -50,7 +51,8 @@ pub(crate) fn stored_remaining(remaining: u64) -> u32 {
 pub(crate) struct OrderSlot {
     /// Time of the grant (upper 48 bits), then flags: see the accessors.
     stamp: u64,
-    /// Deadline list links while open, time of closing (low, high) when closed.
+    /// While the order is open, its links in the deadline list. Once it is closed, the low and high
+    /// halves of its closing time.
     links: [u32; 2],
     /// The order id.
     pub(crate) id: TextAddress,

@@ -54,7 +54,7 @@ struct Slot {
     promotion: Option<Promotion>,
     /// The number of orders, in any state, that have an item of this promotion.
     orders: u32,
-    /// Tells apart the promotions that have had this number.
+    /// Distinguishes promotions that reused this number.
     generation: u32,
 }
 
@@ -111,7 +111,8 @@ impl Promotions {
         due.map(|(_, number)| &self[*number as usize])
     }
 
-    /// Promotions that were closed for reaching their end time, although that is after `time`.
+    /// Promotions that were closed because they reached their end time, and whose end time is after
+    /// `time`.
     pub(crate) fn timed_out_after(&self, time: UnixMs) -> impl Iterator<Item = &Promotion> {
         let after = self.timed_out.range((time.plus_ms(1), 0)..);
         after.map(|(_, number)| &self[*number as usize])

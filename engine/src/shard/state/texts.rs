@@ -3,10 +3,10 @@
 
 use super::chunk::Chunk;
 
-/// Widths of most classes are multiples of this, so at most three bytes of a text are padding.
+/// Most size classes are this many bytes apart, so a string has at most three bytes of padding.
 const STEP: usize = 4;
 
-/// Classes of texts of up to 4, 8, … 60 bytes.
+/// The number of size classes for short strings: up to 4, 8, … 60 bytes.
 const SHORT_CLASSES: usize = 15;
 
 /// The maximum lengths of the long classes. Long ids are rare, so these classes are further apart,
@@ -21,7 +21,7 @@ const RECORD_TEXTS_MAX: usize = 1 + 2 * crate::limits::ITEMS_MAX;
 
 const _: () = assert!(RECORD_TEXTS_MAX < CHUNK_TEXTS);
 
-/// Bits of an address that number a text within its class.
+/// The bits of an address that hold a string's index within its size class.
 const INDEX_BITS: u32 = 26;
 
 const _: () = assert!(LONG_TEXTS[LONG_TEXTS.len() - 1] >= crate::limits::ID_BYTES_MAX);
@@ -78,7 +78,7 @@ fn class_of(bytes: usize) -> usize {
     SHORT_CLASSES + long.expect("ids were checked when they were made")
 }
 
-/// Bytes that a text of a class takes.
+/// The bytes that one string takes in this size class.
 fn width_of(class: usize) -> usize {
     match class.checked_sub(SHORT_CLASSES) {
         None => (class + 1) * STEP,

@@ -50,7 +50,7 @@ struct Usage {
     units: u32,
     orders: u32,
     unpaid: u32,
-    /// The slot of the latest of these orders: see `holders`.
+    /// The slot of the newest order that refers to this entry. See `holders`.
     latest: u32,
 }
 
