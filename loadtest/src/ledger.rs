@@ -109,8 +109,8 @@ impl LedgerEntry {
     }
 }
 
-/// The ledger of one worker. Order numbers are striped over the workers, so they need no
-/// coordination.
+/// The ledger of one worker. With n workers, each uses every n-th order number, so the workers need
+/// no coordination.
 #[derive(Debug)]
 pub struct WorkerLedger {
     worker: u64,
@@ -119,7 +119,8 @@ pub struct WorkerLedger {
 }
 
 impl WorkerLedger {
-    /// Creates the ledger for order number `worker` and every `workers`-th number after it.
+    /// Creates the ledger for the order numbers `worker`, `worker + workers`, `worker + 2 *
+    /// workers`, and so on.
     pub fn new(worker: u64, workers: u64) -> Self {
         assert!(worker < workers, "workers are numbered from 0");
         Self {

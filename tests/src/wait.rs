@@ -57,7 +57,7 @@ pub fn wait_until_by<T>(
 }
 
 /// The total time that the machine has been stalled since the first call. A background thread
-/// measures it as the delay of short sleeps and of occasional one-byte disk syncs.
+/// measures it by timing short sleeps and occasional one-byte disk syncs.
 pub fn total_stall_time() -> Duration {
     static MS: AtomicU64 = AtomicU64::new(0);
     static WATCH: Once = Once::new();

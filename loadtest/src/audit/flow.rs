@@ -17,7 +17,8 @@ pub(super) struct AuditedFlow<'a> {
     pub(super) add_quantity: Option<i64>,
     #[serde(default, borrow)]
     pub(super) items: Vec<AuditedItem<'a>>,
-    /// All items of a sealed order. Present only on the shard of the order's first item.
+    /// All items of a multi-shard order, in the flow that commits (seals) it. Only the shard of the
+    /// order's first item has this flow.
     #[serde(default, borrow)]
     pub(super) order_items: Vec<AuditedItem<'a>>,
     /// Why an order was returned or a promotion was closed.

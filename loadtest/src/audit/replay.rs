@@ -29,7 +29,8 @@ pub struct ClientView<'a> {
 struct MultiShardOrder {
     /// The order's state on each of its shards.
     parts: BTreeMap<u16, OrderOnShard>,
-    /// Units that its parts reserve (tentatively or not), by promotion.
+    /// The units that the order reserves on all its shards, by promotion. This includes tentative
+    /// reservations.
     units: BTreeMap<u32, i64>,
     /// Whether the shard of its first item has sealed (committed) it.
     sealed: bool,
@@ -378,8 +379,8 @@ impl<'a> FlowReplay<'a> {
         }
     }
 
-    /// The overall state of an order. For a sealed multi-shard order, this is the state of its most
-    /// advanced part.
+    /// The overall state of an order. A committed multi-shard order has one state per shard, and
+    /// the most advanced of them counts.
     fn overall_state(&self, number: u64) -> OrderOnShard {
         match self.carts.get(&number) {
             None => self.orders[number as usize],
@@ -391,7 +392,8 @@ impl<'a> FlowReplay<'a> {
         }
     }
 
-    /// Checks that all parts of an order have the same state and together cover all its items.
+    /// Checks that a multi-shard order has the same state on all its shards, and that these shards
+    /// together hold all its items.
     fn check_parts(&self, number: u64, cart: &MultiShardOrder, found: &mut Differences) {
         let mut states = cart.parts.values().map(|part| part.state());
         let same = if cart.sealed {

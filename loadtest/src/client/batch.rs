@@ -15,7 +15,8 @@ const GRANT: &[u8] = b",\"order_id\":\"";
 /// The length of an HTTP status code.
 const STATUS_DIGITS: usize = 3;
 
-/// Parses `count` results. `expected` appends the order id that the result at an index must have.
+/// Parses `count` results. The callback `expected` takes a result's index and writes the order id
+/// that this result must have to a buffer.
 pub(super) fn read_batch(
     body: &[u8],
     count: u32,

@@ -35,7 +35,7 @@ impl FieldFinder {
         ResponseCode::of(&rest[..end])
     }
 
-    /// Tells a new grant from a replayed one.
+    /// Returns whether a successful response is a new grant or an idempotent replay, as a code.
     pub(super) fn grant(&self, granted: &[u8]) -> ResponseCode {
         if self.replayed.find(granted).is_some() {
             ResponseCode::REPLAYED

@@ -1,4 +1,4 @@
-//! Encodes steps as HTTP/1.1 requests and decodes their responses.
+//! Encodes the load test's requests as HTTP/1.1 and decodes their responses.
 //!
 //! Invariant: a response counts as a grant only if it names the requested order.
 

@@ -22,16 +22,17 @@ pub use response::{ResponseCode, ResponseStatus};
 
 use crate::workload::LoadStep;
 
-/// Encodes steps as requests and decodes their responses.
+/// Encodes requests and decodes responses for one wire protocol.
 pub trait Codec {
-    /// Appends the request for a step.
+    /// Appends the encoded request `step` to `out`.
     fn encode(&mut self, step: &LoadStep, out: &mut Vec<u8>);
 
-    /// Decodes the response to `step` from the start of `input`. Pushes one result per operation in
-    /// the step and returns the bytes consumed, or `None` if the response is incomplete.
+    /// Decodes the response to the request `step` from the start of `input`. Pushes one result, or
+    /// one per grab for a batch. Returns the number of bytes consumed, or `None` if the response is
+    /// incomplete.
     ///
     /// # Errors
-    /// The input is not a valid response to this step. The connection must be closed.
+    /// The input is not a valid response to this request. The connection must be closed.
     fn decode(
         &mut self,
         step: &LoadStep,

@@ -1,7 +1,9 @@
 //! Encodes grabs as Redis script calls, for `compare`.
 //!
-//! Invariant: Redis gets the same order id, pin, IP address and promotion as qiang would. With
-//! replication, each round of grabs ends with `WAIT`, and too few acknowledgements are reported.
+//! Invariant: Redis gets the same order id, pin, IP address and promotion as qiang would.
+//!
+//! Grabs are pipelined in groups, called rounds. If Redis has replicas, each round ends with a
+//! `WAIT` command. The codec reports it if too few replicas acknowledge the round.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -35,7 +37,7 @@ pub struct RespCodec {
     workload: Arc<Workload>,
     script: RedisScript,
     sha: String,
-    /// The number of replicas to wait for at the end of a round.
+    /// The number of replicas that must acknowledge each round of pipelined grabs.
     replicas: Option<u64>,
     /// Grabs per round, which equals the pipeline depth.
     round: usize,

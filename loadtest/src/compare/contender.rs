@@ -1,4 +1,4 @@
-//! The servers that are compared, and how one measurement is taken.
+//! The server setups that are compared (the contenders), and how one measurement is taken.
 //!
 //! Invariant: every measurement uses a freshly started server with an empty data directory. No
 //! state carries over, and only one contender runs at a time.
@@ -119,8 +119,8 @@ impl Contender {
 }
 
 impl RunningContender {
-    /// Runs a plan against this contender, replacing the plan's targets. qiang is audited
-    /// afterwards.
+    /// Sends the load that `plan` describes to this contender, instead of to the plan's own
+    /// targets. If the contender is qiang, the run is then audited.
     ///
     /// # Errors
     /// The run failed, or the audit found a difference.

@@ -14,7 +14,7 @@ use crate::error::LoadTestError;
 /// The size of one write: one page, the smallest unit that a disk writes.
 const WRITE_BYTES: usize = 4 << 10;
 
-/// The size of the recycled file, in blocks.
+/// The size of the file that is overwritten in place, in blocks.
 const RECYCLED_BLOCKS: u64 = 256;
 
 /// How long each file is probed. This is short compared with a measurement.

@@ -10,7 +10,8 @@ use crate::run::{ServerUsage, rate};
 /// The figures of one measurement.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Figures {
-    /// The row's main figure, in the row's unit.
+    /// The main result of the benchmark, such as throughput or latency. Its unit depends on the
+    /// benchmark.
     pub value: f64,
     /// Responses per second.
     pub rate: f64,

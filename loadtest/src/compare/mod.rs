@@ -1,7 +1,8 @@
 //! Benchmarks qiang against the usual alternatives on this machine.
 //!
-//! Invariant: contenders alternate (A B A B …), so that a slow period of the machine affects all of
-//! them. A result of qiang counts only if the audit of that same run is clean.
+//! Invariant: the compared servers are measured in turn (A B A B …), so that a slow period of the
+//! machine affects all of them. A result of qiang counts only if the audit of that same run finds
+//! no difference.
 
 mod bare;
 pub(crate) mod contender;
@@ -74,7 +75,7 @@ pub trait CompareObserver {
     fn on_note(&mut self, note: &str);
 }
 
-/// Measures the rows in order.
+/// Runs the benchmarks in `rows`, in order.
 ///
 /// # Errors
 /// A server failed to start, a run failed, an audit found a difference, or the user interrupted.

@@ -22,8 +22,8 @@ const START_TIMEOUT: Duration = Duration::from_mins(1);
 /// The polling interval while waiting for a server to start or exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long to wait for grandchildren to exit after their parent was killed. The kernel normally
-/// ends them at once.
+/// How long to wait for a server's own child processes to exit after the server was killed. The
+/// kernel normally ends them at once.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How many trailing bytes of a server's output are shown if it fails to start.
@@ -96,7 +96,8 @@ impl Servers {
         Ok(())
     }
 
-    /// Registers grandchildren that must exit before the directory is removed.
+    /// Registers processes that a server has started. They must exit before the temporary directory
+    /// is removed.
     pub fn track_grandchildren(&mut self, pids: &[u32]) {
         self.grandchildren.extend_from_slice(pids);
     }
@@ -214,7 +215,7 @@ fn bytes_below(directory: &Path) -> u64 {
 
 /// Finds `count` consecutive free ports and returns the first.
 ///
-/// The ports are below the ephemeral range, of which a load test uses thousands.
+/// The ports are below the ephemeral range, because a load test uses thousands of ephemeral ports.
 pub fn free_ports(count: u16) -> u16 {
     const FIRST: u16 = 12_000;
     const COUNT: u16 = 16_000;

@@ -1,6 +1,7 @@
-//! The rows of the comparison, with their contenders and goals.
+//! The benchmarks of the comparison. Each is called a row, and lists the servers to compare and the
+//! performance goals.
 //!
-//! Invariant: all contenders in a row get the same load from the same generator, one at a time.
+//! Invariant: all servers in a row get the same load from the same generator, one at a time.
 
 use super::contender::Contender;
 use super::figures::Figures;
@@ -13,10 +14,11 @@ use crate::workload::WorkloadKind;
 pub enum MeasureMethod {
     /// Responses per second in a closed loop.
     Rate,
-    /// p99 latency in milliseconds, in an open loop at half the throughput of a preceding closed
-    /// loop.
+    /// The p99 latency in milliseconds at half load. A closed-loop run first finds the maximum
+    /// throughput. An open-loop run then sends requests at half that rate.
     HalfOfSaturation,
-    /// Resident bytes per order, measured after an equal number of warm-up orders.
+    /// Resident memory per order, in bytes. A warm-up first sends as many orders as the measurement
+    /// does.
     Memory,
     /// Bytes written to disk per grab.
     Written,
@@ -257,8 +259,8 @@ fn pipelined() -> Vec<ComparisonRow> {
     ]
 }
 
-/// Goals for case 0 (HTTP) and case 2 (the Redis script). Both are compared with Redis, which runs
-/// between them as case 1.
+/// The goals for a row that measures qiang over HTTP (case 0), then Redis (case 1), then qiang over
+/// the Redis protocol (case 2). Both qiang cases are compared with Redis.
 fn by_both_protocols(least: f64) -> Vec<Goal> {
     Vec::from([0, 2].map(|of| Goal::MinRatio { of, to: 1, least }))
 }

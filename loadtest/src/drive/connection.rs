@@ -1,7 +1,7 @@
-//! One connection. It sends steps and reads their responses in order.
+//! One connection. It sends requests and reads their responses in order.
 //!
-//! Invariant: every step that was sent is reported to the worker exactly once, with its response or
-//! with [`ResponseStatus::NONE`] if the connection was lost. So every order has a ledger entry.
+//! Invariant: every request that was sent is reported to the worker exactly once, with its response
+//! or with [`ResponseStatus::NONE`] if the connection was lost. So every order has a ledger entry.
 
 use std::collections::VecDeque;
 use std::io;
@@ -33,7 +33,8 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_mins(1);
 /// The connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a buyer that disconnects without reading the response waits for it to arrive.
+/// Some simulated buyers wait for their response and then disconnect without reading it. This is
+/// the longest that they wait.
 const DROPPED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request that awaits its response.
@@ -186,7 +187,8 @@ impl<P: Codec> LoadConnection<P> {
         }
     }
 
-    /// Encodes as many steps into the output buffer as may start now.
+    /// Encodes requests into the output buffer, until the pipeline is full or no further request is
+    /// due.
     fn fill(&mut self) -> PaceDecision {
         if self.written == self.out.len() {
             self.out.clear();
@@ -196,7 +198,8 @@ impl<P: Codec> LoadConnection<P> {
         let now = Instant::now();
         let mut state = self.worker.state();
         loop {
-            // Send nothing after a buyer who will disconnect, so that few other requests are lost.
+            // If the last request's buyer will disconnect, send nothing more for now. This limits
+            // how many other requests the disconnect loses.
             let full =
                 self.in_flight.len() >= self.worker.pipeline() || self.disconnects().is_some();
             if full {
@@ -268,7 +271,7 @@ impl<P: Codec> LoadConnection<P> {
         Ok(())
     }
 
-    /// Reports a step's results to the worker and the step generator. `now` is `None` if no
+    /// Reports a request's results to the worker and the request generator. `now` is `None` if no
     /// response arrived.
     fn on_responses(&mut self, request: &InFlightRequest, now: Option<Instant>) {
         let step_result =
@@ -277,7 +280,8 @@ impl<P: Codec> LoadConnection<P> {
         self.generator.on_end(&request.step, step_result);
     }
 
-    /// The behaviour of the last buyer in flight, if that buyer will disconnect.
+    /// How the buyer of the last request sent will disconnect, or `None` if that buyer stays
+    /// connected.
     fn disconnects(&self) -> Option<Behaviour> {
         let LoadStep::Grab { order } = self.in_flight.back()?.step else {
             return None;

@@ -107,8 +107,8 @@ pub fn drive<P: Codec + 'static>(
     progress: &mut impl ProgressObserver,
 ) -> Result<DriveResult, LoadTestError> {
     let start = OnceLock::new();
-    // The workers and this thread meet twice: when all are connected, and when the start time is
-    // set.
+    // The workers and this thread wait at the barrier twice: until all workers are connected, and
+    // until the start time is set.
     let barrier = Barrier::new(plan.workers + 1);
     let (past, seconds) = channel();
     thread::scope(|scope| {
@@ -155,8 +155,8 @@ pub fn drive<P: Codec + 'static>(
         let record = record.expect("there is a worker");
         let last_response = record.last.unwrap_or(from) - from;
         let measured = match plan.limit {
-            // The window is shorter if the run was stopped early, and longer if scheduled requests
-            // got late responses. Time without responses counts too.
+            // The measured time is shorter than planned if the run was stopped early. It is longer
+            // if scheduled requests got late responses. It includes periods without responses.
             RunLimit::Duration(duration) => duration.min(from.elapsed()).max(last_response),
             RunLimit::Orders(_) => last_response,
         };

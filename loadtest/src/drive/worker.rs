@@ -25,8 +25,8 @@ use crate::ledger::{GrabResult, LedgerEntry, RequestResult};
 use crate::record::MeasurementRecorder;
 use crate::workload::{LoadStep, OrderSource, StepResult, Workload};
 
-/// The minimum interval between checks for due requests, and so the maximum delay that it adds.
-/// Waking up for each of 100,000 requests per second would cost more than sending them.
+/// The minimum interval between checks for due requests. It can delay a request by at most this
+/// long. Waking up for each of 100,000 requests per second would cost more than sending them.
 const DUE_RESOLUTION: Duration = Duration::from_micros(50);
 
 /// The maximum interval between checks, so that the stop flag is noticed.
@@ -106,7 +106,7 @@ impl LoadWorker {
         self.state.borrow_mut().recorder.on_lost(broken);
     }
 
-    /// Records the results of a step in the measurements and in the ledger.
+    /// Records the results of a request in the measurements and in the ledger.
     pub(super) fn on_responses(
         &self,
         step: &LoadStep,
@@ -115,7 +115,7 @@ impl LoadWorker {
         responses: &[ResponseStatus],
     ) -> StepResult {
         let mut state = self.state.borrow_mut();
-        // A step without a response is still counted. It ends when its connection is lost.
+        // A request without a response is still counted. It ends when its connection is lost.
         let ended = now.unwrap_or_else(Instant::now);
         state
             .recorder
@@ -196,7 +196,7 @@ async fn wait(timer: &OwnedFd, timer_in: &Receiver, ahead: Duration) -> io::Resu
     }
 }
 
-/// Records the response to a step in the order's ledger entry.
+/// Records the response to a request in the order's ledger entry.
 fn record_response(entry: &mut LedgerEntry, step: &LoadStep, response: ResponseStatus) {
     let result = if response.is_success() {
         RequestResult::Done

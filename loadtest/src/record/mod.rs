@@ -1,10 +1,11 @@
 //! The measurements of a run: latencies and response counts by code, in total and per second.
 //!
-//! Invariant: a response is counted once, and only if it falls inside the measured window. In an
-//! open loop, the request's scheduled time decides that.
+//! Invariant: a response is counted once, and only if it arrives inside the measured time window.
+//! In an open loop (a fixed request rate), the request's scheduled time must be inside the window
+//! instead.
 //!
-//! Each worker records on its own and sends completed seconds over a channel, so workers share no
-//! state while they measure.
+//! Each worker keeps its own measurements and sends those of each completed second over a channel.
+//! So workers share no state while they measure.
 
 mod seconds;
 
@@ -184,7 +185,8 @@ pub struct MeasurementRecorder {
 }
 
 impl MeasurementRecorder {
-    /// Creates a recorder that sends each completed second to `past`.
+    /// Creates a recorder that sends the measurements of each completed second to the channel
+    /// `past`.
     pub fn new(window: MeasuredWindow, past: Sender<SecondStats>) -> Self {
         Self {
             window,
@@ -229,7 +231,7 @@ impl MeasurementRecorder {
         self.record.broken = broken.or(self.record.broken.take());
     }
 
-    /// Sends the last second and returns the totals.
+    /// Sends the measurements of the last second and returns the totals.
     pub fn finish(mut self) -> Measurements {
         self.flush_second(0);
         self.record

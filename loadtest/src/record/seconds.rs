@@ -1,5 +1,5 @@
-//! The per-second measurements of all workers. Workers send only seconds that had responses. The
-//! gaps are reported as seconds with zero responses.
+//! The per-second measurements of all workers. A worker reports a second only if it received
+//! responses in it. Seconds that no worker reported are shown with zero responses.
 
 use hdrhistogram::Histogram;
 
@@ -21,7 +21,7 @@ pub struct SecondStats {
 }
 
 impl SecondStats {
-    /// Creates an empty second.
+    /// Creates empty measurements for second `number`.
     pub fn new(number: usize) -> Self {
         Self {
             number,
@@ -56,7 +56,7 @@ pub struct SecondSummary {
 pub struct TimeSeries(Vec<Option<SecondStats>>);
 
 impl TimeSeries {
-    /// Merges in one worker's second.
+    /// Adds one worker's measurements for one second.
     pub fn add(&mut self, second: SecondStats) {
         if self.0.len() <= second.number {
             self.0.resize_with(second.number + 1, || None);

@@ -78,7 +78,7 @@ pub(super) fn latency(summary: &RunSummary) -> String {
 pub(super) fn distribution(summary: &RunSummary) -> String {
     const LABELS: usize = 6;
     plot(|area| {
-        // x is the number of nines: the negative logarithm of the fraction that was slower.
+        // x is the number of nines in the percentile: 1 for p90, 2 for p99, and so on.
         let nines = |quantile: f64| -(1.0 - quantile).max(1e-7).log10();
         let points: Vec<(f64, f64)> = summary
             .distribution

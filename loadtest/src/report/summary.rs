@@ -244,7 +244,7 @@ fn distribution(latency: &hdrhistogram::Histogram<u64>) -> Vec<(u64, f64)> {
     let mut points: Vec<(u64, f64)> = steps
         .map(|step| (step.value_iterated_to(), step.quantile()))
         .collect();
-    // In the tail, many steps have the same latency. Keep the last, which has the highest quantile.
+    // Many high quantiles have the same latency. Keep only the highest quantile for each latency.
     points.reverse();
     points.dedup_by_key(|(us, _)| *us);
     points.reverse();

@@ -3,7 +3,8 @@
 //! The check compares the medians of the two halves of the series, so a single spike or dip has no
 //! effect.
 
-/// The allowed ratio of the later half to the earlier half. The curve's slack is added to it.
+/// A resource grew too much if `later > earlier * GROWTH_MAX + slack`. Here `earlier` is the median
+/// of the first half of its samples, and `later` is the median of the second half.
 const GROWTH_MAX: f64 = 1.1;
 
 /// A resource whose usage must not grow without bound.
@@ -18,8 +19,8 @@ pub struct Curve {
 }
 
 impl Curve {
-    /// Returns the medians of the earlier and the later half if the curve grew too much. The first
-    /// `settling` samples are ignored.
+    /// Checks whether the resource's usage grew too much, ignoring the first `settling` samples. If
+    /// it did, returns the medians of the first and the second half of the remaining samples.
     pub fn growth(&self, settling: usize) -> Option<(f64, f64)> {
         let settled = self.values.get(settling..)?;
         let (earlier, later) = settled.split_at(settled.len() / 2);

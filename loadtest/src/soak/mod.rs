@@ -21,13 +21,14 @@ use crate::usage::ProcessUsage;
 use curve::Curve;
 use shop::{ROUNDS_PER_SECOND, SoakShop};
 
-/// The minutes until retention deletes as much as the load adds. The growth check ignores them.
+/// How many minutes the cluster needs before it deletes old data as fast as the load adds new data.
+/// The growth check ignores these first minutes.
 pub const SETTLING_MINUTES: u64 = 2;
 
 /// How often resource usage is sampled.
 const SAMPLES_PER_MINUTE: u64 = 6;
 
-/// One in this many rounds may fail, for example during an election on a busy machine.
+/// One in this many rounds of requests may fail, for example during an election on a busy machine.
 const FAILING_ONE_IN: u64 = 10;
 
 /// Small limits, so that buffers fill up and snapshots start within the first minutes.
@@ -40,7 +41,8 @@ const SETTINGS: [(&str, &str); 3] = [
 /// Keys per order that the Bloom filters may accumulate before they are rebuilt.
 const FILTER_KEYS_PER_ORDER: f64 = 6.0;
 
-/// The name and slack of each curve, in the order of the values from [`sample_usage`].
+/// The name of each monitored resource, and how much growth counts as noise for it. The order
+/// matches the values from [`sample_usage`].
 const CURVES: [(&str, f64); 7] = [
     ("promotions", 20.0),
     ("orders", 1_000.0),
@@ -143,7 +145,8 @@ async fn sell_until_next_sample(
     Ok(())
 }
 
-/// Samples each curve's maximum over the nodes. For disk usage, it takes the mean.
+/// Measures each resource on every node and returns the highest value per resource. Disk usage is
+/// the mean over the nodes instead.
 async fn sample_usage(
     nodes: &[AdminClient],
     pids: &[u32],

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::client::AdminClient;
 use crate::error::LoadTestError;
 
-/// Rounds per second. Each round puts a promotion on sale.
+/// How many rounds of requests the shop sends per second. Each round puts a new promotion on sale.
 pub const ROUNDS_PER_SECOND: u64 = 2;
 
 /// Rounds after which a promotion is deleted.
@@ -53,7 +53,8 @@ impl<'a> SoakShop<'a> {
         }
     }
 
-    /// Runs the next round against the next node. The next call repeats a round that failed.
+    /// Sends the next round of requests to the next node. If the round fails, the next call repeats
+    /// it.
     pub async fn run_round(&mut self) -> Result<(), LoadTestError> {
         let (round, nodes) = (self.rounds, self.nodes);
         let node = |index: u64| &nodes[index as usize % nodes.len()];

@@ -1,7 +1,7 @@
-//! Generates the steps of one connection.
+//! Generates the requests of one connection. The code calls each request a step.
 //!
-//! Invariant: a step depends on the seed, the connection's number and earlier responses, never on
-//! time.
+//! Invariant: a request depends on the seed, the connection's number and earlier responses, never
+//! on time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use super::{Behaviour, LoadStep, Workload, WorkloadKind};
 use crate::ledger::WorkerLedger;
 use crate::rng::SeededRng;
 
-/// How many granted orders a connection remembers in `mixed`, to confirm, cancel or read them
-/// later.
+/// How many granted orders a connection remembers in the `mixed` workload, to confirm, cancel or
+/// read them later.
 const REMEMBERED_MAX: usize = 256;
 
-/// The maximum number of retries in `retry` for an order whose outcome is unknown.
+/// How often the `retry` workload retries an order whose outcome is unknown, at most.
 const RETRIES_MAX: u8 = 20;
 
 /// Allocates one worker's order numbers, up to a limit.
@@ -61,7 +61,7 @@ impl OrderSource {
     }
 }
 
-/// The result of a step, as far as it affects the next steps.
+/// The result of a request, with only the detail needed to choose the next requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepResult {
     /// The request succeeded.
@@ -72,12 +72,12 @@ pub enum StepResult {
     Unknown,
 }
 
-/// The step generator of one connection.
+/// The request generator of one connection.
 #[derive(Debug)]
 pub struct StepGenerator {
     workload: Arc<Workload>,
     rng: SeededRng,
-    /// Steps to send before any new order, with their retry counts.
+    /// Requests to send before any new order, with their retry counts.
     queued: VecDeque<(LoadStep, u8)>,
     /// Orders granted on this connection and not yet confirmed or cancelled, oldest first.
     held: VecDeque<u64>,
@@ -98,7 +98,7 @@ impl StepGenerator {
         }
     }
 
-    /// The next step; `None` when there are no more orders.
+    /// The next request, or `None` when there are no more orders.
     pub fn next(&mut self, orders: &mut OrderSource) -> Option<LoadStep> {
         if let Some((step, tried)) = self.queued.pop_front() {
             if let LoadStep::Repeat { order } = step {
@@ -123,8 +123,9 @@ impl StepGenerator {
         }
     }
 
-    /// Of 100 steps in `mixed`, 58 are grabs, 12 confirms, 10 cancels, 3 cancels before the grab,
-    /// and 17 reads. A step that needs a granted order becomes a grab if there is none yet.
+    /// Chooses a request for the `mixed` workload: 58 % grabs, 12 % confirms, 10 % cancels, 3 %
+    /// cancels that precede their grab, and 17 % reads. If the request needs a granted order and
+    /// there is none yet, a grab is sent instead.
     fn next_mixed(&mut self, orders: &mut OrderSource) -> Option<LoadStep> {
         match self.rng.below(100) {
             0..12 => {
@@ -175,12 +176,12 @@ impl StepGenerator {
         })
     }
 
-    /// Whether no step is left. A response to a step in flight may still add one.
+    /// Whether no request is left to send. The response to a request in flight may still add one.
     pub fn is_done(&self, orders: &OrderSource) -> bool {
         self.queued.is_empty() && orders.left == 0
     }
 
-    /// Handles the result of a step.
+    /// Handles the result of a request.
     pub fn on_end(&mut self, step: &LoadStep, step_result: StepResult) {
         match *step {
             LoadStep::Grab { order } => self.on_grab(order, step_result),
@@ -197,7 +198,7 @@ impl StepGenerator {
                         .push_back((LoadStep::Repeat { order }, tried + 1));
                 }
             }
-            // After a cancel in advance, send the order's late grab.
+            // This cancel was sent before the order's grab. Now send the grab.
             LoadStep::Cancel {
                 order, ahead: true, ..
             } => self.queued.push_back((LoadStep::Grab { order }, 0)),

@@ -66,8 +66,8 @@ pub fn run(seed: u64, config: RunConfig) -> Result<Trace, Trace> {
     }
 }
 
-/// Runs the `delayed_acks` schedule. Returns whether it reached the dangerous state. A run that
-/// does not proves nothing.
+/// Runs the scripted scenario `delayed_acks`. Returns whether the run reached the state in which a
+/// stale read could happen. If it did not, the run proves nothing.
 ///
 /// # Errors
 /// The violated invariant.
@@ -75,7 +75,8 @@ pub fn run_delayed_acks(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::delayed_acks::play(seed))
 }
 
-/// Runs the `slow_clock` schedule. Returns whether it reached the dangerous state.
+/// Runs the scripted scenario `slow_clock`. Returns whether the run reached the state in which a
+/// stale read could happen.
 ///
 /// # Errors
 /// The violated invariant.
@@ -83,7 +84,8 @@ pub fn run_slow_clock(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::slow_clock::play(seed))
 }
 
-/// Runs the `leader_transfer` schedule. Returns whether it reached the dangerous state.
+/// Runs the scripted scenario `leader_transfer`. Returns whether the run reached the state in which
+/// a stale read could happen.
 ///
 /// # Errors
 /// The violated invariant.

@@ -48,20 +48,21 @@ const GROWS_ONE_IN: u32 = 5;
 /// One in this many runs permanently loses a data centre.
 const LOSES_CENTRE_ONE_IN: u32 = 3;
 
-/// One in this many of those runs loses a second one, after the first was replaced.
+/// Of the runs that lose a data centre, one in this many loses a second one after the first was
+/// replaced.
 const LOSES_ANOTHER_ONE_IN: u32 = 3;
 
-/// How many orders in doubt are retried concurrently at the end.
+/// How many orders with an unknown outcome are retried concurrently at the end of a run.
 const RESOLVED_AT_ONCE: usize = 32;
 
-/// How long those retries may also go to machines outside the cluster. Such requests wait for a
-/// timeout, and the run must end before its long payment deadlines pass.
+/// How long the final retries of orders may also go to machines outside the cluster. Such a request
+/// waits for a timeout. The limit ensures that the run ends before the long payment timeout passes.
 const OUTSIDERS_TRIED_FOR: Duration = Duration::from_mins(2);
 
 /// The maximum pause before the next machine joins a growing cluster.
 const JOINS_EVERY_MS: u64 = 1_500;
 
-/// One in this many runs that lose no data centre loses a disk.
+/// Of the runs that lose no data centre, one in this many loses a disk.
 const LOSES_DISK_ONE_IN: u32 = 2;
 
 /// The short payment timeout.
@@ -217,8 +218,8 @@ pub async fn grow(
     Ok(())
 }
 
-/// Removes random nodes until each data centre has two. Every node then hosts all groups, which it
-/// must to take a backup.
+/// Removes random nodes until each data centre has two. Every node then hosts all Raft groups,
+/// which a node needs in order to take a backup.
 async fn shrink(sim: &Arc<Sim>) -> Result<(), String> {
     loop {
         let cluster = sim.newest_cluster().ok_or("no node is running")?;
@@ -358,7 +359,7 @@ fn unsettled(sim: &Sim) -> Option<String> {
     None
 }
 
-/// Retries every order in doubt until its outcome is known, as its buyer would.
+/// Retries every order with an unknown outcome until it gets a definite result, as its buyer would.
 async fn resolve(sim: &Arc<Sim>) -> Result<(), String> {
     let mut orders: Vec<(String, ObservedOrder)> = sim.observations().into_iter().collect();
     orders.retain(|(_, observed)| observed.in_doubt && observed.granted.is_none());

@@ -30,7 +30,7 @@ use crate::workloads::restock::RestockResults;
 /// The initial machines.
 pub const MACHINES: [(u64, &str); 4] = [(1, "a"), (2, "a"), (3, "b"), (4, "b")];
 
-/// How many recently changed orders the watcher chooses from.
+/// How many recently changed orders are remembered, so that a workload can read them.
 const LATEST_MAX: usize = 16;
 
 /// A promotion that is on sale during the whole run.
@@ -60,7 +60,7 @@ pub struct Sim {
     restock_results: Mutex<RestockResults>,
     histories: Mutex<Histories>,
     read: Mutex<FlowsRead>,
-    /// Whether a data centre was lost, including any flows that only it had.
+    /// Whether a data centre was lost. Flows that only it stored are then lost too.
     lost_centre: AtomicBool,
     /// The most recent backup.
     last_backup: Mutex<Option<BackupFile>>,
@@ -288,8 +288,8 @@ impl Sim {
         self.lost_centre.store(true, Ordering::Relaxed);
     }
 
-    /// Whether some flows may be missing. Retention deletes them, and a lost data centre may have
-    /// had the only copy if the survivors caught up by snapshot.
+    /// Whether some flows may be missing. Retention can delete flows. A lost data centre can also
+    /// have had the only copy of some flows, if the surviving nodes caught up from a snapshot.
     pub fn may_lack_flows(&self) -> bool {
         self.retention.is_short() || self.lost_centre.load(Ordering::Relaxed)
     }
@@ -314,9 +314,10 @@ impl Sim {
         self.retention.is_short() && observed.may_be_returned()
     }
 
-    /// Whether this promotion's shard may have purged the order. That is possible if the order may
-    /// have been released. It is also possible if the order may be final and all its promotions on
-    /// that shard may be closed. On the order's primary shard, all its promotions count.
+    /// Whether this promotion's shard may have purged the order. There are two cases:
+    /// - The order may have been released.
+    /// - The order may be paid or released, and all its promotions on that shard may be closed. The
+    ///   shard of the order's first item also waits for the promotions on other shards to close.
     pub fn may_be_purged_at(&self, promotion: &PromotionId, observed: &ObservedOrder) -> bool {
         if self.may_be_purged(observed) {
             return true;
@@ -467,8 +468,8 @@ impl Sim {
     }
 }
 
-/// The permanent promotions, on several shards. Every second one sells out, and those that are
-/// never in carts sell out first.
+/// The permanent promotions, on several shards. Those with little stock sell out. The promotions
+/// that are never in carts have the least stock, so they sell out first.
 fn offers() -> Vec<Offer> {
     let offer = |number: u64| Offer {
         id: PromotionId::new(&format!("P{number}")).expect("an id"),

@@ -86,7 +86,7 @@ pub enum GrabOutcome {
     OrderReturned,
     /// The grab may take effect at any time after it was sent, or never.
     Unknown,
-    /// The cancel definitely had no effect.
+    /// The grab definitely had no effect.
     NotDone,
 }
 

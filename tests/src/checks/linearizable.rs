@@ -24,10 +24,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Call;
 use model::Model;
 
-/// The step limit of one search attempt: about ten seconds and a few hundred megabytes. A
-/// linearizable history of a few thousand calls, a few dozen of them with unknown outcomes, usually
-/// needs 1 % of it. Histories with many cancels and many unknown calls of different quantities are
-/// hard, and can exceed it.
+/// The step limit of one search attempt. Reaching it takes about ten seconds and a few hundred
+/// megabytes.
+///
+/// A typical history has a few thousand calls, and a few dozen of them have unknown outcomes. If it
+/// is linearizable, it usually needs 1 % of the limit. A history can exceed the limit if it has
+/// many cancels, and many calls with unknown outcomes and different quantities.
 pub const STEPS_MAX: u64 = 3_000_000;
 
 /// The result of a check.

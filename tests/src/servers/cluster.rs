@@ -11,7 +11,8 @@ use std::time::Duration;
 /// Long enough for elections and log catch-up on a busy machine.
 const SETTLES_WITHIN: Duration = Duration::from_mins(1);
 
-/// The maximum number of sales that a check sends again. This many take a few seconds.
+/// The maximum number of acknowledged orders that a check sends again. Sending this many takes a
+/// few seconds.
 const RESENT_MAX: usize = 1000;
 
 /// A running cluster.

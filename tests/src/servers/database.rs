@@ -18,7 +18,7 @@ const START_WITHIN: Duration = Duration::from_mins(1);
 /// The user id for the servers when the tests run as root. These servers refuse to run as root.
 const NOBODY: u32 = 65534;
 
-/// The sink's password.
+/// The password that `qiang sink` uses for the database.
 pub const PASSWORD: &str = "quite secret";
 
 /// Debian's folders for server binaries, which may not be in `PATH`.
@@ -267,7 +267,7 @@ impl Database {
         }
     }
 
-    /// Starts it again after a kill.
+    /// Starts the server again after it was killed.
     #[track_caller]
     pub fn restart(&mut self) {
         assert!(self.child.is_none(), "it is still running");

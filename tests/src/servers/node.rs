@@ -248,7 +248,8 @@ pub struct Node {
     client: Client,
     /// The HTTP address that the node listens on.
     listen_address: SocketAddr,
-    /// The HTTP address that tests connect to. It is a proxy's if the node runs on a virtual host.
+    /// The HTTP address that tests connect to. If the node runs on a virtual host, this is the
+    /// address of a proxy.
     client_address: SocketAddr,
     host: Option<Host>,
     _ingress: Option<TcpProxy>,

@@ -22,10 +22,12 @@ use crate::workloads::flow_readers::{self, BEGINNING, FlowRange};
 use crate::workloads::restock;
 use crate::workloads::timed_sales;
 
-/// The pause before another backup, if orders were purged since the last one.
+/// The pause before the final check takes a new backup, because orders were purged since its last
+/// one.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// The timeout for those retries. By then, all short expiries and retention periods have passed.
+/// How long the final check keeps taking new backups until one matches every node. Within this
+/// time, all short payment timeouts and retention periods pass.
 const HELD_BY_ALL_WITHIN: Duration = Duration::from_mins(2);
 
 /// Checks the invariants that must hold at all times.
@@ -36,9 +38,11 @@ pub struct InvariantChecker {
 }
 
 impl InvariantChecker {
-    /// Checks that at most one node per group has a lease, that replicas at the same index have the
-    /// same digest, that counters balance, and that only a node with a full disk has stopped a
-    /// group.
+    /// Checks that:
+    /// - at most one node per Raft group has a lease;
+    /// - replicas at the same log index have the same digest;
+    /// - the stock counters balance;
+    /// - a node has stopped a Raft group only if its disk is full.
     ///
     /// openraft orders leaders by term and node id, so one term can have two leaders. Only one of
     /// them may have a lease.
@@ -54,9 +58,9 @@ impl InvariantChecker {
                         group.group
                     ));
                 }
-                // The meta group never relies on its lease alone, so its leadership is transferred
-                // without a pause. Two nodes may briefly both act as its leader, and the log
-                // accepts only one's entries.
+                // The meta group is exempt, because it never relies on its lease alone. It
+                // transfers leadership without a pause, so two nodes may briefly both act as its
+                // leader. The log accepts entries from only one of them.
                 let by_lease = group.group != "meta";
                 if by_lease && group.leads && group.deciding && group.has_quorum {
                     let known = deciding.get(&group.group);
@@ -139,8 +143,8 @@ pub fn check_offers(sim: &Sim, shards: &[Shard], place: &str) {
     }
 }
 
-/// Returns the shards from a backup. First checks that every node has the same state, and that
-/// replaying the flows gives that state wherever all flows are known.
+/// Takes a backup and returns its shards, after two checks. Every node must have the same state as
+/// the backup. And for each shard whose flows are all known, replaying them must give that state.
 async fn checked_shards(sim: &Arc<Sim>) -> Result<Vec<Shard>, String> {
     let members = sim.members();
     let mut saved = backups::of_settled(sim).await?;
@@ -181,7 +185,8 @@ fn is_held_by_all(members: &[(u64, Process)], saved: &BackupContents) -> Result<
         for (status, shard) in statuses.iter().zip(&saved.shards) {
             match status.digest.filter(|_| status.hosted) {
                 Some((index, _)) if index > saved.end => return Ok(false),
-                // This node has not applied the latest timed changes yet.
+                // This node has not yet applied the latest time-triggered changes, such as
+                // expiries.
                 Some((index, digest)) if index < saved.end && digest != shard.digest() => {
                     return Ok(false);
                 }
@@ -268,8 +273,9 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
     Ok(())
 }
 
-/// Converts a flow's record back to the form that the shard applied. Flows show a try id for each
-/// multi-shard order, but such orders are decided atomically and have none.
+/// Converts a flow's record back to the form that the shard applied. Flows show an attempt id
+/// (`try_id`) for each multi-shard order. An order that was decided atomically has no such id in
+/// the log, so this resets it.
 fn as_decided(record: &Record) -> Record {
     let mut record = record.clone();
     if let Record::Granted(GrantRecord {
@@ -423,9 +429,9 @@ fn check_order(
     Ok(())
 }
 
-/// Checks a backup that was taken during faults. It must contain everything that was acknowledged
-/// `before` it was requested. An order that is not granted on its primary shard must not be granted
-/// on any other.
+/// Checks a backup that was taken during faults. It must contain everything in `before`, which
+/// holds what was acknowledged before the backup was requested. Also, if the shard of an order's
+/// first item has not granted the order, no other shard may have granted it.
 pub fn check_backup(sim: &Sim, shards: &[Shard], before: &Observations) {
     for (order, observed) in before {
         let now = sim.observed(order);
@@ -444,7 +450,7 @@ fn check_backed_up(
     (before, now): (&ObservedOrder, &ObservedOrder),
 ) -> Result<(), String> {
     let parts = parts(sim, shards, order, now)?;
-    // The first item's shard is the primary.
+    // The shard of the first item decides the order's outcome.
     let Some(decided) = parts.first().filter(|part| **part != ItemState::Forgotten) else {
         return Ok(());
     };

@@ -29,7 +29,7 @@ const OTHERS: [(u64, &str); 3] = [(1_002, "a"), (1_003, "b"), (1_004, "b")];
 /// How long faults are injected while the new cluster grows.
 const FAULTS_LAST: Duration = Duration::from_secs(5);
 
-/// The ids of the buyers during that time. They are unused too.
+/// The ids of the buyers that run while the new cluster grows. No earlier buyer has used them.
 const BUYERS: Range<usize> = 1_000..1_003;
 
 /// A backup file and its decoded contents.
@@ -125,8 +125,8 @@ fn check_order(
         ItemState::Tentative => ItemState::Nothing,
         part => *part,
     };
-    // The first item's shard is the primary, and the others follow it. If it has purged the order,
-    // they have all followed already.
+    // The shard of the first item decides the order's state, and the other shards copy it. That
+    // shard purges the order only after all others have done this copying.
     let mut known = was.iter().filter(|part| **part != ItemState::Forgotten);
     let wanted = known.next().map_or(ItemState::Nothing, becomes);
     let expired = observed.expires && wanted == ItemState::Held;
@@ -148,8 +148,9 @@ fn check_order(
     }
 }
 
-/// Sends a burst of orders to every offer. Checks that something is granted, that nothing is
-/// oversold, and that all orders not in `before` match their responses.
+/// Sends a burst of orders to every permanent promotion. Checks that some order is granted and
+/// nothing is oversold. Also checks that the stored state of each new order (one not in `before`)
+/// matches its responses.
 async fn sell(
     sim: &Arc<Sim>,
     checker: &mut InvariantChecker,

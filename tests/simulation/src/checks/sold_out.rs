@@ -1,12 +1,12 @@
 //! Checks `sold_out` rejections: the promotion must have been sold out at some moment during the
 //! request.
 //!
-//! For promotions that are never in carts, the orders that may hold units are known: all that were
-//! requested and not definitely rejected or released. Any stock beyond their total must have been
-//! available.
+//! The check covers promotions that are never in carts. It adds up the units of all orders that may
+//! hold stock: those that were requested and not definitely rejected or released. Any stock beyond
+//! this total must have been available.
 //!
 //! Invariant: an order is counted from before its request until it is known to hold nothing. So the
-//! count is never less than the units really held.
+//! total is never less than the units really held.
 
 use std::collections::BTreeMap;
 
@@ -25,9 +25,9 @@ pub struct StockBounds {
 struct TrackedOrder {
     promotion: PromotionId,
     units: u64,
-    /// The number of its grabs in flight.
+    /// The number of grabs in flight for this order.
     open: u32,
-    /// Whether a grab of it was granted, or still may be.
+    /// Whether a grab of this order was granted, or may still be granted.
     stays: bool,
     /// Whether it was released. It can then never hold units again.
     returned: bool,
@@ -38,7 +38,8 @@ struct TrackedOrder {
 #[derive(Debug)]
 struct OpenGrab {
     order: String,
-    /// The most units that all other orders may have held at any one moment since it started.
+    /// An upper bound on the units that all other orders have held at the same time since this grab
+    /// started.
     most: u64,
 }
 
@@ -80,8 +81,8 @@ impl StockBounds {
         self.last_id
     }
 
-    /// Records the end of a grab. Returns the most units that other orders may have held at any one
-    /// moment during it.
+    /// Records the end of a grab. Returns an upper bound on the units that other orders held at the
+    /// same time during the grab.
     pub fn end(&mut self, number: u64, end: GrabResult) -> u64 {
         let OpenGrab { order, most } = self.open.remove(&number).expect("it began");
         let known = self.orders.get_mut(&order).expect("the order is tracked");
@@ -110,7 +111,7 @@ impl StockBounds {
         }
     }
 
-    /// Updates whether an order is counted.
+    /// Updates whether an order's units count towards its promotion's upper bound.
     fn count(&mut self, order: &str) {
         let order = self.orders.get_mut(order).expect("the order is tracked");
         let may_hold = !order.returned && (order.stays || order.open > 0);

@@ -1,14 +1,18 @@
 //! Checks that concurrent requests on one promotion are linearizable.
 //!
-//! Every effective change creates the next version, so the order of changes is known. An
-//! acknowledged change either created the version in its response or was a no-op on it. A change
-//! with an unknown outcome created some version or none. A rejected change created none. A response
-//! that reveals only a fact must come from a version for which the fact is true. A call that starts
-//! after another has ended must be ordered after it.
+//! Every change that takes effect creates the next version of the promotion, so the order of
+//! changes is known. The rules are:
+//! - An acknowledged change either created the version in its response, or found that version and
+//!   changed nothing.
+//! - A change with an unknown outcome created one version or none.
+//! - A rejected change created no version.
+//! - Some responses reveal only a fact, such as "the promotion is stopped". They must come from a
+//!   version for which that fact is true.
+//! - A call that starts after another call has ended must be ordered after it.
 //!
-//! Invariant: in order of their start, calls are assigned the oldest version that they can have
-//! seen. This leaves the most freedom for later calls, so if one cannot be assigned, no valid order
-//! exists.
+//! Invariant: the check visits calls in the order of their start, and assigns each the oldest
+//! version that it can have seen. This leaves the most choice for later calls. So if no version
+//! fits a call, the history is not linearizable.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -255,14 +259,15 @@ impl History {
         }
     }
 
-    /// Checks that one order of all calls explains the responses. `last` is the final version.
+    /// Checks that some sequential order of the calls explains all responses. `last` is the
+    /// promotion's final version.
     pub fn check(&self, last: u64) -> Result<(), String> {
         let floors = self.check_calls(last)?;
         self.check_versions(last, &floors)
     }
 
-    /// Assigns each call the oldest version that it can have seen. Returns each call's lower bound:
-    /// the newest version seen by calls that ended before it started.
+    /// Assigns each call the oldest version that it can have seen. Returns a lower bound for each
+    /// call's version: the newest version seen by any call that had ended before this call started.
     fn check_calls(&self, last: u64) -> Result<Vec<u64>, String> {
         let mut floor = 0;
         let mut floors = vec![0; self.calls.len()];
@@ -310,8 +315,8 @@ impl History {
         version == 0 || self.versions.contains_key(&version)
     }
 
-    /// Checks that some change created each version, and that each acknowledged change created its
-    /// version or was a no-op on it.
+    /// Checks that every version was created by some change. Also checks that each acknowledged
+    /// change either created the version in its response or left that version unchanged.
     fn check_versions(&self, last: u64, floors: &[u64]) -> Result<(), String> {
         let mut observed: BTreeMap<u64, Vec<(usize, &Change)>> = BTreeMap::new();
         let mut in_doubt = Vec::new();

@@ -1,9 +1,10 @@
 //! Simulates an older and a newer binary, and checks that the older one gets only data that it can
 //! read.
 //!
-//! Both are the current code. The "older" one merely advertises only the oldest protocol, and could
-//! still decode everything. So this module lists that protocol's contents independently. Every
-//! frame sent to an older binary, and every log that it may start on, is checked against the list.
+//! Both binaries run the current code. The "older" one advertises only the oldest protocol version,
+//! but could really decode everything. So this module has its own list of what that version
+//! contains. The list is used to check every frame sent to an older binary, and every log that an
+//! older binary may open.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -42,7 +43,7 @@ const ENTRY_HEAD_BYTES: usize = 18;
 pub struct Binaries {
     /// The machines that start the older binary. All others start the newer one.
     pub older: BTreeSet<u64>,
-    /// The subset that has never had the newer binary.
+    /// The machines in `older` that have never had the newer binary.
     pub never_upgraded: BTreeSet<u64>,
     /// Whether the older binary has refused to start on some machine.
     pub has_refused: bool,
@@ -117,8 +118,8 @@ fn check_message(kind: u8, payload: &[u8]) -> Result<(), String> {
     }
 }
 
-/// Checks that the older binary can read the sales log, unless the data format already excludes
-/// that binary.
+/// Checks that the older binary can read the sales log. The check is skipped if the data format is
+/// so new that the older binary would refuse to start.
 pub fn check_log(store: &Store) -> Result<(), String> {
     if store.format() > u64::from(protocol::OLDEST) {
         return Ok(());

@@ -67,8 +67,9 @@ impl Clocks {
         self.time_at_offset(self.offsets_in_use().min())
     }
 
-    /// The offsets that a node may be using. They include recent ones, because a node accepts a
-    /// clock jump only after a delay, and may be paused before it notices the jump.
+    /// The clock offsets that a node may be using. They include recently replaced offsets, because
+    /// a node accepts a clock jump only after a delay. It may also be paused before it notices the
+    /// jump.
     fn offsets_in_use(&self) -> impl Iterator<Item = &i64> {
         let former = self.former.iter();
         let recent = former.filter(|(_, set)| set.elapsed() < 2 * CLOCK_JUMP_ACCEPTED_AFTER);

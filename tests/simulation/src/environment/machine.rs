@@ -60,8 +60,8 @@ pub struct Machine {
     /// Whether the disk has filled up since the process started. If so, its groups may have
     /// stopped.
     is_full: bool,
-    /// The disk's contents when the last process started, and the number of synced changes when
-    /// that process died.
+    /// The disk's contents when the last process started. The next field is the number of changes
+    /// that were synced when that process died.
     earlier: Option<DiskImage>,
     synced_changes: u64,
     /// Whether the last start used the older binary.
@@ -87,9 +87,11 @@ pub struct Process {
 }
 
 impl Machine {
-    /// Creates a machine in a run that started at `began`. Its wall clock is correct until it is
-    /// set. A node uses its monotonic clock only for timeouts, so `speed` is simulated by scaling
-    /// those.
+    /// Creates a machine in a run that started at `began`. Its wall clock is correct until a fault
+    /// changes it.
+    ///
+    /// `speed` is the speed of its monotonic clock. A node uses that clock only for timeouts, so
+    /// the simulation scales the timeouts instead.
     pub fn new(
         id: u64,
         dc: &'static str,
@@ -279,8 +281,8 @@ impl Machine {
         self.disk.set_full(false);
         if let Some(process) = self.process.take() {
             process.life.kill();
-            // Update this only if a process was running. Data that survives a crash by chance was
-            // never reported as synced.
+            // Update the count of synced changes only if a process was running. Unsynced data may
+            // survive a crash by chance, and must not be counted.
             self.synced_changes = self.disk.synced_changes();
         }
         self.disk

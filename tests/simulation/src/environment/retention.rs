@@ -13,8 +13,8 @@ use rand::RngExt;
 /// The range of short retention periods for closed orders.
 const ORDERS_MS: (u64, u64) = (500, 4_000);
 
-/// The range of short retention periods for flows. Clocks that differ by forty seconds can delete
-/// flows earlier than this; other clocks rarely do.
+/// The range of short retention periods for flows. If the nodes' clocks differ by forty seconds,
+/// flows can be deleted before their period ends. With smaller clock differences, that is rare.
 const FLOWS_MS: (u64, u64) = (4_000, 45_000);
 
 /// The retention periods of a run.
@@ -59,10 +59,13 @@ impl Retention {
         }
     }
 
-    /// Checks that a record purges nothing too early. A returned order or a closed promotion must
-    /// be at least one retention period old. Any other order needs all its promotions to have been
-    /// closed for that long. `shards` is the state just before the record. An unknown shard allows
-    /// anything.
+    /// Checks that a log record purges nothing too early:
+    /// - A returned order must have been returned for at least one retention period.
+    /// - A promotion must have been closed for that long.
+    /// - Any other order needs all its promotions to have been closed for that long.
+    ///
+    /// `shards` is the state just before the record. If a shard's state is unknown, its check
+    /// passes.
     pub fn allows(self, record: &Record, shards: &[Option<Shard>]) -> bool {
         if let Record::PromotionForgotten { promotion, at } = record {
             let closed = promotion.closed;

@@ -2,10 +2,12 @@
 //! surviving data centre, or removes the lost nodes if a witness survives. Then new machines
 //! replace the lost ones.
 //!
-//! Variations: lost machines are switched on again later. A survivor was down while another node
-//! joined. Or the power returns before the recovery, so nothing was lost after all.
+//! Some runs add a variation:
+//! - The lost machines are switched on again later.
+//! - A surviving node was down while another node joined.
+//! - The power returns before the recovery, so nothing was lost after all.
 //!
-//! Invariant: the lost side has either no majority or no power, and the survivors reject its
+//! Invariant: the lost data centre has either no majority or no power, and the survivors reject its
 //! messages after the recovery.
 
 use std::collections::BTreeSet;
@@ -29,24 +31,26 @@ const NOTICED_WITHIN_MS: u64 = 3_000;
 /// The maximum pause between the operator's attempts, and before a new machine joins.
 const TRIES_EVERY_MS: u64 = 500;
 
-/// About the duration of a recovery. It bounds when a node is killed, how soon it restarts, and
-/// when the lost machines get power.
+/// The approximate duration of a recovery. It is the maximum for three random delays during a
+/// recovery: until a node is killed, until that node restarts, and until the lost machines get
+/// power.
 const RECOVERY_MS: u64 = 900;
 
 /// The maximum duration of a brief return of power.
 const POWER_MS: u64 = 1_500;
 
-/// The maximum time that a machine is down while another joins, and the maximum time from that join
-/// to the loss.
+/// The maximum time that a machine is down while another machine joins. The next constant is the
+/// maximum time from that join to the loss of the data centre.
 const AWAY_MS: u64 = 6_000;
 const JOINS_WITHIN_MS: u64 = 3_000;
 
-/// The maximum time that the surviving data centre is partitioned before the loss. It is long
-/// enough for the other one to elect a leader with a witness.
+/// The maximum time that the surviving data centre is partitioned before the other one is lost. It
+/// is long enough for the other data centre and the witness to elect a leader.
 const BEFORE_MS: u64 = 1_500;
 
-/// After an operator has waited this long, faults pause for `LULL`. A node can be replaced only
-/// after nodes that ran continuously have had no contact with it for ten seconds.
+/// After an operator has waited this long, faults pause for `LULL`. The pause is needed to replace
+/// a node: the other nodes must first run for ten seconds without a restart and without contact
+/// with that node.
 const LULL_AFTER: Duration = Duration::from_secs(30);
 const LULL: Duration = Duration::from_secs(20);
 
@@ -79,8 +83,8 @@ impl Faults {
         if coin() && self.extra_node.is_none() {
             self.join_while_one_is_down(sim, checker, left).await;
         }
-        // With a witness, the other side keeps selling during the partition. Only that side and the
-        // witness have those sales.
+        // If there is a witness, the data centre that will be lost keeps selling during the
+        // partition. Only that data centre and the witness store those sales.
         if coin() || self.has_witness() {
             self.cut_off(sim, checker, left).await;
         }
@@ -305,19 +309,19 @@ pub async fn remove(sim: &Arc<Sim>, leaving: &[u64]) -> Result<(), String> {
     }
 }
 
-/// What the lost machines' power may do during the recovery.
+/// Whether power may return to the lost machines during the recovery.
 #[derive(Clone, Copy, PartialEq)]
 enum Power {
-    /// It sometimes returns briefly.
+    /// Power sometimes returns briefly.
     Flickers,
-    /// It may return permanently.
+    /// Power may return permanently.
     MayStay,
-    /// It has returned permanently.
+    /// Power has returned permanently.
     Stays,
 }
 
-/// Retries a recovery of `dc` until it is refused because the lost nodes are a majority and may
-/// have unique sales.
+/// Runs `recover` in `dc` until it gets the expected refusal: the lost nodes are a majority, so
+/// they may store sales that no survivor has.
 async fn expect_refusal(sim: Arc<Sim>, dc: &'static str) -> Result<(), String> {
     let until = Instant::now() + RECOVERED_WITHIN;
     loop {
@@ -374,8 +378,9 @@ async fn recover(
     }
 }
 
-/// One recovery attempt. Also returns the new state of the lost machines' power. In half of the
-/// attempts, a survivor crashes and restarts meanwhile. In some, the lost machines get power.
+/// Makes one recovery attempt. Also returns the new power state of the lost machines. In half of
+/// the attempts, a surviving node crashes and restarts during the recovery. In some attempts, power
+/// returns to the lost machines.
 async fn recover_once(
     sim: &Arc<Sim>,
     dc: &'static str,

@@ -37,8 +37,8 @@ const NOTICE_MS: u64 = 500;
 /// How often invariants are checked between bursts.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How often expired faults are ended. It is fine enough for faults that last just longer than a
-/// lease.
+/// How often the injector ends faults whose time is up. The interval is short enough to produce
+/// faults that last only slightly longer than a lease.
 const END_EVERY: Duration = Duration::from_millis(10);
 
 /// The fault injector of a cluster.
@@ -102,7 +102,7 @@ impl Faults {
     }
 
     /// An injector for a cluster that is still growing, so some machines may not exist yet. It adds
-    /// no nodes and leaves their shared clock alone.
+    /// no nodes, and does not change the clock that the machines share.
     pub fn during_growth(machines: impl IntoIterator<Item = (u64, &'static str)>) -> Self {
         Faults {
             others_join: false,
@@ -428,8 +428,8 @@ impl Faults {
         }
     }
 
-    /// Sends a burst of orders to each shard whose leader has no lease. While the lease returns,
-    /// rejected and accepted commands interleave.
+    /// Sends a burst of orders to each shard whose leader has no lease. If the leader regains its
+    /// lease during the burst, it rejects some of the orders and accepts others.
     fn send_bursts(&mut self, sim: &Arc<Sim>) {
         let statuses = sim.processes().into_iter();
         let without_lease: BTreeSet<String> = statuses
@@ -468,8 +468,8 @@ impl Faults {
         self.down.values_mut().for_each(|until| *until = now);
         self.end_expired_faults(sim).await;
         if self.others_join {
-            // Align all clocks with the one furthest ahead. Going back to zero would delay the
-            // deadlines that it has set.
+            // Set all clocks to the one that is furthest ahead. Setting them back to true time
+            // would delay the deadlines that were computed from that clock.
             for id in sim.machines() {
                 sim.set_clock(id, self.furthest_ahead_ms);
             }
@@ -493,9 +493,11 @@ impl Faults {
     }
 }
 
-/// A random fault duration between `shortest` and four seconds. About half are shorter than a lease
-/// or an election, because most can go wrong around those durations. Many lie between the two, when
-/// a leader has lost its lease but has no successor and may regain it.
+/// A random fault duration between `shortest` and four seconds.
+///
+/// About half of the durations are shorter than a lease or an election, because bugs are most
+/// likely around those durations. Many are longer than a lease but shorter than an election. The
+/// leader then loses its lease, but has no successor yet and may get the lease back.
 fn mostly_short_ms(shortest: u64) -> u64 {
     if Random.random_range(0..3) == 0 {
         return Random.random_range(240..500);

@@ -25,8 +25,9 @@ const UPGRADES_ONE_IN: u32 = 3;
 /// The timeout for a healthy cluster to switch to a protocol that all its nodes support.
 const SWITCHED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Only the newer protocol compares clocks between nodes. Until that has happened, a leader may
-/// distrust a correction of its own clock. Afterwards it closes the promotions that have ended.
+/// The time that nodes need to compare their clocks, which only the newer protocol does. Before the
+/// comparison, a leader may distrust a correction of its own clock. After it, the leader closes the
+/// promotions that have ended.
 const CLOCKS_COMPARED_WITHIN: Duration = Duration::from_secs(2);
 
 /// In some runs, assigns the older binary to the first machine (which bootstraps the cluster) and
@@ -65,8 +66,8 @@ pub async fn wait_for_newer_protocol(sim: &Sim) -> Result<(), String> {
     Ok(())
 }
 
-/// Leaves a closed promotion without orders, which other workloads rarely do. The record that
-/// purges it exists only in the newer protocol.
+/// Creates and deletes a promotion, to leave a closed promotion without orders. Other workloads
+/// rarely do that. The log record that purges such a promotion exists only in the newer protocol.
 async fn create_and_delete(sim: Arc<Sim>, number: usize) {
     let id = PromotionId::new(&format!("U{number}")).expect("an id");
     let create = Command::CreatePromotion {

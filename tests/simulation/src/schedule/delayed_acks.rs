@@ -1,7 +1,7 @@
-//! Responses to a leader are delayed, and then its outgoing messages are dropped. The old responses
-//! arrive just before the followers time out, and openraft counts them as acknowledgements of newer
-//! requests. If the leader extended its lease on that basis, it would serve stale reads while its
-//! successor sells.
+//! The followers' responses to a leader are delayed, and then the leader's outgoing messages are
+//! dropped. The delayed responses arrive just before the followers start an election. openraft
+//! counts them as acknowledgements of newer requests. If the leader extended its lease because of
+//! them, it would serve stale reads while its successor sells.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +25,8 @@ pub async fn play(seed: u64) -> Result<bool, String> {
         let promotion = &sim.offers[1].id;
         let leader = Leader::of(sim, promotion).await?;
         let followers = leader.followers(sim);
-        // Deliver the responses just before the election, which follows the followers' timeout plus
-        // a random delay.
+        // Deliver the responses just before the election. The election starts after the followers'
+        // timeout plus a random delay.
         let wait = Duration::from_millis(Random.random_range(100..300));
         for (follower, process) in &followers {
             let late = process.timing.liveness_timeout() + wait;

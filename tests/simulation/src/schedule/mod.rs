@@ -1,9 +1,12 @@
-//! Scripted scenarios that random faults would rarely produce: a deposed leader that does not know
-//! it, a reachable leader that cannot commit, a leader that returns after its removal, a voter that
-//! never returns, and a clock that is wrong by days.
+//! Scripted scenarios, called schedules, that random faults would rarely produce:
+//! - a leader that does not know that it has been replaced;
+//! - a reachable leader that cannot commit;
+//! - a leader that returns after its removal;
+//! - a voter that never returns;
+//! - a clock that is wrong by days.
 //!
-//! Invariant: once a successor has granted an order, the old leader serves no read from before that
-//! grant.
+//! Invariant: once a new leader has granted an order, the old leader never answers a read with the
+//! state from before that grant.
 
 pub mod delayed_acks;
 pub mod full_disk;
@@ -100,9 +103,9 @@ impl<'a> Leader<'a> {
         status(&self.process, self.promotion)
     }
 
-    /// Grabs on the successor as soon as there is one, and then reads the stock from this leader.
-    /// `on_poll` is called repeatedly with whether there is a successor, and again after each
-    /// grant.
+    /// Sends a grab to the new leader as soon as there is one, and then reads the stock from this
+    /// old leader. `on_poll` is called on every poll and after each grant. Its argument says
+    /// whether there is a new leader.
     async fn check_after_failover(
         &self,
         sim: &Sim,

@@ -1,7 +1,7 @@
 //! A leader has a slow clock and its followers have fast ones. One follower loses contact and keeps
 //! requesting votes, which the others refuse while the leader is alive. Then all followers lose
-//! contact, and their timeouts expire early by the leader's clock. If the lease were as long as
-//! that timeout, the leader would serve stale reads while its successor sells.
+//! contact. Their election timeouts expire sooner than the leader expects. If the lease were as
+//! long as the election timeout, the leader would serve stale reads while its successor sells.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ const CUT_OFF: u64 = 4;
 /// How long only that follower has no contact. It is enough for its timeout to expire.
 const CUT_OFF_MS: Range<u64> = 800..1_200;
 
-/// Runs the schedule. Returns whether the successor took over while a lease without its safety
-/// margin would still have been valid.
+/// Runs the schedule. Returns whether the lease's safety margin mattered: without it, the old lease
+/// would still have been valid when the new leader took over.
 pub async fn play(seed: u64) -> Result<bool, String> {
     let speed = |id| if id == SLOW { SLOWEST } else { FASTEST };
     let schedule = async |sim: &Arc<Sim>| {

@@ -1,13 +1,13 @@
-//! Runs each schedule with several seeds. Where a schedule reaches its dangerous state only in some
-//! seeds, the test also asserts that at least one did.
+//! Runs each scripted scenario with several seeds. Some scenarios reach the state that they test
+//! only with some seeds. For those, the test also asserts that at least one seed reached it.
 
 use crate::{
     run_delayed_acks, run_full_disk, run_leader_transfer, run_lost_voter, run_removed_leader,
     run_slow_clock, run_wrong_clock,
 };
 
-/// Seeds per schedule. Election timing is random, so only some seeds reach the dangerous state, and
-/// few do with the slow clock.
+/// The number of seeds per scenario. Election timing is random, so only some seeds reach the state
+/// under test. In `slow_clock`, few seeds do.
 const SEEDS_DELAYED_ACKS: u64 = 40;
 const SEEDS_SLOW_CLOCK: u64 = 200;
 const SEEDS_LEADER_TRANSFER: u64 = 10;
@@ -15,7 +15,7 @@ const SEEDS_FULL_DISK: u64 = 20;
 const SEEDS_REMOVED_LEADER: u64 = 10;
 const SEEDS_WRONG_CLOCK: u64 = 8;
 
-/// Runs a schedule and returns how many seeds reached the dangerous state.
+/// Runs a scenario and returns how many seeds reached the state that it tests.
 fn play(seeds: u64, schedule: impl Fn(u64) -> Result<bool, String>) -> usize {
     let was_at_risk = |seed: &u64| match schedule(*seed) {
         Ok(was_at_risk) => was_at_risk,

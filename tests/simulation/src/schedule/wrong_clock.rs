@@ -1,6 +1,6 @@
-//! The leader's wall clock is wrong by days, for longer than a node distrusts a clock jump. Then
-//! all machines lose power, and the same node leads again as soon as it restarts, with its clock
-//! still wrong.
+//! The leader's wall clock is wrong by days. A node distrusts a clock jump only for a limited time,
+//! and the clock stays wrong for longer than that. Then all machines lose power. The same node
+//! becomes leader again as soon as it restarts, with its clock still wrong.
 
 use std::sync::Arc;
 use std::time::Duration;

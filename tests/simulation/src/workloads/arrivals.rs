@@ -16,8 +16,8 @@ use crate::workloads::buyers::{cancel, confirm, grab_all};
 const BURST_ORDERS: u64 = 6;
 const BATCH_ONE_IN: u32 = 3;
 
-/// The time windows within which a burst's grabs and follow-ups are sent. They range from the
-/// duration of one commit to much longer.
+/// The possible durations of a burst, including its confirms and cancels. The shortest is about the
+/// duration of one commit.
 const BURST_WITHIN_MS: [u64; 3] = [3, 10, 40];
 
 /// What a buyer does without waiting for the grab's response.
@@ -37,9 +37,9 @@ const FOLLOW_UPS: [FollowUp; 5] = [
     FollowUp::Pays,
 ];
 
-/// Sends a burst of orders for the offer with this index, singly or as one batch. Most are
-/// confirmed or cancelled before the grab returns. That makes log entries depend on earlier entries
-/// that are still uncommitted.
+/// Sends a burst of orders for the permanent promotion with index `offer`, singly or as one batch.
+/// Most orders are confirmed or cancelled before their grab returns. That makes log entries depend
+/// on earlier entries that are still uncommitted.
 pub async fn burst(sim: Arc<Sim>, offer: usize, name: String) -> Vec<String> {
     let offer = &sim.offers[offer];
     let within_ms = BURST_WITHIN_MS[Random.random_range(0..BURST_WITHIN_MS.len())];
@@ -75,7 +75,7 @@ pub async fn burst(sim: Arc<Sim>, offer: usize, name: String) -> Vec<String> {
     orders
 }
 
-/// Sends a buyer's follow-up while its grab is in flight.
+/// Sends a buyer's next request, such as a confirm or a cancel, while its grab is still in flight.
 async fn send_follow_up(sim: &Arc<Sim>, (order, follow_up): (&String, FollowUp), within_ms: u64) {
     sleep(Duration::from_millis(Random.random_range(0..within_ms))).await;
     match follow_up {

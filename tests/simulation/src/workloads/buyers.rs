@@ -1,6 +1,6 @@
-//! The main workload. Buyers grab single orders and carts, retry requests without a response,
-//! confirm, cancel and read orders. They record every response. Later responses and the final state
-//! must be consistent with those records.
+//! The main workload. Buyers grab single orders and carts, and confirm, cancel and read their
+//! orders. They retry requests that got no response, and record every response. Later responses and
+//! the final state must be consistent with those records.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -32,18 +32,19 @@ const RETRIES_MAX: u32 = 3;
 /// One in this many cancels is a refund, which also releases a paid order.
 const REFUND_ONE_IN: u32 = 3;
 
-/// One in this many grabs of another workload's promotion adds a second item.
+/// When another workload grabs its own promotion, one in this many orders gets a second item.
 const CART_ONE_IN: u32 = 3;
 
 /// One in this many paid orders is refunded, after a delay of at most `REFUND_WITHIN_MS`.
 const LATE_REFUND_ONE_IN: u32 = 3;
 const REFUND_WITHIN_MS: u64 = 3_000;
 
-/// One in this many requests about an order has no routing hint, and as many use a random one of
-/// its promotions. The rest use its first promotion.
+/// Chooses the routing hint of a request about an order. One in this many requests has no hint.
+/// Another one in this many names a random promotion of the order. The rest name the order's first
+/// promotion.
 const HINTS_OTHERWISE_ONE_IN: u32 = 6;
 
-/// The maximum pause between two reads of the watcher.
+/// The maximum pause between two reads in [`watch`].
 const READ_EVERY_MS: u64 = 50;
 
 /// What clients have observed about one order.
@@ -56,13 +57,13 @@ pub struct ObservedOrder {
     /// Whether the order expires soon unless it is paid.
     pub expires: bool,
     pub granted: Option<Granted>,
-    /// Whether some grab of it had an unknown outcome.
+    /// Whether any grab of this order had an unknown outcome.
     pub in_doubt: bool,
     pub cancel: RequestStatus,
-    /// Cancels that also apply to a paid order.
+    /// The status of the order's refunds. A refund is a cancel that also applies to a paid order.
     pub refund: RequestStatus,
     pub confirm: RequestStatus,
-    /// Changes that reduce its only item to one unit.
+    /// The status of the requests that reduce the order's only item to one unit.
     pub keep_one: RequestStatus,
 }
 
@@ -190,8 +191,8 @@ pub async fn run(sim: Arc<Sim>, number: usize) {
                     // Propagate a panic of that task.
                     let _ = second.await.expect("a grab does not panic");
                 }
-                // Cancel orders in doubt. The fewer orders may hold units, the stricter the check
-                // of `sold_out` is.
+                // Cancel orders whose outcome is unknown. The `sold_out` check is stricter when
+                // fewer orders may hold units.
                 let observed = sim.observed(&order);
                 if observed.in_doubt && alone(&sim, &observed).is_some() {
                     cancel(&sim, &order).await;
@@ -237,8 +238,8 @@ fn choose_items(offers: &[Offer], observed: &mut ObservedOrder) {
     }
 }
 
-/// Prepares an order for one unit of `promotion`. Some orders get a second item, before or after
-/// it.
+/// Prepares an order for one unit of `promotion`. Some orders get an item of another promotion too,
+/// in first or second position.
 pub fn choose_with(sim: &Sim, order: &str, promotion: &PromotionId, expires: bool) {
     let with_another = Random.random_range(0..CART_ONE_IN) == 0;
     let another = with_another.then(|| sim.random_cart_extra(promotion));
@@ -253,7 +254,7 @@ pub fn choose_with(sim: &Sim, order: &str, promotion: &PromotionId, expires: boo
     });
 }
 
-/// Whether a cart was rejected because of another promotion than this one.
+/// Whether a cart was rejected because of a promotion other than `promotion`.
 pub fn is_of_another(rejection: &Rejection, promotion: &PromotionId) -> bool {
     let of = rejection.promotion_id.as_ref();
     of.is_some_and(|of| of != promotion)
@@ -269,8 +270,9 @@ fn alone<'s>(sim: &'s Sim, observed: &ObservedOrder) -> Option<(&'s Offer, u64)>
     Some((offer, u64::from(*units)))
 }
 
-/// Checks a `sold_out` rejection. The reported stock must be less than the requested units, and
-/// other orders must have been able to hold the rest at some moment.
+/// Checks a `sold_out` rejection. The reported remaining stock must be less than the requested
+/// units. All other stock must be explained by `others`, the most units that other orders can have
+/// held.
 fn check_refusal(sim: &Sim, order: &str, (offer, units): (&Offer, u64), code: Code, others: u64) {
     let Code::SoldOut { remaining } = code else {
         return;
@@ -356,7 +358,7 @@ struct PendingGrab<'o> {
     order: &'o str,
     /// What had been observed about the order before this grab.
     observed: ObservedOrder,
-    /// Its id in the `sold_out` check, if that check applies.
+    /// The grab's id in the `sold_out` check, if that check applies.
     call: Option<u64>,
 }
 

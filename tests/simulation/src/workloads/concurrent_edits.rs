@@ -1,8 +1,9 @@
-//! A workload of concurrent edits. Three editors change one promotion without coordination, until
-//! one deletes it and they move to a new one. Half of these teams also get buyers. The other half
-//! do not, so that their remaining stock is predictable.
+//! A workload of concurrent edits. A team of three editors changes one promotion without
+//! coordination. When an editor deletes it, the team moves to a new promotion. Half of the teams'
+//! promotions also get buyers. The others get none, so that their remaining stock is predictable.
 //!
-//! Invariant: every request about such a promotion is recorded in its history, before it is sent.
+//! Invariant: every request about such a promotion is recorded in the promotion's history before it
+//! is sent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -106,8 +107,8 @@ async fn edit(sim: &Arc<Sim>, shared: &SharedPromotion) {
 }
 
 async fn random_request(sim: &Arc<Sim>, shared: &SharedPromotion) -> Observation {
-    // A history covers one promotion. If that were purged, an editor would create a new one with
-    // the same id.
+    // Do not delete if retention is short. The promotion could be purged, and an editor would then
+    // create a new one with the same id. A history can describe only one promotion.
     if Random.random_range(0..DELETES_ONE_IN) == 0 && !sim.retention.is_short() {
         sim.mark_closing(&shared.promotion);
         return change(sim, shared, Change::Delete).await;
@@ -234,7 +235,8 @@ async fn visit(sim: Arc<Sim>, shared: Arc<SharedPromotion>, order: String) {
     sim.update_observed(&order, |observed| {
         observed.items.push((shared.promotion.clone(), units));
     });
-    // Some buyers act on a stale read. The node that gets their grab may be further behind.
+    // Some buyers act on a stale read. The node that gets their grab may have even older state than
+    // that read.
     if Random.random_range(0..READS_FIRST_ONE_IN) == 0 {
         read_stale(&sim, &shared).await;
     }
@@ -340,7 +342,7 @@ pub fn begin_reads(sim: &Sim) -> Vec<PendingCall> {
     shared.iter().map(begin_read).collect()
 }
 
-/// Ends those calls with the state in `shards`.
+/// Ends the calls from [`begin_reads`], using the state in `shards` as their responses.
 pub fn end_reads(sim: &Sim, reads: Vec<PendingCall>, shards: &[Shard]) {
     for call in reads {
         match promotion_in(shards, &call.promotion) {

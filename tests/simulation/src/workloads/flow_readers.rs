@@ -1,9 +1,9 @@
-//! A workload that follows the flows as a downstream service would. Each shard has one reader,
-//! which requests the page after its last cursor from a random node, until there is no more. With
+//! A workload that follows the flows as a downstream service would. Each shard has one reader. It
+//! repeatedly asks a random node for the page after its last cursor, until no flows are left. With
 //! short retention, a reader may fall behind and continue from the oldest retained flow.
 //!
-//! Invariant: each reader's flows are a gapless part of the shard's flows. They start at the
-//! beginning unless the reader fell behind.
+//! Invariant: each reader gets a contiguous range of its shard's flows. The range starts at the
+//! first flow, unless the reader fell behind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ const WAITS_MS: u64 = 200;
 /// The maximum page size.
 const PAGE_MAX: usize = 12;
 
-/// The cursor before all flows: that of the first log entry, which holds the group's membership.
-/// Cursor 0 would mean "the oldest retained flow" instead.
+/// A cursor that precedes all flows. It points to the first log entry, which holds the Raft group's
+/// membership. Cursor 0 cannot be used, because it means "the oldest retained flow".
 pub const BEGINNING: u64 = (1 << 16) - 1;
 
 /// The flows read so far, by shard.
@@ -112,8 +112,8 @@ pub async fn follow(sim: Arc<Sim>, shard: u16) {
     }
 }
 
-/// Checks a reader's flows against the shard's retained flows. Returns the shard's complete flows
-/// if the two together cover them.
+/// Checks a reader's flows against the shard's retained flows. If these two ranges together contain
+/// every flow of the shard, returns the complete list.
 pub fn check(read: &FlowsRead, shard: u16, kept: &FlowRange) -> Result<Option<Vec<Flow>>, String> {
     let nothing = FlowRange::after(BEGINNING);
     let read = read.get(&shard).unwrap_or(&nothing);

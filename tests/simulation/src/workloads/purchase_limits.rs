@@ -146,7 +146,8 @@ async fn grab(sim: &Arc<Sim>, holdings: &mut Holdings, order: String, units: u32
     };
 }
 
-/// Reduces an order to one unit. If the outcome is unknown, so is its quantity.
+/// Reduces an order to one unit. If the outcome is unknown, the order's quantity becomes unknown
+/// too.
 async fn reduce(sim: &Arc<Sim>, holdings: &mut Holdings, order: String) {
     keep_one(sim, &order).await;
     let observed = sim.observed(&order).keep_one;
@@ -159,7 +160,8 @@ async fn reduce(sim: &Arc<Sim>, holdings: &mut Holdings, order: String) {
     }
 }
 
-/// Cancels an order, paid or not. If the outcome is unknown, the order is in doubt.
+/// Cancels an order, paid or not. If the outcome is unknown, the order may or may not still hold
+/// its units.
 async fn release(sim: &Arc<Sim>, holdings: &mut Holdings, order: String) {
     refund(sim, &order).await;
     let observed = sim.observed(&order);

@@ -151,7 +151,8 @@ fn check_added(sim: &Sim, admin: u32, added: i64) -> Result<(), String> {
     }
 }
 
-/// Replaces the configuration that a random node has with one that contains this unique number.
+/// Reads the configuration from a random node, and replaces it with one that contains the unique
+/// `number`.
 async fn configure(sim: &Arc<Sim>, number: u32) {
     let document = ClusterConfig {
         grab_concurrency: number,

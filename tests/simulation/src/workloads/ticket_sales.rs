@@ -1,7 +1,11 @@
-//! A scripted workload that runs one ticket sale after another. It moves the start forward, sells
-//! tickets and drinks as one cart, changes the price and the order, tests the limit on unpaid
-//! orders, and calls the sale off. No other workload uses these promotions, so every response is
-//! predictable.
+//! A scripted workload that runs one ticket sale after another. In each sale, it:
+//! - moves the start time earlier;
+//! - sells tickets and drinks as one cart;
+//! - changes the price and the order;
+//! - tests the limit on unpaid orders;
+//! - calls the sale off.
+//!
+//! No other workload uses these promotions, so every response is predictable.
 //!
 //! Invariant: every request is retried until its result is definite, and no change undoes an
 //! earlier one. So a delayed duplicate has no effect.
@@ -38,13 +42,14 @@ const ORDERED: u32 = 2;
 /// Longer than any run, even with clock jumps.
 const HOUR_MS: u64 = 3_600_000;
 
-/// The payment timeout of the hoarder's order.
+/// The payment timeout of the order that is deliberately left to expire.
 const HOARDED_MS: u64 = 1_000;
 
 /// The maximum pause before a request.
 const REQUEST_EVERY_MS: u64 = 100;
 
-/// Whether a promotion belongs to this workload. Those end by being called off, not by the clock.
+/// Whether a promotion belongs to this workload. Such a promotion ends when it is called off, not
+/// at an end time.
 pub fn is_ticket_sale(promotion: &PromotionId) -> bool {
     promotion.as_bytes().starts_with(ID_PREFIX.as_bytes())
 }
@@ -141,7 +146,8 @@ impl TicketSale {
         self.call_off(broken).await
     }
 
-    /// Creates the tickets with a future start, and then starts the sale immediately.
+    /// Creates the promotions. The ticket promotion first gets a future start time, and is then
+    /// changed to start immediately.
     async fn open(&self) -> Option<()> {
         let tickets = Terms {
             starts_at: Some(self.sim.clocks().latest().plus_ms(HOUR_MS)),
@@ -266,7 +272,8 @@ impl TicketSale {
         self.check("the friend's orders", found, vec![&self.order])
     }
 
-    /// Calls off the tickets. They are released, and the remaining drink stays paid.
+    /// Calls off the ticket promotion. The order's tickets are released, and its remaining drink
+    /// stays paid.
     async fn call_off(&self, broken: u64) -> Option<()> {
         loop {
             let called_off = self.retry(self.tickets.clone(), |service, id| async move {

@@ -1,10 +1,12 @@
-//! A workload with promotions that start and end by the clock. An admin moves each one's end, even
-//! after it has passed, while buyers keep arriving. Some buyers confirm or cancel immediately, so
-//! that their orders can be purged after the end.
+//! A workload with promotions that have a start time and an end time. An admin changes each
+//! promotion's end time, even after it has passed, while buyers keep arriving. Some buyers confirm
+//! or cancel immediately, so that their orders can be purged after the end.
 //!
-//! Invariant: every grant's timestamp is within the sale period. A grab is rejected as not started
-//! or ended only if some clock supports that. Once a promotion is reported as closed, it stays
-//! closed for all clients, until the admin extends it or some clock is before its end.
+//! Invariants:
+//! - Every grant's timestamp is within the sale period.
+//! - A grab is rejected as too early or too late only if that is true by some machine's clock.
+//! - Once a promotion is reported as closed, it stays closed for all clients. It may reopen only if
+//!   the admin extends it, or if some clock shows a time before its end.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -219,8 +221,8 @@ async fn read_promotion(sim: &Arc<Sim>, sale: &Sale) {
     }
 }
 
-/// Checks the admin's own read. Nothing can have changed except by its own requests, or by the
-/// promotion closing.
+/// Checks a promotion that its admin has read. Only the admin's own requests and the closing of the
+/// promotion can have changed it.
 fn check_seen(sim: &Sim, sale: &Sale, seen: &Promotion) -> Result<(), String> {
     let (known, ends_at) = (sale.known(), seen.terms.ends_at);
     if ends_at.is_none_or(|ends_at| !known.ends.contains(&ends_at)) {
@@ -298,8 +300,9 @@ fn granted_at(sale: &Sale, granted: &Granted) -> UnixMs {
     UnixMs(granted.pay_by.0 - sale.pay_within_ms)
 }
 
-/// Checks a record before it is applied. It may grant only promotions that are on sale at its
-/// timestamp, and close or expire only what is due.
+/// Checks a log record before it is applied. The record may grant units only of promotions that are
+/// on sale at its timestamp. It may close a promotion or expire an order only if the deadline has
+/// passed.
 pub fn allows(shard: &Shard, record: &Record) -> bool {
     match record {
         Record::Granted(granted) => granted.items.iter().all(|item| {
@@ -317,7 +320,8 @@ pub fn allows(shard: &Shard, record: &Record) -> bool {
         Record::PromotionForgotten { promotion, .. } => {
             shard.promotion(&promotion.id) == Some(promotion)
         }
-        // A secondary shard follows the primary shard's decision.
+        // In a multi-shard order, the shard of the first item decides, and the other shards copy
+        // its decision.
         Record::Returned {
             order_id,
             reason: ReturnReason::Expired,

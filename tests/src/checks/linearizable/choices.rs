@@ -1,9 +1,8 @@
 //! Prunes the search: selects the calls that are worth trying next.
 //!
-//! Invariant: a call is pruned only if another call is tried that succeeds whenever the pruned one
-//! would. Each rule relies on an exchange argument: in a valid order that has the pruned call first
-//! and the other one later, the two can be swapped, because no call in between can distinguish
-//! them.
+//! Invariant: a call A is skipped only if the search tries another call B that leads to a valid
+//! sequence whenever A would. Each rule has the same proof. Take a valid sequence with A first and
+//! B later. No call between them can tell A from B, so swapping them gives another valid sequence.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -24,9 +23,9 @@ impl State<'_> {
         choices
     }
 
-    /// Grants that fit now and have the same quantity saw the same remaining stock. So only the one
-    /// that completes first is tried, plus any whose order has another call that may come before it
-    /// completes.
+    /// Selects the grants to try. Grants of the same quantity that are valid in the current state
+    /// all saw the same remaining stock, so only the one that completes first is tried. A grant is
+    /// also tried if another call on its order may take effect before the grant completes.
     fn grants(&self, fitting: &[usize]) -> Vec<usize> {
         let granted = |call: &usize| self.item(*call).kind == CallKind::Granted;
         let mut grants: Vec<usize> = fitting.iter().copied().filter(granted).collect();
@@ -40,8 +39,9 @@ impl State<'_> {
         grants
     }
 
-    /// Among orders of the same quantity that no later call observes, only the one that must be
-    /// released first is tried.
+    /// Selects the cancels to try. Orders are interchangeable if they have the same quantity and no
+    /// later call depends on their state. Of such orders, only the one that must be released first
+    /// is tried.
     fn returns(&self, fitting: &[usize]) -> Vec<usize> {
         // Pick one call per order. Prefer a known cancel to one with an unknown outcome, which
         // would have the same effect.
@@ -72,8 +72,9 @@ impl State<'_> {
         orders.iter().map(|order| of_order[order]).collect()
     }
 
-    /// Among unknown grabs that no call observes, only one per quantity is tried. None is needed if
-    /// a grab of that quantity fits that must take effect anyway.
+    /// Selects the grabs with unknown outcomes to try. Of those whose result no other call
+    /// observes, only one per quantity is tried. Even that one is skipped if another grab of the
+    /// same quantity is valid now and must take effect anyway.
     fn unknown_grabs(&self, fitting: &[usize]) -> Vec<usize> {
         let mut of_order: BTreeMap<usize, usize> = BTreeMap::new();
         for call in fitting {

@@ -1,9 +1,9 @@
 //! The sequential model of one promotion, and the facts about each order that can be derived before
 //! the search.
 //!
-//! Invariant: the state depends only on the set of applied calls, not on their order. An order is
-//! granted and released at most once, and the remaining stock is the initial quantity minus the
-//! held units. So a set of calls identifies a configuration.
+//! Invariant: the state depends only on which calls were applied, not on their sequence. An order
+//! is granted and released at most once, and the remaining stock is the initial quantity minus the
+//! held units. So the set of applied calls identifies a search state (a configuration).
 
 use std::collections::BTreeMap;
 
@@ -62,8 +62,8 @@ impl CallKind {
         matches!(self, Self::MaybeGranted | Self::MaybeReturned)
     }
 
-    /// Whether the response reveals the order's status, without being its grant or a successful
-    /// cancel.
+    /// Whether the response only reveals the order's status. The original grant and a successful
+    /// cancel do not count.
     pub fn is_observation(self) -> bool {
         self.saw_fresh() || matches!(self, Self::Replayed | Self::OrderReturned)
     }
@@ -77,7 +77,7 @@ impl CallKind {
 #[derive(Debug, Clone, Default)]
 pub struct Order {
     pub quantity: u64,
-    /// The remaining units right after its grant, if a response gives them.
+    /// The remaining units right after the order's grant, if a response gives them.
     pub after: Option<u64>,
     /// Some call was the original grant.
     pub granted: bool,
@@ -106,13 +106,13 @@ pub enum Status {
 /// What would happen if a call were applied in the current state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fit {
-    /// Its result matches, and it changes the state.
+    /// The call's recorded result matches the state, and the call changes the state.
     Effect,
-    /// Its result matches, and it changes nothing.
+    /// The call's recorded result matches the state, and the call changes nothing.
     NoEffect,
-    /// Its result does not match yet.
+    /// The call's recorded result does not match yet, but may match a later state.
     NotYet,
-    /// Its result can no longer match.
+    /// The call's recorded result can no longer match any state.
     Never,
 }
 
@@ -125,8 +125,8 @@ pub struct Model {
 }
 
 impl Model {
-    /// Builds the model from the calls on one promotion. Returns an explanation if they contradict
-    /// each other in any order.
+    /// Builds the model from the calls on one promotion. Returns an explanation if the calls
+    /// contradict each other regardless of their sequence.
     #[track_caller]
     pub fn of(quantity: u64, calls: &[Call]) -> Result<Self, String> {
         let mut model = Self {
@@ -164,7 +164,8 @@ impl Model {
             }
         }
         model.mark_concurrent_calls();
-        // If one call is known to have granted an order, no unknown grab of that order can have.
+        // If one call is known to have granted an order, then no grab with an unknown outcome
+        // granted it.
         let orders = &model.orders;
         model
             .items

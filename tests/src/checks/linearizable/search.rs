@@ -1,16 +1,19 @@
-//! A best-first search for a sequential order: apply a call, record the configuration, and continue
-//! from the most promising configuration.
+//! A best-first search for a sequence of the calls that explains all results. A configuration is a
+//! set of applied calls with the resulting state. Each step applies one call to the most promising
+//! configuration, and records the new configuration.
 //!
-//! Three things keep the search short. Most responses give the remaining stock, so few calls fit at
-//! any point. Calls that fit and change nothing are applied immediately. Of several equivalent
-//! calls, only one is tried (`choices`).
+//! Three things keep the search short:
+//! - Most responses give the remaining stock, so few calls are valid at any point.
+//! - Valid calls that change nothing are applied immediately.
+//! - Of several equivalent calls, only one is tried (see `choices`).
 //!
-//! A depth-first search would use a call with an unknown outcome to repair each wrong choice, and
-//! backtrack only when none is left. So configurations are ranked by their progress, minus a cost
-//! for each unknown call used.
+//! An "unknown call" is a call with an unknown outcome. A depth-first search would compensate for
+//! each wrong choice by applying an unknown call, and would backtrack only when none is left. To
+//! avoid that, configurations are ranked by their progress, minus a cost for each unknown call
+//! used.
 //!
-//! Invariant: a configuration is skipped only if an equal one was tried that used no more unknown
-//! calls.
+//! Invariant: a configuration is skipped only if the search has already reached an equal one, using
+//! at most as many unknown calls.
 
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 use std::fmt::Write as _;
@@ -20,17 +23,19 @@ use super::model::{CallKind, Model, describe_order};
 use super::state::{AppliedCall, Spent, State};
 use crate::Call;
 
-/// The cost of using one call with an unknown outcome, in calls of progress. Measured on simulated
-/// histories: at 20, too many wrong choices are repaired with unknown calls. At 50, the search
-/// usually backtracks too far before it uses one. Two simulated histories in 4,000 were hard at one
-/// cost but easy at another, so several costs are tried.
+/// The penalties for applying a call with an unknown outcome. A penalty of 30 cancels the progress
+/// of 30 applied calls.
+///
+/// The values were measured on simulated histories. At 20, the search too often uses such calls to
+/// compensate for wrong choices. At 50, it usually backtracks too far before it uses one. Two of
+/// 4,000 histories were hard with one penalty but easy with another, so several are tried.
 const UNKNOWN_COSTS: [usize; 3] = [30, 60, 100];
 
 /// How many of the last applied calls an explanation shows.
 const SHOWN_BEFORE: usize = 8;
 
-/// Searches for an order of all calls in `model`, which was built from `calls`. Each cost gets up
-/// to `steps_max` steps.
+/// Searches for a valid sequence of all calls in `model`, which was built from `calls`. It tries
+/// each value of `UNKNOWN_COSTS` for up to `steps_max` steps.
 pub fn run(model: &Model, calls: &[Call], steps_max: u64) -> Verdict {
     let mut first_explanation = None;
     for unknown_cost in UNKNOWN_COSTS {
@@ -46,7 +51,7 @@ pub fn run(model: &Model, calls: &[Call], steps_max: u64) -> Verdict {
     }
 }
 
-/// One search attempt, with a fixed cost per unknown call.
+/// One search attempt, with a fixed penalty for each call with an unknown outcome that it applies.
 fn search(model: &Model, calls: &[Call], steps_max: u64, unknown_cost: usize) -> Verdict {
     let mut state = State::new(model);
     let mut tree = Tree::default();
@@ -106,12 +111,14 @@ struct Candidate {
     choice: Option<usize>,
 }
 
-/// The visited configurations by hash, with the fewest unknown calls used to reach each.
+/// The visited configurations, by hash. Each has the lowest counts of calls with unknown outcomes
+/// that were needed to reach it.
 #[derive(Default)]
 struct Seen(HashMap<u128, Vec<Spent>>);
 
 impl Seen {
-    /// Returns false if the configuration was already reached with no more unknown calls.
+    /// Returns false if the configuration was already reached using at most as many calls with
+    /// unknown outcomes.
     fn is_new(&mut self, identity: u128, spent: Spent) -> bool {
         let known = self.0.entry(identity).or_default();
         if known.iter().any(|known| known.no_more_than(spent)) {
@@ -123,12 +130,14 @@ impl Seen {
     }
 }
 
-/// The tree of expanded configurations. A single `State` moves between them by way of their common
-/// ancestor.
+/// The tree of configurations that the search has expanded. There is only one `State`. To move it
+/// to another configuration, the search undoes calls back to the common ancestor and then applies
+/// the target's calls.
 #[derive(Default)]
 struct Tree {
     nodes: Vec<Node>,
-    /// The path from the root to the current state, with the trail length at each node.
+    /// The path from the root to the current state, with the number of applied calls at each tree
+    /// node.
     path: Vec<(usize, usize)>,
 }
 

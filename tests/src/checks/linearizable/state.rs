@@ -11,9 +11,9 @@ use super::model::{CallKind, Fit, Item, Model, Status};
 /// Marks the end of the linked list.
 const NONE: usize = usize::MAX;
 
-/// Unknown calls with the same kind and quantity are interchangeable, so they are counted in a
-/// "lane" instead of being tracked individually. Classes beyond this many lanes are tracked
-/// individually, which is only slower.
+/// The maximum number of lanes. A lane is a counter for interchangeable calls: those with an
+/// unknown outcome, the same kind and the same quantity. If a history needs more lanes, the
+/// remaining calls are tracked individually, which is slower but still correct.
 pub const LANES: usize = 8;
 
 /// An applied call.
@@ -21,19 +21,20 @@ pub struct AppliedCall {
     pub call: usize,
     /// Whether it changed the state.
     effect: bool,
-    /// The lane that counts it, if any.
+    /// The lane (see [`LANES`]) that counts this call, if any.
     lane: Option<usize>,
 }
 
-/// Per lane, the number of applied unknown calls whose orders no other call observes.
+/// How many calls with unknown outcomes have been applied, per lane (see [`LANES`]). A call is
+/// counted only if no other call observes its order.
 ///
-/// Such calls are only a resource. If two configurations are otherwise equal, the one that has used
-/// no more of them in any lane can continue in every way that the other can.
+/// Using fewer of these calls is never worse. If two configurations are otherwise equal, and the
+/// first has no higher count in any lane, then it can continue in every way that the second can.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Spent([u8; LANES]);
 
 impl Spent {
-    /// Whether no lane has more than in `other`.
+    /// Whether every count is at most the corresponding count in `other`.
     pub fn no_more_than(self, other: Self) -> bool {
         self.0.iter().zip(&other.0).all(|(own, other)| own <= other)
     }
@@ -47,20 +48,21 @@ pub struct State<'a> {
     next: Vec<usize>,
     previous: Vec<usize>,
     status: Vec<Status>,
-    /// Per order, the unapplied calls that observe its status.
+    /// For each order, the number of unapplied calls that observe its status.
     pub observations_left: Vec<usize>,
-    /// Per order, the unapplied calls that show that it had not been granted.
+    /// For each order, the number of unapplied calls that show that it had not been granted.
     pub fresh_left: Vec<usize>,
     pub remaining: u64,
     /// The number of unapplied calls with a known outcome.
     pub known_left: usize,
     /// The number of applied calls with an unknown outcome.
     pub unknown_applied: usize,
-    /// The lane for each class of unknown calls: whether it is a cancel, and its quantity.
+    /// The lane for each class of calls with unknown outcomes. The key is whether the call is a
+    /// cancel, and its quantity.
     lanes: BTreeMap<(bool, u64), usize>,
     pub spent: Spent,
-    /// The sum of the keys of all applied calls that no lane counts. It identifies that set, with a
-    /// collision probability below 2^-80.
+    /// A hash of the set of applied calls, computed as the sum of their random keys. Calls that are
+    /// counted in a lane are left out. The collision probability is below 2^-80.
     applied_hash: u128,
     /// The applied calls, in order.
     pub trail: Vec<AppliedCall>,
@@ -132,8 +134,8 @@ impl<'a> State<'a> {
         })
     }
 
-    /// The calls that may come next: the unapplied ones that were invoked before the first
-    /// unapplied completion.
+    /// The calls that may be applied next. These are the unapplied calls that started before any
+    /// unapplied call completed.
     pub fn open(&self) -> impl Iterator<Item = usize> {
         let invoked = self.entries().take_while(|(_, completion)| !completion);
         invoked.map(|(call, _)| call)
@@ -146,11 +148,11 @@ impl<'a> State<'a> {
             .fit(item, self.status[item.order], self.remaining)
     }
 
-    /// Applies every call that matches and changes nothing. If some call can no longer match,
-    /// returns that call as the error.
+    /// Applies every call whose result matches the state and that changes nothing. If some call can
+    /// no longer match, returns that call as the error.
     ///
-    /// This needs no backtracking: anything that could follow without such a call can also follow
-    /// it.
+    /// This needs no backtracking, because applying such a call does not restrict which calls can
+    /// follow.
     pub fn settle(&mut self) -> Result<(), usize> {
         loop {
             let decided = self
@@ -166,9 +168,9 @@ impl<'a> State<'a> {
         }
     }
 
-    /// Finds a call whose required stock is unreachable, because the units that can be reserved or
-    /// released before it completes do not cover the difference. Scans up to the last completion of
-    /// the currently open calls.
+    /// Finds a call whose response shows a stock level that can no longer be reached. That is so if
+    /// too few units can be reserved or released before the call completes. The scan ends when all
+    /// calls that may be applied next have completed.
     fn out_of_reach(&self) -> Option<usize> {
         let mut open = 0_usize;
         let mut frontier = None;
@@ -203,8 +205,8 @@ impl<'a> State<'a> {
         None
     }
 
-    /// The lane that would count this call if it were applied now. Only an unknown call whose order
-    /// no later call observes has one.
+    /// The lane (see [`LANES`]) that would count this call if it were applied now. A call has a
+    /// lane only if its outcome is unknown and no later call observes its order.
     pub fn lane(&self, call: usize) -> Option<usize> {
         let item = self.item(call);
         let order = &self.model.orders[item.order];

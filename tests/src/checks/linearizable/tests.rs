@@ -193,7 +193,8 @@ fn a_wrong_read_is_found_among_thousands_of_calls_and_the_step_limit_is_a_failur
     let outcome = std::panic::catch_unwind(|| exhausted.expect_linearizable());
     assert!(outcome.is_err(), "an inconclusive verdict passed");
 
-    // This is more than all unknown calls together could have released.
+    // The error introduced here is larger than the stock that all calls with unknown outcomes could
+    // have released.
     let late = calls[3000..]
         .iter_mut()
         .find_map(|call| match &mut call.event {
