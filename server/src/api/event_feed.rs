@@ -1,8 +1,12 @@
-//! The event feed: the latest state change of each promotion, numbered in the order of detection.
+//! The event feed. It keeps one message per promotion, which describes the promotion's latest state
+//! change. A periodic scan detects the changes, and messages are numbered in the order of
+//! detection.
 //!
-//! Invariant: a subscriber that has all messages up to some number, and then reads the later ones,
-//! knows the state of every scanned promotion, even if it missed intermediate changes. A *closed*
-//! promotion is no longer scanned. Its last message is kept for a while, for existing subscribers.
+//! Closed promotions are not scanned. The last message of a closed promotion is kept for a while,
+//! for existing subscribers.
+//!
+//! Invariant: a subscriber that resumes after its last message number learns the current state of
+//! every scanned promotion. It may miss intermediate changes.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt::Write;
@@ -56,7 +60,7 @@ impl LastStates {
         let has_started = |state: &PromotionState| *state != PromotionState::Scheduled;
         let mut before = std::mem::replace(&mut self.0, HashMap::with_capacity(states.len()));
         for (id, state) in states.into_iter().filter(|(_, state)| has_started(state)) {
-            // A promotion that closed during the scan appears twice.
+            // A promotion that closed during the scan is listed twice in `states`.
             let known = before.remove(&id).or_else(|| self.0.get(&id).copied());
             note(&id, known, state);
             self.0.insert(id, state);
@@ -155,7 +159,8 @@ impl EventFeed {
             .closed
             .partition_point(|(since, ..)| *since + CLOSED_RETENTION <= started_at);
         for (_, id, number) in self.closed.drain(..old) {
-            // If the message is gone, a newer one has replaced it and the promotion stays.
+            // If the message is gone, a newer message has replaced it. Then keep the promotion's
+            // entry in `numbers`.
             if self.messages.remove(&number).is_some() {
                 self.numbers.remove(&id);
             }
@@ -176,10 +181,11 @@ impl EventFeed {
         number.unwrap_or(0)
     }
 
-    /// Returns the next messages after `number` as [server-sent
-    /// events](https://html.spec.whatwg.org/multipage/server-sent-events.html), with the number of
-    /// the last one, or `None` if there are none. Messages of closed promotions are included only
-    /// if their number is above `since`.
+    /// Formats the next messages after `number` as [server-sent
+    /// events](https://html.spec.whatwg.org/multipage/server-sent-events.html). Returns the text
+    /// and the number of its last message, or `None` if there are no such messages.
+    ///
+    /// Messages of closed promotions are skipped unless their number is above `since`.
     pub(crate) fn after(&self, number: u64, since: u64) -> Option<(Bytes, u64)> {
         let after = (Bound::Excluded(number), Bound::Unbounded);
         let (mut text, mut last) = (String::new(), None);

@@ -61,7 +61,8 @@ pub(crate) fn reply_to_grab(
     reply
 }
 
-/// Removes the list of an IP address's orders, unless the caller is an admin.
+/// Hides order ids from callers that are not admins. A refusal for the per-IP limit lists the
+/// orders from that IP address, which may belong to other buyers.
 pub(crate) fn redact(problem: Problem, to_admin: bool) -> Problem {
     if to_admin {
         problem

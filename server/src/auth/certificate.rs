@@ -79,7 +79,8 @@ impl Certificate {
         host: &str,
         now: Timestamp,
     ) -> Result<(), String> {
-        // An unchanged certificate always passes, so that its faults do not block token rotation.
+        // An unchanged certificate always passes. Otherwise a problem with it would block the
+        // reload of the tokens.
         if self == present {
             return Ok(());
         }

@@ -42,7 +42,8 @@ impl FlowPage {
     /// Whether the reader has now seen every flow up to log index `end`. Readers need this bound
     /// because new flows may keep arriving.
     pub(crate) fn covers(&self, end: u64) -> bool {
-        // A page may end in the middle of an entry, so it must reach past `end`.
+        // One log entry can hold many flows, and a page may end among them. So only a flow after
+        // entry `end` proves that the entry was read completely.
         self.is_empty() || self.reaches > Some(end)
     }
 

@@ -42,8 +42,9 @@ const WRITE_BUFFER_BYTES_KEPT: usize = 8 << 10;
 /// How long an incomplete HTTP request may stay on the fast path. Then hyper takes over.
 const PARTIAL_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Extra time after the request timeout for a result to arrive. The code that retries a grab
-/// reports what it knows at the timeout. If no result has arrived after this extra time, none will.
+/// How long to keep waiting for a grab's result after the request timeout. The router stops
+/// retrying at the timeout and then reports a result, which needs a moment to arrive. A result that
+/// is still missing after this extra time will never arrive.
 const RESPONSE_GRACE: Duration = Duration::from_millis(100);
 
 /// How long a closing connection stays open so that the client can read the last response.
@@ -124,8 +125,8 @@ enum GrabProgress<'a> {
         _permit: GrabPermit<'a>,
         _in_flight: InFlightRequest,
     },
-    /// The result. The admission permit is released, so a client that does not read blocks no
-    /// others.
+    /// The grab has its result. Its admission permit is already released, so a client that does not
+    /// read its responses cannot block the grabs of other clients.
     Done(Result<Granted, Problem>),
 }
 
@@ -447,7 +448,7 @@ impl<'a> Connection<'a> {
     /// Checks for timeouts and for shutdown. Returns whether the connection now needs processing.
     pub(super) fn check_timeouts(&mut self, now: Instant) -> bool {
         let before = self.state;
-        // An incomplete request cannot time out while reading is paused.
+        // An incomplete request must not time out while this node has paused reading.
         if !self.can_read_grabs() {
             self.partial_since = None;
         }

@@ -1,4 +1,4 @@
-//! HTTP on the fast path: `POST /v1/grabs` in its common form.
+//! HTTP on the fast path. It serves only `POST /v1/grabs`, and leaves unusual requests to hyper.
 //!
 //! Invariant: clients get the same responses as from hyper. Only the latency differs.
 

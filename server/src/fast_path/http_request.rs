@@ -1,4 +1,4 @@
-//! Parses an HTTP grab request in its common form.
+//! Parses `POST /v1/grabs` requests in the form that typical HTTP clients send.
 //!
 //! Invariant: hyper would interpret every request accepted here in the same way. Anything unusual
 //! is left to hyper.

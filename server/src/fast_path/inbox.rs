@@ -1,6 +1,6 @@
-//! The message queue of a fast-path thread, for new connections and results.
+//! The message queue of a fast-path thread. It carries new connections and the results of grabs.
 //!
-//! Invariant: no message is missed, and the thread is woken only once for all unread messages.
+//! Invariant: no message is missed. One wake-up of the thread covers all unread messages.
 
 use std::io;
 use std::sync::Arc;
@@ -92,7 +92,7 @@ impl Inbox {
         }
     }
 
-    /// Removes all messages, including those that arrive during the iteration.
+    /// Takes the messages out of the inbox, including those that arrive while the caller iterates.
     pub(super) fn drain(&self) -> impl Iterator<Item = Message> {
         self.is_notified.swap(false, Ordering::AcqRel);
         std::iter::from_fn(|| self.messages.pop())

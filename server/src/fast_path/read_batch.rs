@@ -1,8 +1,9 @@
 //! The grabs that a thread reads in one event-loop iteration, from all connections and both
 //! protocols.
 //!
-//! Invariant: they reach the sequencer in read order, as one command batch with one callback. A
-//! grab is not refused early if the batch already holds a grab.
+//! Invariant: the grabs reach the sequencer in the order in which they were read, as one command
+//! batch with one callback. A grab can be refused early, without the sequencer, only while the
+//! batch is empty. Otherwise the refusal would overtake the grabs in the batch.
 
 use std::sync::Arc;
 use std::time::Instant;

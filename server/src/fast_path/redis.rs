@@ -1,8 +1,8 @@
-//! The Redis protocol on the fast path. Grabs are parsed for batching. All other commands run here,
-//! one at a time.
+//! The Redis protocol on the fast path. Grabs are only parsed here, and are then submitted in
+//! batches. All other commands run here, one at a time.
 //!
-//! Invariant: a command that waits for the cluster owns the session, and no later command is parsed
-//! until it finishes.
+//! Invariant: a running command owns the client's session. The connection's next command is not
+//! parsed until the running one finishes.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
@@ -26,7 +26,8 @@ type CommandOutput = (Session, Replies, AfterCommand);
 /// The result of one [`RedisState::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RedisStep {
-    /// A command of this many bytes has started. With 0, the running command has finished.
+    /// This many bytes of input were consumed to start a command. 0 means that the running command
+    /// has finished.
     Consumed(usize),
     /// The command is waiting. Its waker is called when it can continue.
     Pending,

@@ -1,6 +1,7 @@
 //! A non-blocking socket, with or without TLS.
 //!
-//! Invariant: only the socket itself causes `WouldBlock`, so a readiness event always follows.
+//! Invariant: `WouldBlock` always comes from the socket, never from the TLS layer. The caller can
+//! therefore wait for the socket's next readiness event.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown;
@@ -25,7 +26,8 @@ impl ClientStream {
         ClientStream { socket, tls }
     }
 
-    /// Whether a read that does not fill its buffer proves that no more data is available.
+    /// Whether a short read (one that does not fill the buffer) means that the stream has no more
+    /// data.
     pub(super) fn short_read_drains(&self) -> bool {
         self.tls.is_none()
     }
@@ -38,8 +40,8 @@ impl ClientStream {
         loop {
             match tls.reader().read(buffer) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // EOF without `close_notify` is safe: commands are delimited, so truncation is
-                // detected.
+                // An EOF without the TLS `close_notify` alert is safe to accept, because the parser
+                // detects a truncated command.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
@@ -48,9 +50,11 @@ impl ClientStream {
         }
     }
 
-    /// Flushes buffered TLS data, then writes a prefix of `bytes` and returns its length. Those
-    /// bytes may stay buffered until the next call. Everything has been sent once a call with empty
-    /// `bytes` succeeds.
+    /// Flushes buffered TLS data, then writes as much of `bytes` as possible. Returns the number of
+    /// bytes accepted.
+    ///
+    /// With TLS, accepted bytes may stay buffered until the next call. To flush them, call this
+    /// with empty `bytes` until it succeeds.
     pub(super) fn send(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let some = |taken| match taken {
             0 => Err(ErrorKind::WriteZero.into()),

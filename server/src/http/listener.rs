@@ -190,8 +190,8 @@ async fn serve_requests(
     let connection = http1::Builder::new()
         .header_read_timeout(None)
         .half_close(true)
-        // With vectored writes, hyper does not poll the next request while parts of the previous
-        // response are queued, and may not notice when the queue empties.
+        // Disable vectored writes. With them, hyper does not read the next request while part of
+        // the previous response is queued, and it may not resume when the queue empties.
         .writev(false)
         .max_buf_size(BUFFER_BYTES)
         // The buffer limit alone would accept larger headers if they arrive in one read.
@@ -237,7 +237,8 @@ async fn respond(
         .and_then(|()| check_method(route, &head.method, path))
         .and_then(|()| context.authorize(route, &head.method, &caller));
     let body = match admitted {
-        // GET and HEAD need no body. Some need no token either, so the body is never buffered.
+        // GET and HEAD requests need no body. Never buffer one, because some of these routes are
+        // open to clients without a token.
         Ok(()) if matches!(head.method, Method::GET | Method::HEAD) => {
             discard(body);
             Ok(Bytes::new())

@@ -25,7 +25,8 @@ const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// The capacity that an empty write buffer keeps, enough for a few responses.
 const WRITE_BUFFER_BYTES_KEPT: usize = 4 << 10;
 
-/// How many bytes are read beyond a waiting request, to detect the client's EOF.
+/// While a request waits for its response, at most this many further bytes are read to detect the
+/// client's EOF.
 const READ_AHEAD_BYTES_MAX: usize = 16 << 10;
 
 /// The bytes that every response starts with.
@@ -44,7 +45,7 @@ struct BufferedStream<S> {
     sent: usize,
     /// Whether hyper has flushed all its responses so far.
     is_flushed: bool,
-    /// How many bytes of the next response were sent in advance, as probes.
+    /// How many bytes of the next response were sent in advance, to detect a disconnected client.
     prefix_sent: usize,
 }
 
@@ -85,8 +86,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         .await;
     }
 
-    /// Makes the connection fail if the client disconnects while a request is waiting. The probes
-    /// are the first bytes of the coming response, so a client that still reads sees no difference.
+    /// Makes the connection fail if the client disconnects while a request is waiting. Only a write
+    /// can detect this, so the first bytes of the coming response are sent early, one at a time
+    /// (probes). A client that is still connected receives a normal response.
     pub(crate) async fn probe(&self) -> Infallible {
         let mut probes = self.lock().tracker.probes();
         for _ in RESPONSE_PREFIX {

@@ -167,8 +167,8 @@ impl CommandInfo {
     }
 
     fn write(&self, replies: &mut Replies) {
-        // RESP3 clients require the later fields: ACL categories, tips, key specifications and
-        // subcommands. Some RESP2 clients accept only the first six.
+        // RESP3 clients require four more fields after the first six: ACL categories, tips, key
+        // specifications and subcommands. Some RESP2 clients accept only the first six.
         let empty_lists = match replies.protocol {
             Protocol::Resp2 => 0,
             Protocol::Resp3 => 4,

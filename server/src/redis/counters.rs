@@ -19,7 +19,8 @@ use crate::service::as_read;
 /// The fields of the hash.
 const FIELDS: [&[u8]; 3] = [b"o", b"b", b"c"];
 
-/// How many occurrences of `C_` in a prefixed key are tried. Each costs one read.
+/// A client's key prefix may itself contain `C_`, so several occurrences of `C_` are tried as the
+/// start of the key. This limits their number, because each costs one read.
 const KEY_STARTS_MAX: usize = 4;
 
 /// `HGETALL key`
@@ -112,7 +113,8 @@ async fn read(
 }
 
 async fn find(key: &[u8], context: &ServerContext) -> Result<Option<PromotionView>, Problem> {
-    // An empty hash would wrongly suggest that no buyer holds any units.
+    // The script's per-pin, per-IP and per-order hashes do not exist in qiang. Return an error,
+    // because an empty hash would wrongly suggest that no buyer holds any units.
     if [b"}_P", b"}_I", b"}_R"]
         .iter()
         .any(|end| key.ends_with(*end))
@@ -164,7 +166,7 @@ fn promotions_of_key(key: &[u8]) -> Vec<(PromotionId, Option<u32>)> {
         };
         Some((PromotionId::new(name).ok()?, kind))
     };
-    // A key that starts with `C_` has no prefix, whatever its promotion's id contains.
+    // A key that starts with `C_` has no prefix. Any later `C_` is part of the promotion id.
     let starts = if key.starts_with("C_") {
         1
     } else {
@@ -178,7 +180,8 @@ fn promotions_of_key(key: &[u8]) -> Vec<(PromotionId, Option<u32>)> {
 
 /// The promotion in a key of the form `[prefix]C_{promotion}…`.
 pub(super) fn tagged_promotion(key: &str) -> Option<&str> {
-    // Every grab passes four keys, and most have no prefix.
+    // Check for a key without a prefix first. That is the common case, and this runs for all four
+    // keys of every grab.
     let after_prefix = || Some(key.split_once("C_{")?.1);
     let rest = key.strip_prefix("C_{").or_else(after_prefix)?;
     Some(rest.rsplit_once('}')?.0)

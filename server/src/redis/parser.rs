@@ -18,7 +18,8 @@ const ARGS_MAX: usize = 1024;
 /// Maximum number of digits in a length. A longer number would exceed the limits anyway.
 const DIGITS_MAX: usize = 10;
 
-/// The arguments of a command, including its name. Most script grabs have twelve.
+/// The arguments of a command, including its name. A typical call of `grab.lua` has twelve, which
+/// fit without a heap allocation.
 pub(crate) type Args<'a> = SmallVec<[&'a [u8]; 16]>;
 
 /// A protocol error. The input that follows it cannot be parsed either.
@@ -44,8 +45,8 @@ pub(crate) enum Error {
     Tls,
 }
 
-/// The first byte that a TLS client sends: the type of a handshake record. It is rejected because a
-/// web page can make a browser send a handshake that contains newlines and commands.
+/// The first byte of a TLS handshake. Input that starts with it is rejected, because a malicious
+/// web page can make a browser send a handshake with Redis commands embedded in it.
 const HANDSHAKE: u8 = 22;
 
 /// A complete command and its length in bytes. An empty command is ignored and gets no reply.
@@ -161,8 +162,9 @@ fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
     Ok(Some(ParsedCommand { args, bytes }))
 }
 
-/// Whether the line is an HTTP request line or header. A page in a browser on this machine can send
-/// HTTP to any port, with commands in the body that must not be executed.
+/// Whether the line is an HTTP request line or header. Such input is rejected, because a malicious
+/// web page can make a local browser send an HTTP request to this port, with Redis commands in its
+/// body.
 fn is_http(args: &[&[u8]]) -> bool {
     let is_version = |arg: &&[u8]| arg.starts_with(b"HTTP/");
     args.first().is_some_and(|first| first.contains(&b':'))

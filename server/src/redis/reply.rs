@@ -65,8 +65,8 @@ impl Replies {
                 self.error("NOAUTH", "a valid token is required: send AUTH TOKEN");
             }
             "forbidden" => self.error("NOPERM", problem.detail()),
-            // The HTTP details of these two codes mention a body field or a query parameter, so
-            // they are reworded.
+            // For these two codes, the error text mentions an HTTP body field or query parameter.
+            // Reword it for Redis clients.
             code @ "order_confirmed" => {
                 self.error(code, "this order is paid: to cancel it, add REFUND");
             }

@@ -18,10 +18,13 @@ use crate::api::request::grab_body::parse_id_arg;
 use crate::api::{Problem, Route, ServerContext};
 use crate::service::{CancelOrder, Service};
 
-/// A stored cancellation must belong to a promotion. This ended promotion holds those whose own
-/// promotion does not exist yet. Order ids are cluster-wide, so they still block the grab.
+/// The id of a placeholder promotion that is never on sale. Every stored cancellation must belong
+/// to a promotion. If a rollback names a promotion that does not exist yet, its cancellation is
+/// stored under this one. It still blocks the later grab, because order ids are unique across the
+/// cluster.
 ///
-/// It must not be deleted: the orders of a deleted promotion lose the one-day minimum retention.
+/// The placeholder is ended, but must not be deleted: the orders of a deleted promotion lose the
+/// one-day minimum retention.
 const EARLY_ROLLBACKS: &str = "qiang-early-rollbacks";
 
 /// Replies to a call of `rollback.lua`.
@@ -74,7 +77,7 @@ async fn release(
     let mut cancelled = cancel(service, order_id, promotion_id).await;
     if has_code(&cancelled, Code::PromotionNotFound) {
         cancelled = cancel_without_promotion(service, order_id).await;
-        // The promotion was created meanwhile, and the grab came first.
+        // Meanwhile, the real promotion was created and the grab was granted. Cancel that order.
         if has_code(&cancelled, Code::OrderMismatch) {
             cancelled = cancel(service, order_id, promotion_id).await;
         }
@@ -90,7 +93,8 @@ async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> Resu
     if !has_code(&cancelled, Code::PromotionNotFound) {
         return cancelled;
     }
-    // It never goes on sale, even if this node crashes before ending it.
+    // The start time is far in the future, so the placeholder never goes on sale, even if this node
+    // crashes before ending it.
     let terms = Terms {
         title: "Redis rollbacks that arrived before their promotion".to_owned(),
         starts_at: Some(UnixMs(TIME_MS_MAX)),

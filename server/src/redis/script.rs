@@ -15,7 +15,8 @@ use super::reply::Replies;
 use crate::api::Problem;
 use crate::api::request::grab_body::{GrabFields, parse_grab_fields};
 
-/// The number of keys of both scripts: the sale, and its units by pin, IP address and order.
+/// The number of Redis keys that each script takes. One key holds the sale's counters. The other
+/// three hold the units per pin (buyer account), per IP address and per order.
 const KEYS: usize = 4;
 
 /// The default channel. Clients that were written for Redis pass none.
@@ -41,9 +42,9 @@ struct PublishedScript {
     sha: String,
 }
 
-/// Both scripts in every form in which editors, Git and shells pass them on: with or without a
-/// byte-order mark, with LF or CRLF line ends, and with or without the last line end. The files'
-/// own form comes first.
+/// Every accepted variant of the two scripts. Editors, Git and shells can alter a file, which
+/// changes its SHA-1. The variants differ in the byte-order mark, in LF or CRLF line ends, and in
+/// the final line end. The unmodified form comes first.
 static PUBLISHED: LazyLock<Vec<PublishedScript>> = LazyLock::new(|| {
     let files = [
         (Script::Grab, include_str!("../../../docs/redis/grab.lua")),
@@ -131,7 +132,7 @@ pub(super) fn script(args: &[&[u8]], replies: &mut Replies) {
     }
 }
 
-/// Parses a script call into the promotion of its keys, and its arguments.
+/// Parses a script call. Returns the promotion that its keys name, and the script's arguments.
 pub(super) fn parse_call<'a, 'w>(
     args: &'a [&'w [u8]],
 ) -> Result<(&'w str, &'a [&'w [u8]]), Problem> {
@@ -206,7 +207,8 @@ pub(super) fn wants_text(args: &[&[u8]]) -> bool {
     args.get(3 + KEYS + GRAB_ARGUMENTS + 1) == Some(&TEXT)
 }
 
-/// The script's result for a rejected grab. `None` if the script has no such rejection.
+/// The number that `grab.lua` returns for this rejection. `None` if the script has no number for
+/// it.
 pub(super) fn result_code(problem: &Problem) -> Option<i64> {
     Some(match problem.code() {
         "rate_limited" => -1,

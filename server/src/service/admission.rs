@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Maximum number of grabs per batch, part of the public API.
 pub(crate) const BATCH_GRABS_MAX: usize = 8192;
 
-/// Added for a single grab, so that it is also counted in the upper 32 bits.
+/// Adding this to the combined counter increments its upper 32 bits, which count single (non-batch)
+/// grabs.
 const SINGLE_GRAB_WEIGHT: u64 = 1 << 32;
 
 /// Counts the grabs in flight on this node. The lower 32 bits count all grabs, and the upper 32
@@ -20,7 +21,7 @@ pub(crate) struct AdmissionControl {
     in_flight: Arc<AtomicU64>,
 }
 
-/// Holds admitted grabs in flight until it is dropped.
+/// A guard that counts admitted grabs as in flight until it is dropped.
 #[derive(Debug)]
 #[must_use]
 pub(crate) struct GrabPermit<'a> {

@@ -13,8 +13,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Service;
 
-/// How many consecutive scans must find no order before the remaining `confirmed` units count as
-/// those of purged orders. One scan can miss orders if the leader changes during it.
+/// A call-off stops after this many consecutive scans find no order. Any units still counted as
+/// `confirmed` then belong to orders that were already purged. One scan is not enough, because it
+/// can miss orders if the leader changes during it.
 const EMPTY_SCANS_NEEDED: u32 = 2;
 
 /// The result of one call-off request.
@@ -22,14 +23,15 @@ const EMPTY_SCANS_NEEDED: u32 = 2;
 pub struct CalledOff {
     /// The promotion after the request.
     pub view: PromotionView,
-    /// Whether no order is left to release. `confirmed` can stay above 0 even after a refund,
-    /// because it also counts orders that were purged after their retention.
+    /// True if no order is left to release. Even after a refund, the promotion's `confirmed`
+    /// counter can stay above 0, because it includes orders that were already purged.
     pub is_done: bool,
 }
 
 impl Service {
-    /// Ends a promotion and releases its units from held orders, and with `refund` from paid orders
-    /// too. It works for half of the request timeout, and leaves the rest to the next request.
+    /// Ends a promotion and releases its units from held orders. With `refund`, also releases them
+    /// from paid orders. Stops after half of the request timeout; the client repeats the request to
+    /// release the remaining orders.
     pub async fn call_off(
         &self,
         promotion_id: &PromotionId,
@@ -101,8 +103,9 @@ impl Service {
             let outcomes = self.node.execute_batch(shard, &batch, self.deadline());
             for outcome in outcomes.await {
                 match outcome {
-                    // An order that was paid or returned meanwhile is rejected. After an unknown
-                    // outcome, the next scan finds the order again.
+                    // Both errors can be ignored. A rejection means that the order was paid or
+                    // returned meanwhile. After an unknown outcome, the next scan finds the order
+                    // if it still has units.
                     Ok(_) | Err(Refusal::Rejected(_) | Refusal::OutcomeUnknown) => {}
                     Err(refusal) => return Err(refusal),
                 }

@@ -31,8 +31,9 @@ impl Service {
         grab_result(answer.await, self.refusal_counter())
     }
 
-    /// Refuses a grab immediately if its refusal is certain. Do not call this for a grab that
-    /// follows others which are not yet [submitted](Self::submit_grabs).
+    /// Returns a refusal if the grab is certain to be refused, so that it need not be submitted. Do
+    /// not call this while earlier grabs are waiting to be [submitted](Self::submit_grabs), because
+    /// the refusal would overtake them.
     pub(crate) fn refuse_early(&self, grab: &Grab) -> Option<Refusal> {
         let refusal = Refusal::Rejected(self.node.refuse_early(grab)?);
         self.refusal_counter().count(&refusal, 1);
@@ -42,8 +43,8 @@ impl Service {
     /// Submits independent grabs in order, without blocking. `on_complete` gets their results, on
     /// the thread that completes the last grab.
     ///
-    /// `started_at` is when the first grab was read, and determines the deadline. `on_complete` may
-    /// not be called in time, so the caller needs its own timeout.
+    /// The deadline is counted from `started_at`, the time when the first grab was read.
+    /// `on_complete` is not guaranteed to run by the deadline, so the caller needs its own timeout.
     pub(crate) fn submit_grabs(
         &self,
         grabs: Vec<Command>,

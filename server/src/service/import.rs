@@ -1,7 +1,7 @@
 //! Creates many promotions at once, or checks in a dry run whether they could be created.
 //!
-//! Invariant: promotions with the same id are decided in the order given. At most [`CHUNK_MAX`] are
-//! in flight at a time, so grabs on the same shards continue in between.
+//! Invariant: promotions with the same id are decided in the order given. Promotions are sent in
+//! chunks of at most [`CHUNK_MAX`], so grabs on the same shards can run between the chunks.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -20,8 +20,8 @@ use super::{Service, as_read};
 /// but large enough to fill one commit.
 const CHUNK_MAX: usize = 256;
 
-/// A chunk ends once its terms reach this size, because on a slow link grabs wait until the chunk
-/// has been replicated.
+/// The size limit for the promotion terms in one chunk. Grabs wait until a chunk has been
+/// replicated, which takes long for a large chunk on a slow link.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// A promotion to be created.

@@ -36,7 +36,8 @@ pub(crate) use refusal_counter::RefusalObserver;
 /// even at their maximum size.
 const LIST_CHUNK_MAX: usize = 128;
 
-/// How long a node waits to learn of a configuration version that its client already knows.
+/// How long a node waits to catch up when a client names a newer configuration version than the
+/// node has.
 const CONFIG_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Extra promotions requested from each shard, to allow for an uneven distribution.
@@ -72,8 +73,8 @@ impl Shared {
         // older one.
         let mut config = self.config.write().unwrap_or_else(PoisonError::into_inner);
         let newest = Arc::new(newest_config(node));
-        // At revision 0 the real configuration is still unknown, and it may have longer retention
-        // times.
+        // At revision 0, this node has not received the cluster's configuration yet. Do not apply
+        // the default policy, because the real retention times may be longer.
         if node.meta_state().borrow().cluster.revision > 0 {
             node.set_policy(policy_of(&newest.document));
         }
@@ -106,8 +107,8 @@ pub struct ConfigVersion {
 }
 
 impl Service {
-    /// Creates the service of a running node. A call that is not complete after `request_timeout`
-    /// returns what is known at that time.
+    /// Creates the service of a running node. Every call returns within `request_timeout`, with an
+    /// error if it has not completed.
     pub fn new(node: Node, request_timeout: Duration) -> Self {
         let config = newest_config(&node);
         let shared = Shared {
@@ -169,7 +170,8 @@ impl Service {
         wanted: usize,
         deadline: Instant,
     ) -> Result<(Vec<PromotionView>, bool), Refusal> {
-        // Request twice each shard's share of an even distribution. An uneven one needs more calls.
+        // Ask each shard for about twice its average share of `wanted`. If the promotions are
+        // spread very unevenly, the caller needs more chunks.
         let each = wanted.min(2 * wanted / usize::from(SHARDS) + LIST_CHUNK_MIN);
         let execute = |shard| {
             let command = Command::ListPromotions {
@@ -200,8 +202,8 @@ impl Service {
         Ok((views, known_to.is_none()))
     }
 
-    /// Returns flows in commit order, with the history id of their cursors. Fails if
-    /// `known_history` is a different id.
+    /// Returns flows in commit order, and the id of the change feed (history) that they belong to.
+    /// Fails if the client's `known_history` is a different id.
     pub async fn flows(
         &self,
         known_history: Option<&str>,

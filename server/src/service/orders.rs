@@ -19,14 +19,16 @@ pub struct CancelOrder {
     pub reason: ReturnReason,
     /// Whether to cancel the order even if it is paid.
     pub refund: bool,
-    /// The order's promotions. They allow cancelling an order whose grab has not arrived yet.
+    /// The order's promotions. With these, an order can be cancelled even before its grab arrives.
     pub promotion_ids: Vec<PromotionId>,
-    /// One of the order's promotions, to select among old orders with the same id.
+    /// One of the order's promotions. It is needed only for data from older versions, in which
+    /// several orders can have the same id.
     pub promotion_id: Option<PromotionId>,
 }
 
 impl Service {
-    /// Reads an order. `promotion_id` selects among old orders with the same id.
+    /// Reads an order. In data from older versions, several orders can have the same id;
+    /// `promotion_id` then selects one.
     pub async fn get_order(
         &self,
         order_id: &OrderId,

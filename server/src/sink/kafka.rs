@@ -134,8 +134,8 @@ impl Pipes {
     async fn exchange(mut self, lines: String) -> Result<(Self, SinkState), Failure> {
         let round_trip = move || {
             let mut response = String::new();
-            // The final newline ends the request. After flows, it forms the empty line that asks
-            // for a flush.
+            // The final newline ends the request. If the request contains flows, it adds an empty
+            // line, which tells the producer to flush.
             self.to.write_all(lines.as_bytes())?;
             self.to.write_all(b"\n")?;
             self.to.flush()?;

@@ -2,8 +2,8 @@
 //! capture).
 //!
 //! `source` reads flows from a node. `sql` writes them to a database, `webhook` posts them to a
-//! URL, and `kafka` sends them to a topic. `state` is the checkpoint file of the last two.
-//! `progress` and `metrics` report the delivery position and lag.
+//! URL, and `kafka` sends them to a topic. `state` is the checkpoint file of the webhook and Kafka
+//! sinks. `progress` and `metrics` report the delivery position and lag.
 //!
 //! Invariant: a cursor advances only after its flows were delivered, so a sink may be killed at any
 //! time.
@@ -116,13 +116,13 @@ fn end_of_entry(index: u64) -> u64 {
     index << 16 | 0xffff
 }
 
-/// The current history, and each shard's starting cursor in it.
+/// Returns the id of the current change feed (history), and the cursor at which each shard starts.
 async fn begin(
     client: &Client,
     begin: StartPosition,
 ) -> Result<(String, BTreeMap<u16, u64>), Failure> {
-    // Read the history first. If it changes before the cursors are read, the node rejects their use
-    // with the old history.
+    // Read the history id before the cursors. If a restore changes it in between, the sink holds
+    // the old id, and the node rejects its requests.
     let history = client.history().await?;
     let ends = committed_indexes(client).await?;
     let cursor = |(shard, end): (u16, u64)| match begin {

@@ -1,6 +1,8 @@
-//! Tracks a sink's progress, for a bar on a terminal, a log line per minute otherwise, and metrics.
+//! Tracks a sink's progress and provides it to the metrics. On a terminal it shows a progress bar.
+//! Otherwise it logs one line per minute.
 //!
-//! Invariant: a shard whose last poll returned no flows has no lag, however old its last flow is.
+//! Invariant: if the last poll of a shard returned no flows, that shard's lag is zero, however old
+//! its last flow is.
 
 use std::io::IsTerminal;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -43,7 +43,8 @@ pub(super) struct ShardPage {
 pub(super) struct FlowFilter {
     /// Only flows about this promotion.
     pub(super) promotion_id: Option<String>,
-    /// The expected history; the node rejects the request if it has another.
+    /// The expected id of the change feed (history). The node rejects the request if its own id
+    /// differs.
     pub(super) history: String,
 }
 

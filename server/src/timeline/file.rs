@@ -1,9 +1,11 @@
-//! The file `timeline` in the data directory: a snapshot of the store, followed by later refusals
-//! in arrival order. Later flows are re-read from the log. Each block is a [`codec`] value,
-//! preceded by its length and its CRC-32C in little-endian.
+//! The file `timeline` in the data directory. Its first block is a snapshot of the store. The other
+//! blocks hold the refusals counted since then. Newer flows are not saved, because they can be read
+//! again from the log.
 //!
-//! Invariant: blocks are appended only after complete blocks, so a crash loses at most the last
-//! one.
+//! Each block is a [`codec`] value, preceded by its length and its CRC-32C in little-endian.
+//!
+//! Invariant: nothing is appended after an incomplete block, so a crash loses at most the last
+//! block.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -19,7 +21,8 @@ use super::store::TimelineStore;
 
 const NAME: &str = "timeline";
 
-/// Bytes per sync, small enough not to delay the syncs of the Raft log for long.
+/// The file is synced after this many bytes. Small syncs do not hold up those of the Raft log for
+/// long.
 const SYNC_BYTES: usize = 1 << 20;
 
 pub(super) struct StoreFile {

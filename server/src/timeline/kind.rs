@@ -31,7 +31,7 @@ pub(crate) enum CountKind {
 }
 
 impl CountKind {
-    /// The effect of one count on the remaining stock.
+    /// How one counted unit of this kind changes the remaining stock: 1, -1 or 0.
     pub(super) fn sign(self) -> i64 {
         match self {
             CountKind::Offered
@@ -43,7 +43,7 @@ impl CountKind {
         }
     }
 
-    /// Whether buyers cause this kind, rather than the shop.
+    /// Whether this kind counts something that buyers do, as opposed to stock changes by the shop.
     pub(super) fn is_buyer_activity(self) -> bool {
         !matches!(self, CountKind::Offered | CountKind::Withdrawn)
     }

@@ -1,8 +1,10 @@
-//! Merges the counts of all nodes into one timeline. Each node chooses its own step length, and the
-//! result uses at least the longest one.
+//! Merges the counts of all nodes into one timeline. A timeline is divided into intervals of equal
+//! length, called steps. Each node chooses its own step length, and the merged steps are at least
+//! as long as the longest of them.
 //!
-//! Invariant: the result depends only on the nodes' responses, not on which node merges them. Flows
-//! come from the node that has read the most, and refusals from all nodes.
+//! Invariant: the result depends only on the nodes' responses, not on which node merges them. Flow
+//! counts come from the node that has read the most flows. Refusal counts are summed over all
+//! nodes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,7 +18,8 @@ use super::sale::Sale;
 use super::series::{Bucket, DAY, HOUR, LAST_SECOND, MINUTE, Second, floor, second_of};
 use super::store::TimelineStore;
 
-/// Step lengths below a day. Each divides the next, so short steps add up to long ones.
+/// The possible step lengths shorter than a day. Each is a multiple of the previous one, so short
+/// steps can be merged into longer ones.
 const STEPS: [Second; 10] = [
     1,
     5,
@@ -49,7 +52,8 @@ impl TimelineQuery {
         self.from.map_or(0, second_of)..to.unwrap_or(LAST_SECOND + 1)
     }
 
-    /// The time range to show. `active` supplies the bounds that the query omits.
+    /// The time range to show. If the query omits `from` or `to`, that bound comes from `active`,
+    /// the period with buyer activity.
     fn span(&self, active: Option<&Range<Second>>) -> Option<Range<Second>> {
         let requested = self.seconds();
         let start = if self.from.is_some() {
@@ -65,7 +69,8 @@ impl TimelineQuery {
         (start < end).then_some(start..end)
     }
 
-    /// The shortest step of at least `least` that covers `span` within `steps_max` steps.
+    /// The shortest step length that covers `span` in at most `steps_max` steps. It is never
+    /// shorter than `least`.
     fn step(&self, span: &Range<Second>, least: Second) -> Second {
         let days = (1..=LAST_SECOND / DAY).map(|days| days * DAY);
         let mut steps = STEPS.into_iter().chain(days);
@@ -93,8 +98,8 @@ pub(super) struct NodeTimeline {
     active: Option<Range<Second>>,
     step: Second,
     counts: BTreeMap<(Second, CountKind), u64>,
-    /// The remaining stock at the start of the requested time. `changes` has its change in each
-    /// step.
+    /// The remaining stock at the start of the requested range. `changes` holds the change in stock
+    /// during each step.
     remaining: i64,
     changes: BTreeMap<Second, i64>,
     first_granted_at: Option<UnixMs>,

@@ -18,8 +18,8 @@ use super::Timeline;
 use super::file::{StoreFile, block};
 use super::series::second_of;
 
-/// The pause between iterations, and the maximum reading time of one. A recorder that is far behind
-/// the log therefore uses half a core.
+/// The pause between the recorder's iterations. It is also the longest time that one iteration
+/// reads the log, so a recorder that is catching up uses half a core.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The store's size limit, in 16-byte buckets: 64 MiB.
@@ -34,8 +34,8 @@ const SAVE_BYTES_PER_SECOND: u64 = 128 << 10;
 /// How long to wait for missing entries that other nodes may still supply.
 const GAP_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The pause between rankings of the busiest promotions, as a multiple of a ranking's duration, and
-/// the maximum pause.
+/// After ranking the busiest promotions, the recorder waits this many times as long as the ranking
+/// took, up to `RANK_PAUSE_MAX`.
 const RANK_PAUSE_FACTOR: u32 = 200;
 const RANK_PAUSE_MAX: Duration = Duration::from_secs(10);
 
@@ -171,7 +171,8 @@ impl Recorder {
         if self.is_ranked || started_at < self.rank_at {
             return;
         }
-        // Promotions deleted after a rehearsal must not displace those of the real sale.
+        // Skip deleted promotions. Those of a load test could otherwise push the real sale out of
+        // the ranking.
         let is_there = |id: &PromotionId| {
             let promotion = self.timeline.read_view.get(id);
             promotion.is_some_and(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))))

@@ -13,8 +13,8 @@ use super::kind::{CountKind, RefusalReason};
 use super::series::{Series, second_of};
 use crate::striped::Striped;
 
-/// Once a buffer has this many buckets, refusals count only towards the overall total. This happens
-/// only if the recorder is stuck on the disk.
+/// Once a buffer has this many buckets, further refusals are counted only in the overall total, not
+/// per promotion. This happens only if the recorder is blocked on disk IO.
 const CELLS_MAX: usize = 1 << 18;
 
 /// One thread's counts since the recorder last collected them.

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::kind::CountKind;
 use super::series::{Bucket, BucketWidth, MINUTE, Second, Series, floor, second_of};
 
-/// The time before and after the first grant that keeps one-second resolution as a sale ages. This
-/// is the period that people review afterwards.
+/// How many seconds before and after a sale's first grant are exempt from downsampling to minutes.
+/// People review this period after the sale.
 const PEAK_WINDOW: (Second, Second) = (MINUTE, 10 * MINUTE);
 
-/// The fixed memory overhead of a sale, in buckets.
+/// The fixed memory overhead of a `Sale`, as a multiple of the size of one bucket.
 const OWN_WEIGHT: usize = 24;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,16 +29,17 @@ pub(super) struct FlowTotals {
     /// Whether all flows since the promotion's creation were read. False after a restore.
     pub(super) is_whole: bool,
     pub(super) first_granted_at: Option<UnixMs>,
-    /// The net effect on the remaining stock of the flows that were read.
+    /// The net change in remaining stock over all flows that were read.
     net: i64,
-    /// The lowest `net` after a grant, and when it was first reached.
+    /// The lowest value that `net` has had after a grant, and the time when it first had that
+    /// value.
     lowest: Option<(i64, UnixMs)>,
-    /// The sell-out time, if it was before a gap in the flows.
+    /// The sell-out time, saved when flows are skipped, because `lowest` is reset then.
     sold_out_earlier: Option<UnixMs>,
 }
 
 impl FlowTotals {
-    /// Adds to a count. Returns the number of buckets created.
+    /// Adds `count` to the series and updates the totals. Returns the number of buckets created.
     pub(super) fn add(&mut self, kind: CountKind, count: u64, at: UnixMs) -> usize {
         self.net += kind.sign() * count.cast_signed();
         if kind == CountKind::Granted {
@@ -58,8 +59,9 @@ impl FlowTotals {
         (self.is_whole, self.lowest) = (false, None);
     }
 
-    /// The remaining stock after the last flow read. If flows are missing, this is the promotion's
-    /// published value, which is slightly ahead during a sale.
+    /// The remaining stock after the last flow read. If some flows were skipped, it cannot be
+    /// computed, so this returns `published`, the promotion's live counter. During a sale, that
+    /// counter is slightly newer than the flows read.
     pub(super) fn remaining(&self, published: i64) -> i64 {
         if self.is_whole { self.net } else { published }
     }
@@ -73,7 +75,7 @@ impl FlowTotals {
 }
 
 impl Sale {
-    /// The memory use, in buckets.
+    /// The memory use, as a multiple of the size of one bucket.
     pub(super) fn weight(&self) -> usize {
         OWN_WEIGHT + self.flows.series.cells().len() + self.refusals.cells().len()
     }

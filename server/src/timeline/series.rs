@@ -21,11 +21,12 @@ pub(super) const DAY: Second = 24 * HOUR;
 /// The latest supported second, in the year 2100. Later times are clamped to it.
 pub(super) const LAST_SECOND: Second = 47_500 * DAY;
 
-/// How many active minutes are kept at minute resolution: at least a month.
+/// How many minutes keep one-minute resolution. Only minutes that have counts are included, so this
+/// covers at least a month.
 const MINUTES_KEPT: usize = 31 * 24 * 60;
 
-/// How many of the newest buckets are checked before a binary search. This roughly covers the
-/// current second.
+/// `Series::add` checks this many of the newest buckets before it does a binary search. They
+/// usually include all buckets of the current second.
 const NEWEST: usize = 6;
 
 pub(super) fn second_of(at: UnixMs) -> Second {
@@ -85,7 +86,8 @@ impl Bucket {
 pub(super) struct Series(Vec<Bucket>);
 
 impl Series {
-    /// Adds to a count. Returns the number of buckets created.
+    /// Adds `count` to the bucket for this second and kind. Returns the number of buckets created
+    /// (0 or 1).
     pub(super) fn add(&mut self, second: Second, kind: CountKind, count: u64) -> usize {
         let key = (second, kind);
         let mut newest = self.0.iter_mut().rev().take(NEWEST);
@@ -126,9 +128,12 @@ impl Series {
         self.0.retain(|cell| cell.end() > second);
     }
 
-    /// Downsamples old data. The newest `seconds_kept` active seconds, and those in `spared`, keep
-    /// their resolution. The newest [`MINUTES_KEPT`] active minutes are kept as minutes, and the
-    /// rest as days. This does not use the clock, which may be wrong.
+    /// Downsamples old data. Age is measured in seconds or minutes that have counts, not by the
+    /// clock, which may be wrong.
+    ///
+    /// The newest `seconds_kept` such seconds keep their resolution, as do the seconds in `spared`.
+    /// Older data is merged into minutes. Data older than the newest [`MINUTES_KEPT`] such minutes
+    /// is merged into days.
     pub(super) fn age(&mut self, seconds_kept: usize, spared: &Range<Second>) {
         if self.0.len() <= seconds_kept {
             return;
@@ -160,7 +165,9 @@ impl Series {
         self.0.shrink_to_fit();
     }
 
-    /// The start of the newest `steps` active steps, or 0 if there are fewer.
+    /// Goes back through `steps` intervals of `step` seconds, skipping intervals without counts.
+    /// Returns the time of the first bucket in the interval reached, or 0 if there are too few
+    /// intervals.
     fn start_of_newest(&self, steps: usize, step: Second) -> Second {
         let mut all = self.0.chunk_by(|a, b| a.second / step == b.second / step);
         all.nth_back(steps - 1).map_or(0, |cells| cells[0].second)

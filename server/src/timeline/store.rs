@@ -18,15 +18,15 @@ use super::refusals::RefusalCounts;
 use super::sale::{FlowTotals, Sale};
 use super::series::{BucketWidth, DAY, HOUR, MINUTE, Second, second_of};
 
-/// How many active seconds keep one-second resolution: an hour per promotion, and twelve hours for
-/// the total.
+/// How many seconds keep one-second resolution: an hour for each promotion, and twelve hours for
+/// the total. Seconds without counts are not included.
 const SECONDS_KEPT: usize = HOUR as usize;
 const SECONDS_KEPT_OF_ALL: usize = 12 * SECONDS_KEPT;
 
-/// How many promotions have their own metrics. They are also evicted last.
+/// This many of the busiest promotions get their own metrics. They are also the last to be evicted.
 const BUSIEST: usize = 50;
 
-/// The time window of grabs that ranks promotions for the metrics.
+/// The busiest promotions are those with the most grabs within this recent period.
 const BUSY_WITHIN: Second = 5 * MINUTE;
 
 /// One of the busiest promotions, with this node's refusal counts for it.
@@ -40,7 +40,8 @@ pub(super) struct TimelineStore {
     pub(super) read_index: u64,
     pub(super) all: Sale,
     pub(super) promotions: FxHashMap<PromotionId, Sale>,
-    /// The memory use, in buckets. It is exact after [`TimelineStore::compact`].
+    /// The memory use, as a multiple of the size of one bucket. It is exact after
+    /// [`TimelineStore::compact`].
     pub(super) weight: usize,
 }
 
@@ -177,7 +178,7 @@ impl TimelineStore {
         }
     }
 
-    /// Discards all flow counts, so that a new history is read from its start.
+    /// Discards all flow counts, so that the new change feed `history` is read from its start.
     pub(super) fn begin_history(&mut self, history: String) {
         (self.history, self.read_index) = (history, 0);
         for sale in self.promotions.values_mut().chain([&mut self.all]) {
@@ -201,8 +202,9 @@ impl TimelineStore {
     /// Downsamples or evicts promotions, the least useful first, until the store fits `weight`.
     fn shrink_to(&mut self, weight: usize, now: Second) {
         let ranked: Vec<_> = self.ranked(now.saturating_sub(DAY)).cloned().collect();
-        // Each step: how many of the busiest promotions are exempt, how long the others must have
-        // been idle, and their new resolution (`None` evicts them).
+        // The measures to try, in order. Each has three values: how many of the busiest promotions
+        // are exempt, how long a promotion must have been idle, and its new bucket width. A width
+        // of `None` evicts the promotion.
         let measures = [
             (0, 31 * DAY, None),
             (0, DAY, Some(BucketWidth::Minute)),

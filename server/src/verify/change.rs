@@ -1,6 +1,7 @@
-//! Extracts a flow's effect on the counters, from an API line or a log record. `tally` applies it.
+//! Extracts a flow's effect on the counters, from an API line or a log record. `tally` applies the
+//! effect.
 //!
-//! Invariant: like `tally`, this shares no code with the engine's own replay.
+//! Invariant: like `tally`, this module shares no code with the engine's own replay.
 
 use std::borrow::Cow;
 
@@ -137,7 +138,8 @@ impl CounterChange {
             }
             "confirmed" => CounterChange::Confirmed { order: order()? },
             "returned" => CounterChange::Returned { order: order()? },
-            // An undone attempt that never reached this shard has no order.
+            // If a multi-shard grab was aborted before it reached this shard, the flow names no
+            // order.
             "undone" => {
                 flow.order_id
                     .map_or(CounterChange::Nothing, |order| CounterChange::Undone {

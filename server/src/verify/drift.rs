@@ -1,6 +1,6 @@
 //! Drift: counters that differ from the sum of their flows.
 //!
-//! Invariant: drift is always exit code 6 and always names the promotion, the counter and both
+//! Invariant: drift always causes exit code 6. Its report names the promotion, the counter and both
 //! values.
 
 use super::tally::{Counters, NAMES};
@@ -17,7 +17,7 @@ pub(crate) struct Drift {
     pub counter: &'static str,
     /// The stored counter; `None` if the promotion does not exist.
     pub counted: Option<i64>,
-    /// What the flows add up to; `None` if they do not have the promotion.
+    /// The value computed from the flows; `None` if the flows do not include the promotion.
     pub flows: Option<i64>,
 }
 

@@ -142,8 +142,8 @@ fn shard_report(shard: &Rebuilt, tally: &FlowTally) -> ShardReport {
     found
 }
 
-/// The drift between the counters replayed from the newest snapshot and those replayed from the
-/// flows alone.
+/// Compares two replays of a shard: one starts from the newest snapshot, and the other uses only
+/// flows. Returns the counters that differ.
 pub(crate) fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     let Some(counted) = &shard.counted else {
         return Vec::new();
@@ -167,8 +167,8 @@ pub(crate) fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     ids.into_iter().flat_map(drift_of).collect()
 }
 
-/// Replays the flows of a set of shards from the start. If damage ends that replay before the
-/// newest snapshot, replays from the snapshot instead.
+/// Replays the flows of a set of shards from the start of the log. If damaged data stops the replay
+/// before it reaches the newest snapshot, starts again from that snapshot.
 pub(crate) fn rebuild_part(
     offline: &Offline,
     part: ShardRange,

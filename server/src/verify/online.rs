@@ -1,10 +1,11 @@
 //! `qiang flows verify` on a running node: compares the counters and the flows that its API
 //! returns.
 //!
-//! Grabs continue between the two reads, so a direct comparison would report false drift. Instead
-//! this relies on an invariant: the counters equal the sum of some prefix of the flows. Each
-//! promotion's counters must therefore match the tally at some point at or after the log end that
-//! was read first.
+//! Grabs continue while the counters and the flows are read, so a direct comparison would report
+//! false drift. Instead, the check first reads all committed flows, then the counters, and then the
+//! newer flows one by one. A promotion passes if its counters match the running tally at any point
+//! after the first read. This works because correct counters always equal the sum of some prefix of
+//! the flows.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,7 +22,7 @@ use crate::client::url::{url_encode, with_query};
 use crate::client::{Client, ClusterView};
 use crate::program::Failure;
 
-/// How long differing counters are reread, along with new flows, before they count as drift.
+/// How long to keep reading counters and new flows before a mismatch is reported as drift.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The long-poll timeout for flows while counters differ.
@@ -33,8 +34,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The page size of the promotion list.
 const PAGE: usize = 500;
 
-/// A cursor before the first flow. Unlike 0, which means "the oldest available", a node refuses it
-/// if flows have been purged.
+/// A cursor before the first flow. A node rejects this cursor if it has purged any flows. Cursor 0
+/// is never rejected for that reason, because it means "the oldest available flow".
 const BEGINNING: u64 = 1;
 
 /// Compares all shards.
@@ -46,7 +47,8 @@ pub(crate) async fn verify(client: &Client) -> Result<Vec<ShardReport>, Failure>
     Ok(reports)
 }
 
-/// The tally of one shard. `open` holds the counters that it has not matched yet.
+/// The check of one shard. `open` holds the promotions whose counters have not matched the tally
+/// yet.
 struct ShardCheck {
     reader: FlowReader,
     tally: FlowTally,
@@ -139,7 +141,7 @@ impl ShardCheck {
         Ok(())
     }
 
-    /// Removes the open promotions whose counters match the current tally.
+    /// Removes from `open` the promotions whose counters match the current tally.
     fn remove_matching(&mut self) {
         let tally = &self.tally;
         self.open.retain(|promotion, counted| {
@@ -147,7 +149,8 @@ impl ShardCheck {
         });
     }
 
-    /// Removes and returns the open promotions whose first flows have been purged.
+    /// Removes from `open` the promotions that cannot be checked because their first flows were
+    /// purged. Returns their ids.
     fn remove_too_old(&mut self) -> Vec<String> {
         if self.tally.is_whole() {
             return Vec::new();
@@ -170,8 +173,8 @@ impl ShardCheck {
         let deadline = Instant::now() + within;
         while !self.open.is_empty() && Instant::now() < deadline {
             if self.read(SETTLE_WAIT).await?.is_empty() {
-                // No new flows arrived. The counters may be older than the log end that was read
-                // first, so fetch them again.
+                // No new flows arrived. The counters may be older than the flows already applied,
+                // so fetch the counters again.
                 let promotions: Vec<String> = self.open.keys().cloned().collect();
                 for promotion in promotions {
                     let counted = counters_by_id(client, &promotion).await?;

@@ -218,8 +218,8 @@ fn counters_ahead_of_the_flows_match_later_flows() {
     let listed = AtomicUsize::new(0);
     let client = node(Arc::new(move |path: &str| match path {
         flows if flows.starts_with("/v1/flows") => {
-            // Return two flows until the counters have been read. Then return all four, one more
-            // than the counters include.
+            // The mock returns two flows until the counters have been read, and all four
+            // afterwards. The counters include only the first three.
             let known = if listed.load(Ordering::SeqCst) == 0 {
                 2
             } else {

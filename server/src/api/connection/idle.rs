@@ -133,15 +133,16 @@ impl OpenConnection {
         self.idle_since_ms.store(NOT_SEEN, Ordering::Relaxed);
     }
 
-    /// Returns the schedule for probing whether the client of a long-running request is still
-    /// connected. Must be called in the connection's task.
+    /// Returns the schedule of probes: small writes that detect whether the client of a
+    /// long-running request has disconnected. Must be called in the connection's task.
     pub(crate) fn probes(&self) -> Probes {
         let (sender, end) = oneshot::channel();
         *self.end.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
         Probes::after(end)
     }
 
-    /// If a request is waiting for the client's EOF, notifies it when `has_ended` returns true.
+    /// If a request is waiting for the client's EOF, calls `has_ended`. Notifies the request if the
+    /// result is true.
     pub(crate) fn check_eof(&self, has_ended: impl FnOnce() -> bool) {
         let mut end = self.end.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(sender) = end.take_if(|sender| sender.is_closed() || has_ended()) {
@@ -155,7 +156,8 @@ impl OpenConnection {
         let mut connection = pin!(connection);
         let mut is_known = false;
         std::future::poll_fn(|context| {
-            // A later wake-up uses this waker. An earlier one is detected below.
+            // Register the waker on the first poll. A wake-up that happened before this is not
+            // lost, because its reason is checked below.
             if !std::mem::replace(&mut is_known, true) {
                 *self.lock() = Some(context.waker().clone());
             }
@@ -168,8 +170,8 @@ impl OpenConnection {
         .await
     }
 
-    /// Why the connection was woken, if that reason still applies. Event loops that have no waker
-    /// poll this method.
+    /// Whether the connection has timed out or the node is stopping; `None` if neither applies. The
+    /// fast path registers no waker, so it calls this method periodically.
     pub(crate) fn wake_reason(&self) -> Option<ConnectionEnd> {
         if self.is_draining.load(Ordering::Acquire) {
             return Some(ConnectionEnd::Draining);

@@ -12,7 +12,8 @@ use tokio::time::sleep;
 /// The pause before the first probe. Most responses that need no waiting are ready by then.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 
-/// The factor by which each pause grows. A reset from a distant client takes longer to arrive.
+/// The factor by which each pause grows. Longer pauses give the TCP reset from a distant client
+/// time to arrive.
 const PAUSE_GROWTH: u32 = 4;
 
 /// The longest pause.

@@ -10,8 +10,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-/// The period of a timer that always runs on each worker. Request timers expire later than the next
-/// tick, so setting one does not interrupt the worker's wait for socket events.
+/// The period of a timer that always runs on each worker, as an optimization. The runtime
+/// interrupts a worker's wait for socket events whenever a new timer becomes the earliest one. With
+/// this timer running, a request's timer is never the earliest.
 const TICK: Duration = Duration::from_millis(50);
 
 /// The workers of a node.
@@ -22,7 +23,7 @@ struct Worker {
     connections: Arc<AtomicUsize>,
 }
 
-/// Counts a connection against its worker until dropped.
+/// A guard that adds one to a worker's connection count until it is dropped.
 struct WorkerSlot(Arc<AtomicUsize>);
 
 impl Workers {

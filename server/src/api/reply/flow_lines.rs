@@ -138,8 +138,9 @@ struct GrantedJson<'a> {
     cart: Option<CartJson<'a>>,
 }
 
-/// One shard's part of a multi-shard order. In old logs, the part was tentative until the primary
-/// (`home`) shard sealed it.
+/// One shard's part of an order that spans several shards. The order's first promotion determines
+/// its primary (`home`) shard. In logs of older versions, a part was tentative until the primary
+/// shard committed (`sealed`) the order.
 #[derive(Debug, Serialize)]
 struct CartJson<'a> {
     try_id: Hex,
@@ -184,7 +185,8 @@ struct ReturnedJson<'a> {
 #[derive(Debug, Serialize)]
 struct UndoneJson<'a> {
     try_id: Hex,
-    /// Absent if the undo arrived before the tentative reservation.
+    /// Absent if the `undone` step reached this shard before the tentative reservation that it
+    /// aborts.
     #[serde(skip_serializing_if = "Option::is_none")]
     order_id: Option<&'a OrderId>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -198,7 +200,8 @@ pub(crate) fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
         shard: flow.shard.0,
         index: flow.index,
         at: Time(flow.record.at()),
-        // The API shows a reopening as a change that includes all terms.
+        // The API has no flow type for reopening a promotion. It shows a promotion change that
+        // lists all terms.
         kind: match &flow.record {
             Record::PromotionReopened { .. } => "promotion_changed",
             record => record.type_name(),

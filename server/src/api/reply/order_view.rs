@@ -1,6 +1,7 @@
-//! JSON views of orders and grants.
+//! JSON views of orders and of granted grabs.
 //!
-//! Invariant: an order shows its items from all shards. A tombstone shows no buyer and no units.
+//! Invariant: the view of an order includes its items from all shards. An order that was cancelled
+//! before its grab arrived (a tombstone) shows no buyer and no units.
 
 use std::iter::repeat;
 use std::net::IpAddr;
@@ -78,8 +79,8 @@ pub(crate) fn granted_body(granted: &Granted) -> Vec<u8> {
     out
 }
 
-/// Appends the fields of a grant and the closing brace. Serialized by hand because this is the hot
-/// path.
+/// Appends the JSON fields of a granted grab, and the closing brace. They are serialized by hand
+/// because this is the hot path.
 pub(crate) fn write_granted(granted: &Granted, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\"order_id\":\"");
     write_id(granted.order_id.as_bytes(), out);

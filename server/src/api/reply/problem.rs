@@ -1,7 +1,7 @@
 //! Error responses in the RFC 9457 format, `application/problem+json`.
 //!
-//! Invariant: the status and title of a code never change. `code` is for client software, and
-//! `detail` is for people.
+//! Invariant: each error code always has the same HTTP status and title. `code` is for client
+//! software, and `detail` is for people.
 
 use std::borrow::Cow;
 
@@ -160,19 +160,19 @@ impl Problem {
         problem
     }
 
-    /// 429: rejected before anything was done.
+    /// 429: the node is overloaded and rejected the request without applying it.
     pub(crate) fn overloaded(detail: &'static str) -> Self {
         Self::new(429, "overloaded", "Overloaded", detail).with_retry_after(1)
     }
 
-    /// 503: nothing was done.
+    /// 503: the request was not applied.
     pub(crate) fn unavailable() -> Self {
         Self::unavailable_because(
             "there is currently no leader or no quorum; nothing was done, try again",
         )
     }
 
-    /// 503: nothing was done, and `detail` gives the reason.
+    /// 503: the request was not applied, and `detail` gives the reason.
     pub(crate) fn unavailable_because(detail: impl Into<Cow<'static, str>>) -> Self {
         Self::new(503, "unavailable", "Unavailable", detail).with_retry_after(1)
     }
@@ -269,13 +269,13 @@ impl Problem {
         self
     }
 
-    /// Adds the orders whose units caused the refusal.
+    /// Adds the ids of the orders that count towards the exceeded limit.
     pub(super) fn with_holders(mut self, order_ids: Vec<OrderId>) -> Self {
         self.0.holders = order_ids;
         self
     }
 
-    /// Removes the list of an IP address's orders, for callers that may not see it.
+    /// Removes the ids of the orders that came from the same IP address. Only admins may see them.
     pub(crate) fn without_orders_of_ip(mut self) -> Self {
         if self.0.code == "ip_limit" {
             self.0.holders.clear();
@@ -324,7 +324,7 @@ impl Problem {
     /// Appends the fields of the problem document and the closing brace.
     pub(crate) fn write_fields(&self, out: &mut Vec<u8>) {
         let parts = &*self.0;
-        // The type is a URN, because no document can be fetched from it.
+        // `type` is a URN rather than a URL, because there is no web page for it to link to.
         out.extend_from_slice(b"\"type\":\"urn:problem-type:qiang:");
         out.extend_from_slice(parts.code.as_bytes());
         out.extend_from_slice(b"\",\"title\":\"");

@@ -49,8 +49,8 @@ struct LimitsJson {
     per_order: Option<u32>,
     per_pin: Option<u32>,
     per_ip: Option<u32>,
-    // Omitted when unset, because clients that know only the three limits above compare the whole
-    // object with the one they sent.
+    // Omitted when unset, for compatibility. Older clients know only the three limits above, and
+    // expect to read back exactly the `limits` object that they sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     unpaid_per_pin: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]

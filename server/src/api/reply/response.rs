@@ -15,7 +15,8 @@ use tokio::sync::mpsc;
 use super::streamed::{Block, ReplyBody};
 use crate::api::Problem;
 
-/// The header with the id of the change feed (its history).
+/// The header with the history id, which identifies the change feed. The id changes after a
+/// restore.
 pub(crate) const HISTORY: &str = "qiang-history";
 
 /// The header with the leader's address, set when the responding node is not the leader.

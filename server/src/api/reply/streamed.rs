@@ -1,8 +1,8 @@
 //! Response bodies: buffered in memory, or streamed from a blocking thread.
 //!
 //! Invariant: only a few blocks of a streamed body are in memory at a time. A client that reads
-//! nothing for [`STALL_TIMEOUT`] is dropped. A failed body is not terminated normally, so the
-//! client detects the failure.
+//! nothing for [`STALL_TIMEOUT`] is dropped. If producing the body fails, the response is aborted,
+//! so the client cannot mistake it for a complete one.
 
 use std::io;
 use std::pin::Pin;

@@ -124,7 +124,7 @@ fn grab_of(body: GrabBody) -> Result<Grab, Problem> {
 pub(crate) struct ParsedBatch {
     /// The valid grabs, in request order.
     pub(crate) grabs: Vec<Grab>,
-    /// The position in the batch and the error of each invalid element, in ascending order.
+    /// The invalid elements, in request order. Each has its index in the batch and its error.
     pub(crate) invalid: Vec<(usize, Problem)>,
 }
 

@@ -66,7 +66,8 @@ fn split_error(path: &str, message: &str) -> (String, String) {
         .strip_prefix("unknown field `")
         .and_then(|rest| rest.split_once("`, "))
     {
-        // The path already ends with the field if the parser had reached its key.
+        // If the parser had already read the field's key, the path ends with that key. Do not
+        // repeat it.
         let before = path.strip_suffix(name);
         let field = if before.is_some_and(|before| before.is_empty() || before.ends_with('.')) {
             path.to_owned()
@@ -79,7 +80,8 @@ fn split_error(path: &str, message: &str) -> (String, String) {
     if let Some((number, _)) = number.and_then(|rest| rest.split_once("`, expected a string")) {
         return (path.to_owned(), format!("write \"{number}\""));
     }
-    // The number cannot be quoted in the message, because a float may have lost digits.
+    // Do not quote the number in the error message. It was parsed as a float and may have lost
+    // digits.
     if message.starts_with("invalid type: floating point") && message.ends_with("expected a string")
     {
         let what = "is a number, expected a string: write it in quotation marks";
@@ -109,8 +111,9 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     }
 }
 
-/// Converts a number with a decimal point or an exponent to an integer, as JSON Schema does: `5.0`
-/// is 5. Returns `None` for fractions and for integers too large for a float to represent exactly.
+/// Converts a float that has no fractional part to an integer. As in JSON Schema, `5.0` counts as
+/// 5. Returns `None` for a fraction, or if the number is too large for a float to represent
+/// exactly.
 fn float_to_integer(number: f64) -> Option<i64> {
     const EXACT: f64 = 9_007_199_254_740_991.0;
     let is_integer = number.fract() == 0.0 && number.abs() <= EXACT;
@@ -201,7 +204,8 @@ impl<'de, const MAX: u64> Deserialize<'de> for BoundedInt<MAX> {
     }
 }
 
-/// A list of `MIN` to `MAX` elements. An excess element is rejected without being stored.
+/// A list of `MIN` to `MAX` elements. Parsing fails at the first element beyond `MAX`, so a long
+/// list cannot exhaust memory.
 #[derive(Debug)]
 pub(crate) struct List<T, const MIN: usize, const MAX: usize>(pub(crate) Vec<T>);
 

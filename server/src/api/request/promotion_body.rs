@@ -23,7 +23,7 @@ use crate::service::import::Offer;
 use crate::settings::cluster_config::ATTEMPTS_MAX;
 use crate::sheets::cell::money::CENTS_MAX;
 
-/// The highest promotion version that every JSON parser represents exactly.
+/// The highest promotion version that a request may give. Some JSON parsers round larger numbers.
 const VERSION_MAX: u64 = CENTS_MAX;
 
 #[derive(Debug, Deserialize)]

@@ -129,8 +129,9 @@ fn show(version: &ConfigVersion) -> Reply {
     Reply::json(200, &shape)
 }
 
-/// Removes from `body` the unchanged fields that a newer qiang version has stored (`later`). GET
-/// shows these fields, so a client may send them back. They stay in the configuration.
+/// Removes from `body` the fields that only a newer qiang version understands (`later`), if their
+/// values are unchanged. GET returns these fields, so a client may send them back. They stay in the
+/// stored configuration.
 fn strip_unknown_fields<'a>(body: &'a [u8], later: &UnknownFields) -> Cow<'a, [u8]> {
     if later.is_empty() {
         return body.into();

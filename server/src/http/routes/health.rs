@@ -76,8 +76,8 @@ pub(crate) fn readiness(status: &NodeReport) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Summarizes the problems for each of the two Raft groups. A shard is named only if its problem
-/// differs from the others', for example because it has stopped.
+/// Summarizes the problems of the two Raft groups: sales and meta. A shard is named only if its
+/// problem differs from that of the other shards, for example because it has stopped.
 fn by_group(problems: &[ShardProblem]) -> String {
     let (meta, shards): (Vec<_>, Vec<_>) =
         problems.iter().partition(|problem| problem.shard == META);

@@ -1,7 +1,8 @@
-//! Keeps listings in memory between the requests for their pages.
+//! Caches listings between page requests. A listing is this node's state for one paginated order
+//! list.
 //!
-//! Invariant: the cache is bounded in entries, bytes and idle time. Dropping a listing never fails
-//! a list: its next page reports `may_repeat`.
+//! Invariant: the cache is limited in entries, bytes and idle time. Evicting a listing causes no
+//! error. The client's next page only has `may_repeat` set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,17 +17,19 @@ use super::{Listing, OrderCursor};
 /// How long a listing is kept after a page. A person in the console may pause between pages.
 const IDLE_MAX: Duration = Duration::from_mins(10);
 
-/// The maximum number of listings. Every first page that has a next page starts one.
+/// The maximum number of cached listings. A listing is added whenever a list needs more than one
+/// page.
 const LISTINGS_MAX: usize = 4_096;
 
-/// The memory of all listings together. It is enough for a list of ten million held orders.
+/// The memory limit for all listings together. It is enough for a list of ten million held orders.
 const BYTES_MAX: usize = 256 << 20;
 
-/// A cursor has 1 to this many leading zeros, or more if other lists use that number. The number is
-/// random, so that a cursor of another node is unlikely to match a listing of this node.
+/// The range of a cursor's padding, which is its number of leading zeros. Each listing picks a
+/// random padding from 1 to this value, and increases it if another listing already uses it. A
+/// cursor from another node is therefore unlikely to match a listing on this node.
 const PADDINGS: u64 = 32;
 
-/// A listing. The lock serialises a request and its retry.
+/// A listing behind a lock, so that a request and its retry cannot use it at the same time.
 type SharedListing = Arc<tokio::sync::Mutex<Listing>>;
 
 /// The listings of this node, by id.
@@ -36,7 +39,8 @@ pub(in crate::service) struct ListingCache(Arc<Mutex<BTreeMap<u64, CachedListing
 struct CachedListing {
     listing: SharedListing,
     filter: OrderFilter,
-    /// The cursors that find this listing: that of the latest page, for a retry, and the next one.
+    /// The two cursors that identify this listing. The first requests the latest page again (a
+    /// retry). The second requests the next page.
     cursors: [Option<OrderCursor>; 2],
     bytes: usize,
     used_at: Instant,
@@ -61,9 +65,9 @@ impl ListingCache {
         Some(entry.listing.clone())
     }
 
-    /// Keeps a listing under the cursors `retry` and `next`, and pads `next` so that no other
-    /// listing has the same cursor. Drops the least recently used listings if the cache is over a
-    /// bound.
+    /// Caches a listing so that the cursors `retry` and `next` find it. Adds leading zeros to
+    /// `next` to make it unique. If the cache exceeds a limit, evicts the least recently used
+    /// listings.
     pub(super) fn keep(
         &self,
         shared: &SharedListing,
@@ -93,7 +97,8 @@ impl ListingCache {
         };
         entries.insert(id, entry);
         let mut bytes: usize = entries.values().map(|entry| entry.bytes).sum();
-        // A single listing may exceed the bound: without it, its list could not make progress.
+        // Never evict the current listing, even if it exceeds the limit by itself. Its client could
+        // otherwise make no progress.
         while entries.len() > LISTINGS_MAX || bytes > BYTES_MAX {
             let others = entries.iter().filter(|(other, _)| **other != id);
             let Some((&oldest, entry)) = others.min_by_key(|(_, entry)| entry.used_at) else {
@@ -105,7 +110,8 @@ impl ListingCache {
     }
 }
 
-/// A padding for `next` that no other listing with the same filter uses at that position.
+/// Picks a number of leading zeros that makes `next` unique among the listings with the same
+/// filter.
 fn free_padding(
     entries: &BTreeMap<u64, CachedListing>,
     listing: &Listing,

@@ -1,8 +1,8 @@
-//! The `next` and `after` values of an order list.
+//! The pagination cursor of an order list: `next` in a response, and `after` in a request.
 //!
-//! Released nodes must be able to continue from every cursor, so the format has no field for a
-//! listing id. Two things that those nodes tolerate tell lists apart instead: leading zeros, and a
-//! suffix on the order id (see `Listing::position_after`).
+//! Older qiang versions must be able to parse every cursor, so the format cannot gain a field for
+//! the listing id. Instead, a cursor is made unique in two ways that older versions accept: leading
+//! zeros, and a suffix on the order id (see `Listing::position_after`).
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,7 +14,8 @@ use qiang_engine::{OrderId, ShardIndex, UnixMs};
 /// Where the next page starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OrderCursor {
-    /// The number of leading zeros. It tells apart the lists that are at the same position.
+    /// The number of leading zeros. It distinguishes the cursors of different lists that are at the
+    /// same position.
     pub(super) padding: usize,
     pub(super) position: ListPosition,
 }
@@ -22,9 +23,11 @@ pub struct OrderCursor {
 /// A position in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ListPosition {
-    /// After the held order with this deadline and id. Without an id, at the start of the deadline.
+    /// After the held order with this deadline and id. Without an id, before all orders with this
+    /// deadline.
     Held(UnixMs, Option<OrderId>),
-    /// At a slot, among the closed orders.
+    /// Among the closed orders, which are listed by shard and then by slot (their index in the
+    /// shard's memory).
     Closed {
         /// Identifies the leader's memory layout. Slot numbers are valid only within one layout.
         layout: u16,

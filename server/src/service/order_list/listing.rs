@@ -1,9 +1,14 @@
-//! The state of one list, and how its pages are assembled.
+//! A listing: the state of one paginated order list, and the code that assembles its pages.
 //!
-//! Held orders are scanned by deadline bucket, and a bucket is unsorted. The orders found wait in a
-//! sorted queue until their bucket is complete, and may fill many pages. A later page thus does not
-//! scan the bucket again. A second pass finds the orders whose deadline moved into a bucket that
-//! was already scanned. Closed orders follow in slot order, except those already found as held.
+//! The engine groups held orders into buckets by payment deadline, and does not sort within a
+//! bucket. The listing scans the buckets and puts the orders into a sorted queue. Once a bucket is
+//! fully scanned, its orders are served from the queue, so later pages need not scan it again.
+//!
+//! A deadline can change during the scan and move an order into a bucket that was already scanned.
+//! A second pass finds such orders.
+//!
+//! Closed orders come last, in the order in which the leader stores them. Those that were already
+//! found as held orders are skipped.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;
@@ -42,18 +47,20 @@ pub(crate) struct Listing {
     found: HashSet<u64>,
     /// The held orders that the client has not yet paged past, each with its first promotion.
     queue: BTreeMap<Key, PromotionId>,
-    /// The queue is complete before this deadline.
+    /// The queue has all held orders whose deadline is before this time.
     complete_before: UnixMs,
-    /// Held orders up to this key were on pages that this listing did not produce.
+    /// Held orders up to this key are skipped. The client already got them from another listing,
+    /// such as one on another node.
     skip_until: Option<Key>,
     pass: Pass,
-    /// Where the pass continues. `None` at its start.
+    /// Where the current pass continues. `None` at the start of a pass.
     scan: Option<Position>,
-    /// The leader's memory layout, for which `scan` is valid.
+    /// Identifies how the leader has arranged its orders in memory. `scan` is valid only while this
+    /// stays the same.
     layout: Option<u16>,
     /// Where the closed orders start. `None` if the filter excludes them.
     closed_from: Option<Position>,
-    /// Where the latest page started and ended. A retry asks for the former.
+    /// The start and end positions of the latest page. A retry requests the start position again.
     latest_page: [Option<ListPosition>; 2],
     may_repeat: bool,
 }
@@ -174,7 +181,8 @@ impl Listing {
             && *entry.key() <= key
         {
             let ((_, order_id), promotion_id) = entry.remove_entry();
-            // Another node served this part, and missed the order if it was closed by then.
+            // Another node served the page for this order, and left the order out if it had closed
+            // by then. Forget the order, so that it can still be listed among the closed orders.
             if let Some(order_id) = order_id.filter(|_| !is_own) {
                 self.found.remove(&self.hash(&order_id, &promotion_id));
             }
@@ -224,8 +232,9 @@ impl Listing {
         Ok(Some(ListPosition::Held(time, order_id)))
     }
 
-    /// A key between `last` and the next queued order that only this listing uses: the order id
-    /// with the listing id as a suffix. Returns `last` itself if there is no room for the suffix.
+    /// Returns the cursor key for a page that ends with the order `last`. The listing id is
+    /// appended to the order id, which makes the cursor unique to this listing. Returns `last`
+    /// unchanged if the id would become too long, or if the new key would skip a queued order.
     fn position_after(&self, last: &Key) -> Key {
         let (time, order_id) = last;
         let with_suffix = |id: &OrderId| OrderId::new(&format!("{id}!{:08x}", self.id as u32)).ok();
@@ -240,8 +249,9 @@ impl Listing {
         self.queue.range(..(self.complete_before, None))
     }
 
-    /// Whether a short page lets the list make progress. If pages are served by changing nodes, the
-    /// cursor itself must advance, or each node would start on the same bucket again.
+    /// Whether the page may end early without stalling the list. If a different node serves each
+    /// page, only the cursor carries progress. The cursor must then move past its bucket, or every
+    /// node would scan that bucket again.
     fn may_end_page(&self, after: Option<&Key>) -> bool {
         !self.may_repeat || after.is_none_or(|(time, _)| *time < self.complete_before)
     }
@@ -259,7 +269,8 @@ impl Listing {
         }
         for order in found.orders {
             if self.found.insert(self.hash_of(&order)) {
-                // An order whose deadline was moved into a finished bucket takes the next place.
+                // If the order's deadline moved into a bucket that was already scanned, queue the
+                // order right after the scanned buckets.
                 let time = order.pay_by.max(self.complete_before);
                 let promotion_id = order.items[0].promotion_id.clone();
                 self.queue
@@ -278,7 +289,8 @@ impl Listing {
                     self.complete_before = self.complete_before.max(last.plus_ms(1));
                 }
                 self.pass = Pass::Second;
-                // No order can move during a single step.
+                // One search command covered all held orders, so none can have moved during the
+                // scan. Skip the second pass.
                 if was_one_step {
                     self.finish_scan();
                 }
@@ -402,7 +414,8 @@ impl Listing {
         self.hash(&order.order_id, &order.items[0].promotion_id)
     }
 
-    /// Old data may have two orders with the same id. Their promotions tell them apart.
+    /// Hashes an order's identity. It includes the promotion, because data from older versions may
+    /// have two orders with the same id.
     fn hash(&self, order_id: &OrderId, promotion_id: &PromotionId) -> u64 {
         self.found.hasher().hash_one((order_id, promotion_id))
     }

@@ -1,12 +1,14 @@
-//! Paginated lists of orders: first the held orders by payment deadline, then the closed ones.
+//! Paginated lists of orders: first the held (unpaid) orders by payment deadline, then the closed
+//! (paid or returned) ones.
 //!
-//! An order moves within that sequence when it is paid, returned or given another deadline, so a
-//! position alone cannot tell whether the client already has it. The node therefore remembers the
-//! orders that each list has found (`listing`), and keeps that state between requests (`cache`).
-//! The state is never required: any node can continue from the position in the `cursor`.
+//! An order changes its place in the list when it is paid, is returned or gets a new deadline. A
+//! cursor position alone therefore cannot show whether the client has already received the order.
+//! So the node remembers which orders each list has found (`listing`), and caches that state
+//! between requests (`cache`). The state is optional: any node can continue from the position in
+//! the `cursor`.
 //!
-//! Invariant: an order that matches the filter throughout appears exactly once, unless a page
-//! reports `may_repeat`.
+//! Invariant: an order that matches the filter from the first page to the last appears exactly
+//! once, unless a page reports `may_repeat`.
 
 mod cache;
 mod cursor;
@@ -32,8 +34,9 @@ pub struct OrderPage {
     pub orders: Vec<Order>,
     /// Where the next page starts. `None` on the last page.
     pub next: Option<OrderCursor>,
-    /// Whether this node does not know all earlier pages. An order that changed since the first
-    /// page may then appear twice, or be missing if its deadline was changed.
+    /// True if this node has no record of some earlier pages, for example because another node
+    /// served them. An order that changed since the first page may then appear twice. An order
+    /// whose deadline changed may also be missing.
     pub may_repeat: bool,
 }
 
@@ -59,7 +62,8 @@ impl Service {
         let known = after
             .as_ref()
             .and_then(|cursor| listings.get(&filter, cursor));
-        // Several clients may hold a cursor that this node did not issue, so it finds no listing.
+        // Do not cache the listing under a cursor that this node did not issue. Several clients may
+        // hold that cursor, and they must not share a listing.
         let retry = after.clone().filter(|_| known.is_some());
         let shared =
             known.unwrap_or_else(|| Arc::new(Mutex::new(Listing::with_id(rand::random(), filter))));

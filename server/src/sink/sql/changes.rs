@@ -10,16 +10,16 @@ use super::rows::{FlowRow, LineRow, OrderRow, PromotionRow, time};
 use crate::program::Failure;
 use crate::sink::flow::SinkFlow;
 
-/// For each promotion, the cursor up to which flows were already in its counters when its row was
-/// created.
+/// For each promotion, the cursor of the last flow that its row included when the row was created.
+/// Flows up to that cursor must not be counted again.
 pub(super) type CountedCursors = HashMap<String, u64>;
 
-/// A value in [`CountedCursors`] for a promotion whose creation was not read and which the cluster
-/// has purged. It has no row, and its flows are not counted.
+/// Marks a promotion in [`CountedCursors`] that cannot be counted: the sink did not read its
+/// creation, and the cluster has already purged it. Such a promotion has no row.
 const UNCOUNTED: u64 = u64::MAX;
 
-/// Fetches a promotion's counters from the cluster, with the cursor that they reflect, which is at
-/// least the given one. `None` if the promotion was purged.
+/// Fetches a promotion's row from the cluster. Its counters include at least all flows up to the
+/// given cursor. Returns `None` if the promotion was purged.
 pub(super) type FetchPromotion<'a> =
     dyn FnMut(&str, u64) -> Result<Option<PromotionRow>, Failure> + 'a;
 
@@ -98,7 +98,8 @@ impl Changes {
                         granted_at: at.clone(),
                     };
                     let key = (order_id.clone(), item.promotion_id.clone());
-                    // Any pending release belongs to an earlier order with this id.
+                    // The order id may have been reused. Discard any released units that are still
+                    // queued for the earlier order.
                     self.given_back.remove(&key);
                     self.lines.insert(key, line);
                 }
@@ -205,7 +206,8 @@ impl Changes {
         };
         let from = counted.get(promotion_id);
         if flow.kind == "promotion_created" && from.is_none_or(|from| *from < flow.cursor) {
-            // Any pending change belongs to an earlier promotion with this id.
+            // The promotion id may have been reused. Discard any changes that are still queued for
+            // the earlier promotion.
             self.promotions.remove(promotion_id);
             counted.insert(promotion_id.clone(), flow.cursor);
             let row = PromotionRow {
@@ -250,7 +252,8 @@ impl Changes {
         Ok(())
     }
 
-    /// Merges `row` into the promotion's changes, unless its counters already include the flow.
+    /// Merges `row` into the promotion's pending changes. Does nothing if the promotion's counters
+    /// already include this flow.
     fn add(
         &mut self,
         promotion_id: &str,

@@ -7,9 +7,11 @@ use super::tables::{
     CURSORS, ColumnType, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SqlColumn, SqlTable, TABLES,
 };
 
-/// Order lines granted more than this many seconds earlier belong to an earlier order with the same
-/// id. An id can be reused no sooner than a minute after its order closed, and all parts of one
-/// order are granted together.
+/// Detects reused order ids. If a stored order line was granted more than this many seconds before
+/// a new grant with the same id, it belongs to an earlier order.
+///
+/// The threshold is safe because all parts of one order are granted together, and an id cannot be
+/// reused until a minute after its order closed.
 const FORMER_AFTER_S: u32 = 30;
 
 /// An SQL dialect.
@@ -187,8 +189,8 @@ impl Dialect {
         self.upsert(table, &columns)
     }
 
-    /// Updates the rows of `table` that join with the parameter rows, which have the columns of
-    /// `of`.
+    /// An `UPDATE` of `table`, joined with the rows that are passed as a parameter. `of` defines
+    /// the columns of those rows.
     fn update(self, table: &str, of: &SqlTable, on: &str, columns: &[(&str, String)]) -> Statement {
         let given = self.given(of);
         let set = columns.iter().map(|(column, value)| match self {
@@ -203,8 +205,8 @@ impl Dialect {
         })
     }
 
-    /// Deletes the rows of `table` that join with the parameter rows, which have the columns of
-    /// `of`.
+    /// A `DELETE` from `table`, joined with the rows that are passed as a parameter. `of` defines
+    /// the columns of those rows.
     fn remove(self, table: &str, of: &SqlTable, on: &str) -> Statement {
         let given = self.given(of);
         Statement::OfArray(match self {
@@ -274,9 +276,10 @@ impl Dialect {
     }
 }
 
-/// The assignments that merge an incoming order into its stored row. An order may span several
-/// shards, whose flows arrive in any order, so the later log entry wins. A grant, the only flow
-/// with `granted_at`, resets the order.
+/// The SQL assignments that merge an incoming order row into the stored one.
+///
+/// The row with the higher log index wins, because the flows of a multi-shard order can arrive in
+/// any order. A row with `granted_at` comes from a grant, and resets the stored order.
 fn order_changes(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
     let later = |column: &str, value: &str| {
         format!(
@@ -320,7 +323,8 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         let value = format!("COALESCE(given.{column}, promotions.{column})");
         (column, value)
     };
-    // New terms imply that the promotion is open: they reopen one that had ended.
+    // A row with new terms means that the promotion is open, even if it had ended. The stored value
+    // is then overwritten.
     let known_unless_open = |column: &'static str| {
         let value = format!(
             "CASE WHEN given.terms IS NULL THEN COALESCE(given.{column}, promotions.{column}) \

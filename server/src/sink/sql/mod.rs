@@ -1,12 +1,14 @@
 //! The database sink.
 //!
-//! `tables` defines the schema, `rows` the row types, and `dialect` the SQL. `changes` converts
-//! flows to rows, and `batch` groups them into a transaction. `writer` runs the transactions over a
-//! `database` connection. `reconcile` repairs tables that followed another history, and `rebuild`
-//! reconstructs a cluster's state from the tables.
+//! - `tables` defines the schema, `rows` the row types, and `dialect` the SQL.
+//! - `changes` converts flows to rows, and `batch` groups the rows into a transaction.
+//! - `writer` runs the transactions over a `database` connection.
+//! - `reconcile` repairs tables that have diverged from the cluster, for example after a restore.
+//! - `rebuild` reconstructs a cluster's state from the tables.
 //!
-//! Invariant: one transaction advances the cursors by compare-and-set and writes all changes of
-//! their flows. Each flow is therefore applied exactly once, despite crashes or concurrent sinks.
+//! Invariant: one transaction both advances the cursors, by compare-and-set, and writes the flows
+//! up to those cursors. Each flow is therefore applied exactly once, despite crashes or concurrent
+//! sinks.
 
 mod batch;
 mod changes;

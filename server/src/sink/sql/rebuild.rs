@@ -1,11 +1,12 @@
 //! Reconstructs the state of all shards from the tables, for when the cluster is lost.
 //!
-//! The engine replays every order, so it rejects data that it could not have produced. A promotion
-//! starts with its counters minus these orders; that remainder comes from closed orders past their
-//! retention.
+//! Each promotion starts with its stored counters, minus the units of the orders to be replayed.
+//! The units left in those counters belong to closed orders that are past their retention. The
+//! engine then replays every order, and rejects data that it could not have produced.
 //!
-//! Replaying a returned order reserves its units briefly, although they may have been removed from
-//! sale since. So each promotion is lent enough extra units during the replay.
+//! Replaying a returned order reserves its units briefly, but those units may have been taken off
+//! sale since. Each promotion therefore gets extra stock for the replay, which is removed
+//! afterwards.
 //!
 //! Invariant: every counter ends with the value that it has in the tables.
 
@@ -31,9 +32,12 @@ use crate::sink::flow::SinkFlow;
 const PROMOTIONS: &str = "SELECT promotion_id, original, added, remaining, held, confirmed, granted, returned, \
     stopped, closed, closed_at, created_at, terms FROM promotions ORDER BY created_at, promotion_id";
 
-/// Excludes closed orders of purged promotions whose row is missing or was replaced by a newer
-/// promotion with the same id. The newer one is later in the log, and was created at least the
-/// minimum retention after the order.
+/// Selects the orders to replay, with their lines.
+///
+/// It excludes the closed orders of purged promotions. A promotion counts as purged if its row is
+/// missing, or if the row belongs to a newer promotion with the same id. A promotion is newer if it
+/// comes after the order in the log and was created at least a minute (the minimum retention) after
+/// the grant.
 const ORDERS: &str = "SELECT o.order_id, o.state, o.pin, o.ip, o.channel, o.granted_at, o.pay_by, o.confirmed_at, \
     o.returned_at, o.reason, l.promotion_id, l.quantity FROM orders o \
     JOIN order_lines l ON l.order_id = o.order_id \
@@ -43,7 +47,7 @@ const ORDERS: &str = "SELECT o.order_id, o.state, o.pin, o.ip, o.channel, o.gran
     OR o.log_index * 65536 < p.counted_from AND o.granted_at + INTERVAL '1' MINUTE <= p.created_at)) \
     ORDER BY o.order_id, l.promotion_id";
 
-/// The original grants of orders that were changed later, where `flows` has them.
+/// Selects the `granted` flows of orders that were changed later, if the `flows` table has them.
 const CHANGED: &str = "SELECT order_id, at, flow FROM flows WHERE type = 'granted' \
     AND order_id IN (SELECT order_id FROM flows WHERE type = 'order_changed')";
 
@@ -52,7 +56,8 @@ const CHANGED: &str = "SELECT order_id, at, flow FROM flows WHERE type = 'grante
 pub(in crate::sink) struct RebuiltState {
     /// The state of all shards.
     pub(in crate::sink) state: Replica,
-    /// The last log index in the state. New cursors continue from there, so the tables stay usable.
+    /// The last log index in the state. The restored cluster continues from this index, so the
+    /// cursors in the tables stay valid.
     pub(in crate::sink) index: u64,
     pub(in crate::sink) promotions: usize,
     pub(in crate::sink) orders: usize,
@@ -228,7 +233,8 @@ fn grants_of_changed(
     Ok(grants)
 }
 
-/// Sums the orders' units per promotion. `added` holds the most units that any one order released.
+/// Sums the orders' units per promotion. The `added` field is reused for the extra stock that the
+/// replay needs: the largest number of units that a single order released.
 fn units_of(orders: &[StoredOrder]) -> HashMap<PromotionId, Counters> {
     let mut units: HashMap<PromotionId, Counters> = HashMap::new();
     for order in orders {
@@ -248,7 +254,8 @@ fn units_of(orders: &[StoredOrder]) -> HashMap<PromotionId, Counters> {
     units
 }
 
-/// Returns the promotion as it was before its orders, and the records to apply after them.
+/// Returns the promotion's state before its orders are replayed, and the records to apply after the
+/// replay.
 fn promotion(
     row: &ResultRow,
     units: &HashMap<PromotionId, Counters>,

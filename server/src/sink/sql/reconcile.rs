@@ -1,9 +1,10 @@
-//! Repairs tables that followed another history, or that lack flows which have been purged, so that
-//! the sink can continue.
+//! Repairs the tables when the sink cannot continue from their cursors. This happens if the change
+//! feed (history) has changed, for example after a restore, or if flows were purged before the sink
+//! read them.
 //!
-//! All shards share one log. The tables and the cluster have the same flows up to some entry. The
-//! cluster does not know the flows that the tables have after it. Those flows are saved to a file,
-//! and their orders and all promotions are fetched again from the cluster.
+//! All shards share one log, so the tables and the cluster agree up to some log entry. Any later
+//! flows in the tables are unknown to the cluster, and are saved to a file. The orders that they
+//! changed, and all promotions, are then fetched again from the cluster.
 //!
 //! Invariant: the tables change in one transaction. A fetched order or promotion is at least as new
 //! as the cursors, and later flows update it as usual.
@@ -161,9 +162,9 @@ impl SqlWriter {
         oldest.ok_or_else(|| Failure::from_problem(503, refusal.to_string().as_bytes()))
     }
 
-    /// Fetches the orders that changed after log entry `last` and, if there is a gap, all that
-    /// could have changed. Returns the orders, their lines, and the ids that the cluster does not
-    /// know.
+    /// Fetches again every order whose row changed after log entry `last`. If flows are missing
+    /// (`has_gap`), also fetches every order that is not returned, because it may have changed.
+    /// Returns the orders, their lines, and the ids that the cluster does not know.
     fn orders(
         &self,
         database: &mut dyn Database,
@@ -185,7 +186,8 @@ impl SqlWriter {
             };
             let path = format!("/v1/orders/{}", url_encode(order_id));
             match self.runtime.block_on(self.client.refusal(&path))? {
-                // Keep an order from before `last`: the cluster purged it after its retention.
+                // The cluster does not know the order. Delete its row only if it changed after
+                // `last`. An older order was merely purged, and keeps its row.
                 Some(refusal) if refusal["code"] == "order_not_found" => {
                     if matches!(is_new.as_str(), "1" | "t") {
                         gone.push(order_id.clone());
@@ -205,9 +207,10 @@ impl SqlWriter {
         Ok((orders, lines, gone))
     }
 
-    /// Fetches every promotion in the tables from the cluster. Also returns the ids of those
-    /// created after log entry `last` that the cluster does not know. An unknown older promotion
-    /// was purged, and keeps its row.
+    /// Fetches from the cluster every promotion that has a row. Also returns the ids of the rows to
+    /// delete: promotions that were created after log entry `last` and that the cluster does not
+    /// know. An older promotion that the cluster does not know was merely purged, and keeps its
+    /// row.
     fn promotions(
         &self,
         database: &mut dyn Database,

@@ -192,7 +192,7 @@ impl PromotionRow {
             self.closed = new.closed.or(self.closed.take());
             self.closed_at = new.closed_at.or(self.closed_at.take());
         } else {
-            // New terms imply that the promotion is open: they reopen one that had ended.
+            // A row with new terms means that the promotion is open, even if it had ended.
             self.closed = new.closed;
             self.closed_at = new.closed_at;
             self.title = new.title;

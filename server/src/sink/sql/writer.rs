@@ -34,11 +34,12 @@ use crate::sink::progress::SinkProgress;
 use crate::sink::source::{FlowFilter, FlowSource, ShardPage};
 use crate::sink::{StartPosition, begin};
 
-/// The history that the tables follow, and the cursor of each shard.
+/// The id of the change feed (history) that the tables were filled from, and the cursor of each
+/// shard.
 type StoredCursors = (String, BTreeMap<u16, u64>);
 
-/// No further page is added to a transaction with this many flows. Larger transactions save no
-/// significant fsync time, and must be redone in full if they fail.
+/// A transaction takes no more pages once it has this many flows. A larger one would save little
+/// fsync time, and would be more work to redo after a failure.
 const BATCH_FLOWS: usize = 8000;
 
 /// The approximate maximum bytes per statement. Databases reject messages above a few megabytes.
@@ -51,8 +52,8 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(15);
 /// How often a standby sink tries to take the lock.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often an idle sink pings the database. The database releases the lock of a session that is
-/// silent for several times as long.
+/// How often an idle sink pings the database. Without pings, the database would close the session
+/// after several of these intervals and release the sink's lock.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The time allowed for a replica to apply a flow that another node has already delivered.
@@ -63,12 +64,12 @@ const REPLICA_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(in crate::sink) struct WriterOptions {
     pub(in crate::sink) begin: StartPosition,
     pub(in crate::sink) create_tables: bool,
-    /// If set, reconcile the tables first, and save flows that the cluster does not have to this
-    /// file.
+    /// If set, the tables are first reconciled with the cluster. Flows that only the tables have
+    /// are saved to this file.
     pub(in crate::sink) reconcile: Option<PathBuf>,
     /// Types of flows that have a row in `flows`; empty for all.
     pub(in crate::sink) types: Vec<String>,
-    /// Only flows about this promotion, which is on this shard.
+    /// If set, the id and the shard of the only promotion whose flows are written.
     pub(in crate::sink) promotion: Option<(String, u16)>,
 }
 
@@ -188,7 +189,8 @@ impl SqlWriter {
         };
         let (client, progress) = (&self.client, &self.progress);
         let mut source = FlowSource::begin(client, cursors, &wanted, progress, &self.runtime);
-        // A rendezvous channel: the next batch is built while the current one is written.
+        // The channel has no buffer, so only one batch is built ahead while the current one is
+        // written.
         let (to, batches) = sync_channel(0);
         let (is_writing, mut has_ended) = oneshot::channel::<()>();
         thread::scope(|scope| {
@@ -253,7 +255,8 @@ impl SqlWriter {
         }
     }
 
-    /// The history that the tables follow, and the cursor of each shard, if there are any yet.
+    /// Reads the stored id of the change feed (history) and each shard's cursor. `None` if the
+    /// tables have no cursors yet.
     pub(super) fn known_cursors(
         database: &mut dyn Database,
     ) -> Result<Option<StoredCursors>, Error> {
@@ -319,8 +322,9 @@ impl SqlWriter {
         Ok(pages)
     }
 
-    /// Fetches a promotion that was created before the first flow read, from a replica that has
-    /// applied the cursor `reached`. `None` if the cluster has purged the promotion.
+    /// Fetches the row of a promotion whose creation this sink did not read. The row comes from a
+    /// replica that has applied all flows up to the cursor `reached`. Returns `None` if the cluster
+    /// has purged the promotion.
     pub(super) fn fetch_promotion(
         &self,
         promotion_id: &str,

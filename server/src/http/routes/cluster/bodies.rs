@@ -35,8 +35,8 @@ pub(super) struct DcBody {
     pub(super) dc: String,
 }
 
-/// The surviving data centre, any nodes in it that are also lost, and whether to proceed even if
-/// acknowledged changes may be lost.
+/// A disaster recovery request. It names the surviving data centre and any lost nodes in it. It
+/// also states whether to proceed if acknowledged changes may be lost.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RecoverBody {

@@ -29,7 +29,7 @@ pub(super) struct GroupJson<'a> {
     pub(super) leader: Option<u64>,
     planned_leader: Option<u64>,
     term: u64,
-    /// `None` if no queried node can know.
+    /// Whether the group has a quorum. `None` if the queried nodes cannot tell.
     has_quorum: Option<bool>,
     deciding: bool,
     last_index: u64,

@@ -186,8 +186,9 @@ fn moves(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Ok(Reply::json(200, &to_json))
 }
 
-/// Lists a move once per shard (all shards move together), and then for `meta`, which has no
-/// planned leader.
+/// Expands a planned move into one entry per shard, because all shards move together. If the move
+/// also adds or removes nodes of the `meta` group, adds an entry for it. That group has no planned
+/// leader.
 fn by_group(planned: &Move) -> Vec<MoveJson> {
     let to_json = |group: String, lead: Option<(Option<u64>, u64)>| MoveJson {
         group,

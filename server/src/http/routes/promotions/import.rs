@@ -14,9 +14,9 @@ use crate::api::{Problem, ServerContext};
 use crate::service::import::{Imported, Offer};
 use crate::sheets::file::BYTE_ORDER_MARK;
 
-/// The maximum number of lines in one import, which is part of the public API. It matches the limit
-/// for a batch of grabs, and bounds the response, because a result is longer than the shortest
-/// line.
+/// The maximum number of lines in one import, which is part of the public API. It equals the limit
+/// for a batch of grabs. The body size limit alone would allow a much larger response, because a
+/// short line produces a longer result.
 pub(crate) const LINES_MAX: usize = 8192;
 
 /// The maximum size of one import, which is part of the public API.

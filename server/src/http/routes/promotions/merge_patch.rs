@@ -1,8 +1,8 @@
 //! JSON Merge Patch (RFC 7396) for promotions: a client sends only the nested fields to change.
 //!
-//! Invariant: the patch is applied to the version it was merged with. After a concurrent change,
-//! the promotion is read and merged again. Unknown and duplicate fields are rejected, as
-//! everywhere.
+//! Invariant: the merged result is written only if the promotion has not changed since it was read.
+//! Otherwise the promotion is read and merged again. Unknown and duplicate fields are rejected, as
+//! in all other requests.
 
 use std::fmt;
 

@@ -19,7 +19,7 @@ use crate::sheets::cell::{money, time};
 use crate::sheets::file::FileBounds;
 use crate::sheets::{self, Assignment, Content, Error, Mapping, Options, Row, RowProblem, Sheet};
 
-/// As many rows as one import accepts, with 2 KiB for each.
+/// The limits for an uploaded file: as many rows as one import accepts, and 2 KiB per row.
 const BOUNDS: FileBounds = FileBounds {
     rows: LINES_MAX,
     bytes: 16 << 20,
@@ -54,7 +54,8 @@ pub(crate) async fn preview(
         match outcome.map_err(Problem::from) {
             Ok(Imported::Exists) => row.outcome = sheets::Outcome::Exists,
             Ok(_) => row.warn(now),
-            // The node failed, not the row. Reporting it as refused would let the user skip it.
+            // This error is a failure of the node, so fail the whole request. If the row were
+            // reported as refused, the user might skip a valid row.
             Err(problem) if problem.status() >= 429 => return Err(problem),
             Err(problem) => row.refuse(problem.code(), problem.detail()),
         }
@@ -88,7 +89,8 @@ fn take_mapping(query: &mut Query) -> Result<Mapping, Problem> {
     })
 }
 
-/// Takes `time_zone`. No zone contains a space, so a space is a `+` that was not escaped.
+/// Takes the `time_zone` parameter. A space in it is read as `+`, because an unescaped `+` is
+/// decoded as a space and no time zone contains one.
 pub(crate) fn take_zone(query: &mut Query) -> Result<Option<jiff::tz::TimeZone>, Problem> {
     let zone = query.take("time_zone");
     let zone = zone.map(|text| time::zone(&text.replace(' ', "+")));

@@ -21,15 +21,16 @@ const SESSION_SETUP: [&str; 4] = [
     "SET NAMES utf8mb4 COLLATE utf8mb4_bin",
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
     "SET SESSION innodb_lock_wait_timeout = 20",
-    // In seconds. Limits how long a crashed sink's machine keeps the lock.
+    // In seconds. If a sink's machine crashes, the database closes the session and releases the
+    // sink's lock after this time.
     "SET SESSION wait_timeout = 90",
 ];
 
 /// The maximum rows per multi-row statement; a power of two. Larger statements are no faster.
 const ROWS_MAX: usize = 512;
 
-/// The size of the prepared statement cache: enough for each kind of statement at each power of
-/// two.
+/// The size of the prepared statement cache. Each kind of statement is prepared once for every row
+/// count in use, and row counts are powers of two.
 const STATEMENTS_MAX: usize = 128;
 
 /// A connection.

@@ -15,8 +15,8 @@ use crate::sink::sql::dialect::Statement as OnRows;
 /// The connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Session settings. Times are in UTC. TCP keepalives release the lock of a crashed sink's machine
-/// within 90 seconds.
+/// Session settings. Times are in UTC. If a sink's machine crashes, TCP keepalives end the session
+/// within 90 seconds, which releases the sink's lock.
 const SESSION_SETUP: &str = "SET TIME ZONE 'UTC'; SET client_min_messages = warning; \
     SET tcp_keepalives_idle = 30; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 6";
 
