@@ -231,8 +231,8 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
     out.table(&columns, &orders.iter().map(row).collect::<Vec<_>>())
 }
 
-/// Adds an order to `seen`, and returns whether it was absent. Old data may have two orders with
-/// the same id, but those have no promotion in common.
+/// Adds an order to `seen`, and returns whether it is new. Data from older versions may have two
+/// orders with the same id. Such orders share no promotion, so their promotions distinguish them.
 fn is_new(order: &Value, seen: &mut HashSet<(String, String)>) -> bool {
     let items = order["items"].as_array().into_iter().flatten();
     let mut promotions: Vec<String> = items.map(|item| item["promotion_id"].to_string()).collect();

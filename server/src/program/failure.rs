@@ -88,8 +88,8 @@ impl Failure {
             400 | 405 | 413..=415 | 431 => Failure::Usage(message),
             401 | 403 => Failure::Unauthorised(message),
             408 | 429 | 500.. => Failure::Server(message),
-            // Business rules have specific codes, so this comes from a gateway, another service, or
-            // an older node.
+            // qiang refuses requests with specific error codes. A generic or missing code therefore
+            // comes from a gateway, another service, or an older node.
             _ if code == "not_found" || text("code").is_none() => Failure::Server(message),
             _ => Failure::Refused(message),
         }

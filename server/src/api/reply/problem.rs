@@ -269,7 +269,7 @@ impl Problem {
         self
     }
 
-    /// Adds the ids of the orders that count towards the exceeded limit.
+    /// Adds the ids of up to ten orders that count towards the exceeded limit.
     pub(super) fn with_holders(mut self, order_ids: Vec<OrderId>) -> Self {
         self.0.holders = order_ids;
         self

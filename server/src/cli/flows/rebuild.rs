@@ -87,7 +87,7 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reports which log entry the counters of a log with missing entries reflect.
+/// For a log with missing entries, reports up to which entry the counters were rebuilt.
 fn report_reached(part: &Replayed) {
     let mut report = format!("their counters are as of log entry {}", part.last_index);
     if let Some(snapshot) = part.snapshot_index.filter(|_| !part.is_whole) {

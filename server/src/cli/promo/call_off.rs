@@ -15,14 +15,15 @@ use crate::client::url::url_encode;
 use crate::client::{Client, ClientResponse};
 use crate::program::Failure;
 
-/// How many consecutive requests may fail or release nothing. With [`RETRY_PAUSE`], they outlast
-/// an election.
+/// How many consecutive requests may fail or release nothing. With a [`RETRY_PAUSE`] after each,
+/// the retries last longer than a leader election.
 const STALLS_MAX: u32 = 10;
 
 /// The pause after a request that failed or released nothing.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long the orders of one state are counted for the prompt. After that, it says "at least".
+/// The time limit for counting the orders in one state for the confirmation prompt. If the time
+/// runs out, the prompt shows the count as "at least".
 const COUNT_WITHIN: Duration = Duration::from_secs(3);
 
 /// Arguments of `qiang promo call-off`.

@@ -164,7 +164,8 @@ async fn import_sheet(
     out: &mut Output,
 ) -> Result<Tally, Failure> {
     let mut tally = send(&mut sheet.rows, true, client).await?;
-    // If the cluster did not respond for some rows, the table would show them as refused.
+    // Print the table only if the cluster checked every row. Rows that failed with a server error
+    // would wrongly appear as refused.
     if !out.is_json() && tally.failed == 0 {
         let zone = args.time_zone.clone().unwrap_or_else(TimeZone::system);
         print_table(&sheet.rows, &zone, out)?;

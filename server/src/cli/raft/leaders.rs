@@ -73,8 +73,9 @@ pub(super) async fn transfer(
     done(out, revision, &format!("node {node} leads {led} shards"))
 }
 
-/// Counts how many of its planned shards `node` leads. These are all shards, except in an older
-/// cluster with several logs. Fails if `node` is no longer the planned leader of `shard`.
+/// Counts how many shards `node` already leads, out of those that it is planned to lead. Normally
+/// it is planned to lead all shards; only an older cluster with several logs differs. Fails if
+/// `node` is no longer the planned leader of `shard`.
 pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<Stage, Failure> {
     let group = view.shards.get(usize::from(shard));
     let group = group.ok_or_else(|| Failure::Server(format!("the node shows no shard {shard}")))?;
@@ -99,7 +100,8 @@ pub(super) async fn move_all(
 ) -> Result<(), Failure> {
     let dc = &args.dc;
     let before = ClusterView::fetch(client, false).await?;
-    // A repeated command has nothing to change, but may still have to wait.
+    // If the command is run again, the desired state needs no change. The command may still have to
+    // wait for the move.
     let revision = if is_move_planned(&before, dc) {
         before.revision
     } else {

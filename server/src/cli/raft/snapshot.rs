@@ -295,8 +295,9 @@ fn status(file: &Path, out: &mut Output) -> Result<(), Failure> {
     out.table(&columns, &shards.collect::<Vec<_>>())
 }
 
-/// Lists each log once, with its name and the first group that uses it. That group's position and
-/// size are those of the log. An old backup may have several shard logs, which are named by number.
+/// Lists each log in the backup once, with its name and the first group that uses it. The log's
+/// position and size can be read from that group. An old backup may have several shard logs, which
+/// are named by number.
 fn logs(contents: &Contents) -> impl Iterator<Item = (String, &GroupContents)> {
     let cuts = &contents.header.cuts;
     cuts.iter().filter_map(|cut| {

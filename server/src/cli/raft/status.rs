@@ -60,7 +60,8 @@ pub(super) async fn run(
             }
         }
     }
-    // Check for split brain first: a side that fenced itself because of it also has no quorum.
+    // Check for split brain before the quorum. Nodes that fenced themselves after a split brain
+    // also have no quorum, and that error would hide the cause.
     check_split_brain(&view)?;
     check_quorum(&view)
 }

@@ -12,9 +12,9 @@ use serde::Deserialize;
 use super::{NodeConfig, SECTIONS};
 use crate::settings::tokens;
 
-/// Variables with the `QIANG_` prefix that are not settings. They configure the CLI's access to a
-/// node, a database and a webhook, the build cache of `./dev`, and the binary that the tests and
-/// the load generator run.
+/// Variables with the `QIANG_` prefix that are not node settings. Some configure how the CLI
+/// reaches a node, a database or a webhook. The others select the build cache of `./dev`, and the
+/// binary that the tests and the load generator run.
 const NOT_SETTINGS: [&str; 7] = [
     "QIANG_SERVER",
     "QIANG_TOKEN",

@@ -316,8 +316,8 @@ impl NodeConfig {
         }
     }
 
-    /// The number of threads dedicated to requests. With one thread configured there are none,
-    /// because threads sharing one core would only add handovers.
+    /// The number of threads dedicated to client connections. It is 0 if only one thread is
+    /// configured, because extra threads on one core would only add context switches.
     pub fn connection_threads(&self) -> usize {
         match self.threads() {
             1 => 0,

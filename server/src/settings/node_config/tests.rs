@@ -205,8 +205,8 @@ fn tokens_allow_any_address_and_survive_later_overrides() {
     let config = &effective.config;
     assert_eq!(config.http.admin_tokens.load().unwrap(), [TOKEN]);
     assert_eq!(config.http_address(), "10.0.0.1:1");
-    // The printed settings show that tokens are hidden, and cannot be loaded as settings without
-    // tokens.
+    // The printed settings have a placeholder for each token. Loading them must fail, rather than
+    // start a node without tokens.
     let printed = effective.to_toml();
     assert!(!printed.contains(TOKEN), "{printed}");
     refused(load(&printed, &[], &[]), &["http.admin_tokens", "<hidden>"]);
