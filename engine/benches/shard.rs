@@ -246,15 +246,15 @@ impl Full {
                 .iter()
                 .map(|command| accept(&mut shard, command, &context)),
         );
-        let mut tail = BatchId::default();
+        let mut last_batch = BatchId::default();
         let batches = records.chunks(BATCH).map(|records| {
             let batch_id = BatchId {
                 period: 1,
-                seq: tail.seq + 1,
+                seq: last_batch.seq + 1,
             };
             let batch = Batch {
                 batch_id,
-                prev_id: std::mem::replace(&mut tail, batch_id),
+                prev_id: std::mem::replace(&mut last_batch, batch_id),
                 parts: vec![BatchPart {
                     shard_index: ShardIndex(0),
                     records: records.to_vec(),

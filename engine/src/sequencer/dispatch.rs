@@ -188,13 +188,13 @@ impl EarlierCommands {
 
     /// The entry of a key. The caller must add at least one shard, which marks the slot as taken.
     fn shards_mut(&mut self, Key(hash): Key) -> &mut ShardMask {
-        let (batch_id, last) = ((hash >> 48) as u16, self.0.len() - 1);
+        let (fingerprint, last) = ((hash >> 48) as u16, self.0.len() - 1);
         let mut slot = hash as usize & last;
-        while self.0[slot].1 != ShardMask::NONE && self.0[slot].0 != batch_id {
+        while self.0[slot].1 != ShardMask::NONE && self.0[slot].0 != fingerprint {
             slot = (slot + 1) & last;
         }
         let entry = &mut self.0[slot];
-        entry.0 = batch_id;
+        entry.0 = fingerprint;
         &mut entry.1
     }
 }
