@@ -44,15 +44,15 @@ pub(crate) fn write_time(at: UnixMs) -> [u8; TIME_BYTES] {
 }
 
 /// Parses an RFC 3339 time, truncated to milliseconds. It also accepts the ISO 8601 forms that
-/// common tools write: the offsets `+0800` and `+08`, and a decimal comma.
+/// common tools write: the offsets `+0800`, `+08` and `+080000`, and a decimal comma.
 ///
 /// # Errors
 /// A message that says what is wrong. The caller puts the field's name in front of it.
 pub(crate) fn parse_time(text: &str) -> Result<UnixMs, String> {
     const EXAMPLE: &str =
         "write an RFC 3339 time such as 2026-06-18T00:00:00Z or 2026-06-18T08:00:00+08:00";
-    // jiff also accepts spaces, shortened times, zone names, and offsets with seconds or of more
-    // than a day. The API does not.
+    // jiff also accepts spaces, shortened times, zone names, and offsets of a day or more. The API
+    // does not.
     let bytes = text.as_bytes();
     let marks = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
     let in_form = bytes.len() >= 20
@@ -86,9 +86,7 @@ fn is_fraction_and_offset(text: &[u8]) -> bool {
     };
     match offset {
         [b'Z' | b'z'] => true,
-        [b'+' | b'-', tens, ones, minutes @ ..] => {
-            [*tens, *ones] < *b"24" && matches!(minutes, [] | [_, _] | [b':', _, _])
-        }
+        [b'+' | b'-', tens, ones, rest @ ..] => [*tens, *ones] < *b"24" && !rest.contains(&b'['),
         _ => false,
     }
 }
@@ -148,6 +146,8 @@ mod tests {
         assert_eq!(read("1970-01-01T00:00:01.2349Z"), 1234);
         assert_eq!(read("1970-01-01T23:59:00.5+23:59"), 500);
         assert_eq!(read("1970-01-01T00:00:00-00:00"), 0);
+        assert_eq!(read("1970-01-01T08:00:00+080000"), 0);
+        assert_eq!(read("1970-01-01T08:00:31+08:00:30"), 1000);
         assert_eq!(read("1970-01-01t00:00:01z"), 1000);
         assert_eq!(read("2500-01-01T00:00:00Z"), TIME_MS_MAX);
     }
@@ -173,7 +173,7 @@ mod tests {
             "2026-06-18T00:00:00+25",
             "2026-06-18T00:00:00+2500",
             "2026-06-18T00:00:00+080",
-            "2026-06-18T00:00:00+08:00:30",
+            "2026-06-18T00:00:00+08:00:3",
             "2026-06-18T00:00:00,Z",
             "2026-06-18T00:00:00.Z",
             "99999-01-01T00:00:00Z",
