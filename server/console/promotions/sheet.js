@@ -137,6 +137,7 @@ function preview(rows, place) {
   const summary = [...outcomes].map(([outcome, { length }]) => t(`sheet.${outcome}`, { count: length }));
   const ignored = read.ignored?.map(({ heading, cell }) => `${heading} (${cell})`).join(", ");
   const [sheets, totals] = [read.ignored_sheets?.join(", "), read.total_rows?.join(", ")];
+  const notes = read.skipped_notes?.map(({ text, cell }) => `${text} (${cell})`).join(", ");
   // Invalid rows come first, so that they are visible in a long file too.
   const page = pageOf([...bad, ...rows.filter(({ outcome }) => outcome !== "refused")], place.after);
   return [
@@ -148,6 +149,7 @@ function preview(rows, place) {
     ignored && paragraph("notice warning", t("sheet.ignored", { columns: ignored })),
     sheets && paragraph("notice warning", t("sheet.ignored_sheets", { sheets })),
     totals && paragraph("notice", t("sheet.total_rows", { rows: totals })),
+    notes && paragraph("notice", t("sheet.skipped_notes", { notes })),
     rowTable(page.rows),
     pages(place, page.next),
   ];

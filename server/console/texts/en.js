@@ -242,6 +242,7 @@ export const en = {
   "sheet.refused": "{count|bad row|bad rows}",
   "sheet.ignored": "These columns are not read: {columns}",
   "sheet.ignored_sheets": "These sheets are not read: {sheets}",
+  "sheet.skipped_notes": "These titles and notes are skipped: {notes}",
   "sheet.total_rows": "These total rows are skipped: {rows}",
   "sheet.create": "Create {count|promotion|promotions}",
   "sheet.as_shown": "They are created as the preview shows them.",

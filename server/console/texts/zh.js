@@ -241,6 +241,7 @@ export const zh = {
   "sheet.refused": "{count} 行有误",
   "sheet.ignored": "以下列不会导入：{columns}",
   "sheet.ignored_sheets": "以下工作表不会导入：{sheets}",
+  "sheet.skipped_notes": "已跳过的标题和备注：{notes}",
   "sheet.total_rows": "已跳过的合计行：{rows}",
   "sheet.create": "创建 {count} 个活动",
   "sheet.as_shown": "将按预览的内容创建。",

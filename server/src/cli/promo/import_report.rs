@@ -70,15 +70,18 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
     Ok(())
 }
 
-/// Lists the columns, sheets and rows that are not imported, on stderr.
+/// Lists the columns, sheets, notes and rows that are not imported, on stderr.
 pub(super) fn print_left_out(sheet: &Sheet) {
     let columns = sheet.ignored.iter();
     let columns = columns.map(|column| format!("{} ({})", column.heading, column.cell));
     let totals = sheet.total_rows.iter().map(u32::to_string);
+    let notes = sheet.layout.skipped_notes.iter();
+    let notes = notes.map(|note| format!("{} ({})", note.text, note.cell));
     for (label, items) in [
         ("columns that are not read", columns.collect()),
         ("sheets that are not read", sheet.ignored_sheets.clone()),
         ("total rows that are skipped", totals.collect()),
+        ("notes that are skipped", notes.collect()),
     ] {
         if !items.is_empty() {
             print_stderr(printable(&format!("{label}: {}", items.join(", "))));
@@ -126,7 +129,8 @@ fn advice(layout: &Layout) -> Vec<String> {
     if let Some(note) = layout.notes.first() {
         advice.push(format!(
             "If a note applies, state it in the table, or with --currency, --time-zone or --column \
-             'FIELD(UNIT)=COLUMN'. If it does not, add --ignore-note {}.",
+             'FIELD(UNIT)=COLUMN'. If it does not, or the table already says the same, add \
+             --ignore-note {}.",
             note.cell
         ));
     }

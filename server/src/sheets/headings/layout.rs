@@ -14,6 +14,9 @@ pub(crate) struct Layout {
     /// Notes outside the table that may change its meaning.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) notes: Vec<Note>,
+    /// Titles and signatures, which are skipped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) skipped_notes: Vec<Note>,
     /// Required fields that no column holds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) missing: Vec<&'static str>,

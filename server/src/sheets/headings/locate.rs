@@ -108,6 +108,8 @@ pub(super) struct Heading {
 /// The heading rows of a table.
 #[derive(Debug)]
 pub(super) struct HeadingRows {
+    /// The row with the names of the columns. A row that groups them may be above it.
+    pub(super) first_row: u32,
     pub(super) last_row: u32,
     /// One for each column that has a heading or a value, in column order.
     pub(super) headings: Vec<Heading>,
@@ -148,9 +150,20 @@ impl HeadingRows {
         }
         let headings = columns.into_iter().map(|at| heading(grid, &rows, at));
         Ok(HeadingRows {
+            first_row: first.row,
             last_row,
             headings: headings.collect(),
         })
+    }
+
+    /// Whether a cell with this text is part of a heading.
+    pub(super) fn includes(&self, row: u32, at: u32, text: &str) -> bool {
+        let is_group = |heading: &Heading| {
+            let lower = heading.text.strip_prefix(&shortened(text));
+            heading.at == at && lower.is_some_and(|lower| lower.starts_with(' '))
+        };
+        (self.first_row..=self.last_row).contains(&row)
+            || row + 1 == self.first_row && self.headings.iter().any(is_group)
     }
 }
 

@@ -30,6 +30,11 @@ impl Mapping {
         }
         Ok(())
     }
+
+    pub(super) fn ignores_note(&self, cell: &str) -> bool {
+        let mut names = self.ignored_notes.iter();
+        names.any(|name| name.trim().eq_ignore_ascii_case(cell))
+    }
 }
 
 /// Reads one column as one field: `quantity=促销库存`, or `promotion_price(cents)=D`.

@@ -2,17 +2,19 @@
 //!
 //! `locate` finds the heading rows, `names` parses a heading, and `select` chooses a column for
 //! each field, following the user's `mapping`. Then `unread` checks the other columns and `notes`
-//! checks the text around the table, in which `statements` finds ends and discounts. `layout` is
-//! the resulting report.
+//! checks the text around the table. They use `attributes` for status, unit and discount columns,
+//! `statements` for ends and discounts, and `prose` for other text. `layout` is the report.
 //!
 //! Invariant: every column is read, or is listed as ignored, or stops the import.
 
+mod attributes;
 mod field;
 mod layout;
 mod locate;
 mod mapping;
 mod names;
 mod notes;
+mod prose;
 mod select;
 mod statements;
 mod unread;
@@ -23,10 +25,12 @@ pub(super) use locate::{Candidate, Fit, has_values};
 pub(crate) use mapping::{Assignment, Mapping};
 pub(super) use unread::is_remark_on_terms;
 
+use std::collections::HashSet;
+
 use super::Options;
 use super::cell::time::shape;
 use super::cell::unit::Unit;
-use super::cell::{is_none, is_one_of, shortened, trimmed};
+use super::cell::{is_error, is_none, is_one_of, shortened, trimmed};
 use super::error::Error;
 use super::file::{Cells, Confidence, Grid, OTHER_ENCODING, cell_name};
 use field::Topic;
@@ -79,6 +83,8 @@ pub(super) struct Table<'a> {
     /// The columns that are not read and that the user has not explicitly ignored.
     pub(super) unread: Vec<u32>,
     pub(super) encoding: Confidence,
+    /// The rows whose text is a note, although it is in a column that is read.
+    footnote_rows: HashSet<u32>,
 }
 
 impl<'a> Table<'a> {
@@ -121,8 +127,10 @@ impl<'a> Table<'a> {
             columns: Vec::new(),
             unread: Vec::new(),
             encoding,
+            footnote_rows: HashSet::new(),
         };
         let selection = select::select(&header, &options.mapping, &mut table)?;
+        table.footnote_rows = table.find_footnote_rows(&options.mapping);
         let all = header.headings.iter().map(|heading| heading.at);
         table.unread = all
             .filter(|at| !table.reads(*at) && !selection.ignored.contains(at))
@@ -169,9 +177,11 @@ impl<'a> Table<'a> {
         };
         let required = [Field::Id, Field::Quantity].into_iter();
         let missing = required.filter(|field| self.column(*field).is_none());
+        let (notes, skipped_notes) = self.notes(header, &checker, &options.mapping);
         Layout {
             columns: header.headings.iter().map(report).collect(),
-            notes: self.conflicting_notes(&checker, options),
+            notes,
+            skipped_notes,
             missing: missing.map(Field::name).collect(),
         }
     }
@@ -199,10 +209,15 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// Notes are the cells above the headings, in rows without data, and in the heading row where
-    /// nothing is below them.
-    fn conflicting_notes(&self, checker: &NoteChecker<'_>, options: &Options) -> Vec<Note> {
-        let mut notes = Vec::new();
+    /// The notes that stop the import, and those that are skipped. Notes are the cells above the
+    /// headings, in rows without data, and in the heading row where nothing is below them.
+    fn notes(
+        &self,
+        header: &HeadingRows,
+        checker: &NoteChecker<'_>,
+        mapping: &Mapping,
+    ) -> (Vec<Note>, Vec<Note>) {
+        let (mut unclear, mut skipped) = (Vec::new(), Vec::new());
         for (row, cells) in &self.grid.rows {
             let is_note = |at: u32| match row.cmp(&self.heading_row) {
                 std::cmp::Ordering::Less => self.grid.at(self.heading_row, at) != cells.at(at),
@@ -211,24 +226,45 @@ impl<'a> Table<'a> {
                 }
                 std::cmp::Ordering::Greater => true,
             };
-            if *row > self.heading_row && self.has_data(cells) {
+            let is_below = *row > self.heading_row;
+            if is_below && self.has_data(*row, cells) {
                 continue;
             }
             for (at, text) in cells.filled.iter().filter(|(at, _)| is_note(*at)) {
                 let cell = cell_name(*at, *row);
-                let mut ignored = options.mapping.ignored_notes.iter();
-                if notes.len() < NOTES_MAX
-                    && !ignored.any(|name| name.trim().eq_ignore_ascii_case(&cell))
-                    && checker.conflicts(text)
-                {
-                    notes.push(Note {
-                        cell,
-                        text: shortened(text),
-                    });
+                if unclear.len() == NOTES_MAX || mapping.ignores_note(&cell) {
+                    continue;
+                }
+                // The unused rows of a template keep their row numbers and formulas.
+                let is_leftover =
+                    is_below && (!text.contains(char::is_alphabetic) || is_error(text));
+                let is_prose =
+                    !is_leftover && !trimmed(text).is_empty() && !header.includes(*row, *at, text);
+                let note = Note {
+                    cell,
+                    text: shortened(text),
+                };
+                if checker.conflicts(text) || is_prose && !checker.is_harmless(text) {
+                    unclear.push(note);
+                } else if is_prose && skipped.len() < NOTES_MAX {
+                    skipped.push(note);
                 }
             }
         }
-        notes
+        (unclear, skipped)
+    }
+
+    /// The rows that start in the first column or the id column, and hold only notes.
+    fn find_footnote_rows(&self, mapping: &Mapping) -> HashSet<u32> {
+        let id = self.column(Field::Id).map(|column| column.at);
+        let rows = self.rows().filter(|(row, cells)| {
+            let is_note = |(at, text): &(u32, String)| {
+                prose::is_sentence(text) || mapping.ignores_note(&cell_name(*at, *row))
+            };
+            let first = cells.filled.first().map(|(at, _)| *at);
+            (first == Some(0) || first == id) && cells.filled.iter().rev().all(is_note)
+        });
+        rows.map(|(row, _)| row).collect()
     }
 
     pub(super) fn column(&self, field: Field) -> Option<&Column> {
@@ -240,13 +276,14 @@ impl<'a> Table<'a> {
     /// The rows below the headings that have something in a column that is read.
     pub(super) fn rows(&self) -> impl Iterator<Item = (u32, &'a Cells)> {
         let rows = self.grid.rows.range(self.heading_row + 1..);
-        let rows = rows.filter(|(_, cells)| self.has_data(cells));
+        let rows = rows.filter(|(row, cells)| self.has_data(**row, cells));
         rows.map(|(row, cells)| (*row, cells))
     }
 
-    fn has_data(&self, cells: &Cells) -> bool {
+    fn has_data(&self, row: u32, cells: &Cells) -> bool {
         let mut read = self.columns.iter().map(|column| cells.at(column.at));
-        self.columns.is_empty() || read.any(|text| !trimmed(text).is_empty())
+        !self.footnote_rows.contains(&row)
+            && (self.columns.is_empty() || read.any(|text| !trimmed(text).is_empty()))
     }
 
     fn reads(&self, at: u32) -> bool {

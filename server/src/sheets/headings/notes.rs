@@ -2,19 +2,22 @@
 //!
 //! A note is free text, so it is never applied. If it states a unit, a currency, a time zone, a
 //! start, an end or a limit that the columns do not have, it stops the import. So does a discount.
+//! Any other note passes only if `prose` recognises it as a plain title or signature.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::field::{Field, Topic};
+use super::prose::{self, KnownTimes};
 use super::{Column, Table, statements};
 use crate::sheets::Options;
 use crate::sheets::cell::time::shape;
 use crate::sheets::cell::unit::{Measure, Unit, without_introduction};
 use crate::sheets::cell::{is_one_of, mentions, money, normalized};
 
-/// Only the start of a very long note is checked, to limit the time that one file can take.
-const NOTE_BYTES_MAX: usize = 4096;
+/// Words that may come before the unit in a clause such as "All prices are in USD".
+const SUBJECTS: &str = "所有|全部|以下|本表|金额|价格|数量|时间|均|all |prices|price|amounts|quantities|\
+    times|time zone|currency|units|unit|are |is |in |:";
 
 /// Words after which a note declares a unit.
 const DECLARATIONS: [&str; 8] = [
@@ -41,6 +44,8 @@ pub(super) struct NoteChecker<'a> {
     options: &'a Options,
     /// Each price column, with the currency of its first price.
     prices: Vec<(&'a Column, String)>,
+    /// Whether any row has a start.
+    has_start: bool,
     /// Whether any row has an end.
     has_end: bool,
 }
@@ -56,20 +61,22 @@ impl<'a> NoteChecker<'a> {
                 currency.unwrap_or_else(|| money::CURRENCY_DEFAULT.to_owned()),
             )
         };
-        let mut ends = [Field::End, Field::EndDay]
-            .into_iter()
-            .filter_map(|field| table.column(field));
+        let is_filled = |field| {
+            let column = table.column(field);
+            column.is_some_and(|column| table.values(column.at).next().is_some())
+        };
         NoteChecker {
             table,
             options,
             prices: table.about(Topic::Money).map(with_currency).collect(),
-            has_end: ends.any(|end| table.values(end.at).next().is_some()) || table.has_period(),
+            has_start: is_filled(Field::Start) || is_filled(Field::StartDay),
+            has_end: is_filled(Field::End) || is_filled(Field::EndDay) || table.has_period(),
         }
     }
 
     /// Whether the note states something that the table is not read with.
     pub(super) fn conflicts(&self, note: &str) -> bool {
-        let note = &note[..note.floor_char_boundary(NOTE_BYTES_MAX)];
+        let note = prose::checked_part(note);
         let text = normalized(note).replace(" +", "+").replace(" -", "-");
         let has = |field| self.table.column(field).is_some();
         let states_limit = mentions(&text, "限购|限購|limit") && text.contains(char::is_numeric);
@@ -83,6 +90,32 @@ impl<'a> NoteChecker<'a> {
             || states_limit && self.table.about(Topic::Limit).next().is_none()
             || declared(&text).any(|word| self.agrees(word) != Some(true))
             || words(&text, note).any(|word| self.agrees(word) == Some(false))
+    }
+
+    /// Whether the note is a plain title or signature, apart from units that the table is read
+    /// with.
+    pub(super) fn is_harmless(&self, note: &str) -> bool {
+        let text = normalized(prose::checked_part(note));
+        let text = text.replace(" +", "+").replace(" - ", ",");
+        let clauses = text.split(|c| c != ' ' && is_separator(c));
+        // In Chinese, a space separates clauses too.
+        let clauses = clauses.flat_map(|clause| clause.split(|c| c == ' ' && !clause.is_ascii()));
+        let rest = clauses.filter(|clause| !self.is_own_unit(without_subject(clause)));
+        let rest = rest.collect::<Vec<_>>().join(" ");
+        let known = KnownTimes {
+            start: self.has_start,
+            end: self.has_end,
+            document: mentions(&rest, DOCUMENT_DATES),
+        };
+        rest.is_empty() || prose::is_plain(&rest, known)
+    }
+
+    /// Whether a normalized word is a unit, currency or time zone that the table is read with.
+    pub(super) fn is_own_unit(&self, word: &str) -> bool {
+        let mut measures = [Measure::Count, Measure::Money, Measure::Time].into_iter();
+        !word.is_empty()
+            && measures.any(|measure| Unit::default().add_word(measure, word))
+            && self.agrees(word) == Some(true)
     }
 
     /// Whether the whole cell is a unit, currency or time zone that the table is not read with.
@@ -131,6 +164,15 @@ impl<'a> NoteChecker<'a> {
 
 pub(super) fn is_separator(c: char) -> bool {
     " ()[]【】,;、。!?|\"“”".contains(c)
+}
+
+/// Reduces `所有价格以分为单位` and "all prices in usd" to the unit.
+fn without_subject(clause: &str) -> &str {
+    let mut rest = clause.trim().trim_end_matches('.');
+    while let Some(shorter) = SUBJECTS.split('|').find_map(|word| rest.strip_prefix(word)) {
+        rest = shorter.trim_start();
+    }
+    without_introduction(rest)
 }
 
 /// The words that are certainly units: those after `单位：`, and the [`EMBEDDED`] ones.

@@ -2,17 +2,17 @@
 //!
 //! A column matters if its heading or its values suggest a term of the sale, and the columns that
 //! are read do not already state that term unambiguously. The word lists only refine this rule: a
-//! column of numbers or times under an unknown heading matters too.
+//! column of numbers, times or terms in words under an unknown heading matters too.
 
 use super::field::{Field, Topic};
 use super::locate::Heading;
 use super::notes::NoteChecker;
-use super::{Column, Table};
+use super::{Column, Table, attributes, prose};
 use crate::sheets::cell::time::shape;
 use crate::sheets::cell::{is_error, is_one_of, mentions, money, normalized, number, trimmed};
 
 /// The counters of `promo list -o csv`, and other whole headings that are not terms.
-const REPORTS: &str = "state|added|remaining|held|confirmed|returned|状态|追加数|剩余数|待支付|\
+const REPORTS: &str = "added|remaining|held|confirmed|returned|追加数|剩余数|待支付|\
     已支付|已退回|#|序|行";
 
 /// Words for facts about a product or a plan that are not terms of the sale.
@@ -44,7 +44,8 @@ const TOPICS: [(Topic, &str); 4] = [
     ),
     (
         Topic::Time,
-        "时|時|日期|天数|场次|开始|结束|截止|开抢|开售|date|time|start|end|until|from|slot|period|duration|expiry|expire",
+        "时|時|日期|天数|场次|开始|结束|截止|开抢|开售|下架|停售|when|date|time|\
+        start|end|until|from|slot|period|duration|expiry|expire",
     ),
     (
         Topic::Stock,
@@ -56,15 +57,15 @@ const TOPICS: [(Topic, &str); 4] = [
 const SALE: &str =
     "活动|活動|秒杀|促销|抢|投放|报名|特价|限时|promo|promotion|sale|flash|deal|campaign";
 
-/// Words for figures that follow from two prices, or from a start and an end.
-const DERIVED: &str = "折扣|力度|时长|天数|duration|discount";
+/// Words for figures that follow from a start and an end.
+const DERIVED: &str = "时长|天数|duration";
 
 /// Words that mark a heading as a correction of another column.
 const REVISED: &str = "新|最终|调整|修改|改后|实际|审核|new|final|revised|adjusted|actual|updated|\
     modified|approved";
 
 /// Words for a column that switches rows on and off, and the values that mean "off".
-const SWITCHES: &str = "参加|参与|启用|上线|生效|enabled|active|include|participate";
+const SWITCHES: &str = "参加|参与|启用|上架|上线|生效|enabled|active|include|participate";
 const OFF: &str = "否|不|不参加|不参与|×|no|n|false|0";
 
 /// A number with at least this many digits is a code, such as a barcode or a phone number.
@@ -83,6 +84,11 @@ pub(super) fn matters(heading: &Heading, table: &Table<'_>, notes: &NoteChecker<
         .unwrap_or_default()
         .trim();
     let known = heading.meaning.as_ref().map(|meaning| meaning.field);
+    if known.is_none()
+        && let Some(contradicts) = attributes::contradicts(name, heading.at, table, notes)
+    {
+        return contradicts;
+    }
     let topic = match known {
         Some(field) if table.column(field).is_some_and(|read| read.is_assigned) => return false,
         Some(field) if field.topic().is_none() => return field.measure().is_some(),
@@ -109,8 +115,19 @@ pub(super) fn matters(heading: &Heading, table: &Table<'_>, notes: &NoteChecker<
         .columns
         .iter()
         .any(|read| table.repeats(read, topic, heading.at));
-    if is_repeated || !values.iter().any(has_figure) {
+    if is_repeated {
         return false;
+    }
+    if !values.iter().any(has_figure) {
+        // Words such as "Black Friday" can state a term that the table lacks.
+        let is_stated = match topic {
+            Topic::Limit | Topic::Stock => table.about(topic).next().is_some(),
+            Topic::Time if known.is_some_and(|field| field.without_date() == Field::Start) => {
+                has_exact_start(table)
+            }
+            Topic::Money | Topic::Time => is_settled(topic, heading, table),
+        };
+        return !is_stated && !values.iter().all(|v| is_one_of(&normalized(v), OFF));
     }
     if topic == Topic::Time && known.is_some_and(|field| field.without_date() == Field::Start) {
         // A label such as 20点场 next to a full start adds nothing. A period may add the end.
@@ -186,6 +203,9 @@ fn values_matter(values: &[&str], table: &Table<'_>) -> bool {
     if are_most(&is_time) {
         return false;
     }
+    if are_most(&|v| prose::states_term(v) || prose::names_currency_or_time(v)) {
+        return true;
+    }
     let is_row_number = values.len() > 1
         && (1_u32..)
             .zip(values)
@@ -234,4 +254,5 @@ pub(in crate::sheets) fn is_remark_on_terms(cell: &str) -> bool {
         &text,
         "取消|作废|不参加|不上|暂停|cancelled|canceled|withdrawn",
     ) || mentions(&text, terms) && text.contains(|c: char| c.is_ascii_digit())
+        || prose::states_term(cell)
 }

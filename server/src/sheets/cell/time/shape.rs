@@ -18,11 +18,23 @@ pub(in crate::sheets) fn period(cell: &str) -> Option<(String, String)> {
     let mut marks = UNTIL.iter().flat_map(|mark| text.match_indices(mark));
     marks.find_map(|(at, mark)| {
         let (start, end) = (&text[..at], &text[at + mark.len()..]);
+        if let Some(start) = with_half_of_day(start, end) {
+            return Some((start, end.to_owned()));
+        }
         // A PM or an offset at the end, as in 8:00-10:00 PM, may or may not apply to both times.
         let is_pm_once = end.contains("pm") && !start.contains('m');
         let is_clear = offset_of(start)? == offset_of(end)? && !is_pm_once;
         is_clear.then(|| (start.to_owned(), end.to_owned()))
     })
+}
+
+/// For `8-10pm`, the start with the AM or PM of the end. A bare hour is not a time by itself.
+fn with_half_of_day(start: &str, end: &str) -> Option<String> {
+    let half = ["am", "pm"].into_iter().find(|half| end.ends_with(half))?;
+    let hour: u8 = start.trim_end().rsplit(' ').next()?.parse().ok()?;
+    let start = format!("{start} {half}");
+    let (from, _) = as_written(&start).ok().or_else(|| as_clock(&start))?;
+    (hour <= 12 && from.time() < as_clock(end)?.0.time()).then_some(start)
 }
 
 /// Combines a time with the `day` from a separate column.
@@ -38,7 +50,8 @@ pub(in crate::sheets) fn on_day(day: &str, cell: &str) -> Result<String, CellErr
 }
 
 /// Completes an `end` that is only a time of day with the date of `start`, if both have the same
-/// offset. In `晚上8点-10点`, the end also takes the part of the day from the start.
+/// offset. In `晚上8点-10点`, the end also takes the part of the day from the start. In
+/// `晚上10点-2点`, it is on the next day.
 pub(in crate::sheets) fn complete_end(start: &str, end: &str) -> String {
     let (Ok((from, offset)), Some((until, own))) = (as_written(start), as_clock(end)) else {
         return end.to_owned();
@@ -50,11 +63,14 @@ pub(in crate::sheets) fn complete_end(start: &str, end: &str) -> String {
         let mut words = PARTS_OF_DAY.iter().flat_map(|(words, _)| words.split('|'));
         words.find(|word| normalized(text).contains(word))
     };
-    let in_same_part = part_of_day(start)
-        .filter(|_| until.time() <= from.time() && part_of_day(end).is_none())
+    let start_part = part_of_day(start).filter(|_| until.time() <= from.time());
+    let in_same_part = start_part
+        .filter(|_| part_of_day(end).is_none())
         .map(|part| format!("{} {part} {end}", from.date()))
         .filter(|text| as_written(text).is_ok());
-    in_same_part.unwrap_or_else(|| format!("{} {end}", from.date()))
+    let is_overnight = start_part.is_some_and(|part| part.contains('晚')) && until.hour() < 7;
+    let next_day = from.date().tomorrow().ok().filter(|_| is_overnight);
+    in_same_part.unwrap_or_else(|| format!("{} {end}", next_day.unwrap_or(from.date())))
 }
 
 /// For `2027-11-11 10:00:00-12:00`, which is either a period or a time with an offset: the hour

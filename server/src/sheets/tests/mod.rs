@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
+mod prose;
+
 /// 20:00 and 22:00 on 2127-11-11 in Shanghai.
 const EIGHT: &str = "2127-11-11T12:00:00.000Z";
 const TEN: &str = "2127-11-11T14:00:00.000Z";
