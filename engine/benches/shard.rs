@@ -39,7 +39,7 @@ const BATCH: usize = 1_000;
 
 const NOW: UnixMs = UnixMs(1_750_000_000_000);
 
-/// Tells a child process to report its memory instead.
+/// If this environment variable is set, the process reports its memory use and runs no benchmark.
 const MEMORY: &str = "QIANG_BENCH_MEMORY";
 
 fn main() {

@@ -29,7 +29,7 @@ use crate::node::messages::{
     Introduction, MetaRequest, MetaResponse, RecoverRequest, ShardRequest,
 };
 use crate::peer::rpc::{GroupMessage, MessageKind, encode_response};
-use crate::peer::{Handler, Incoming, Lane, Responder};
+use crate::peer::{Handler, Incoming, Responder, TrafficClass};
 use crate::runtime::{blocking, random_u64};
 use crate::snapshot::SnapshotFile;
 
@@ -81,8 +81,8 @@ impl Handler for PeerHandler {
         };
         let allowed = match kind {
             MessageKind::Introduce | MessageKind::Number => true,
-            MessageKind::Recover => from.is_member && from.lane == Lane::Recovery,
-            _ => from.is_member && from.lane != Lane::Recovery,
+            MessageKind::Recover => from.is_member && from.class == TrafficClass::Recovery,
+            _ => from.is_member && from.class != TrafficClass::Recovery,
         };
         if !allowed {
             tracing::warn!(

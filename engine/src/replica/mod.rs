@@ -31,8 +31,8 @@ pub struct Replica {
     part: Option<Range<usize>>,
     /// The id of the last applied batch.
     pub last_batch: BatchId,
-    /// The log indexes of void (skipped) batches, in ascending order. Readers of flows skip them.
-    pub voids: Vec<u64>,
+    /// The log indexes of skipped batches, in ascending order. They have no flows.
+    pub skipped_entries: Vec<u64>,
 }
 
 /// The result of applying a batch.
@@ -41,7 +41,7 @@ pub enum Applied {
     /// Its records were applied.
     Effective,
     /// Its predecessor is not the last applied batch, so it was skipped.
-    Void,
+    Skipped,
 }
 
 /// An error that stops the shards: the log or the state is damaged, or there is a bug.
@@ -93,7 +93,7 @@ impl Replica {
                 .collect(),
             part: None,
             last_batch: BatchId::default(),
-            voids: Vec::new(),
+            skipped_entries: Vec::new(),
         }
     }
 
@@ -162,7 +162,7 @@ impl Replica {
             let index = *index;
             let undecodable = |source| Fatal::Decode { index, source };
             let (batch_id, previous) = Batch::peek(bytes).map_err(undecodable)?;
-            if self.advance(index, batch_id, previous) == Applied::Void {
+            if self.advance(index, batch_id, previous) == Applied::Skipped {
                 continue;
             }
             for part in parts_in(bytes) {
@@ -225,11 +225,11 @@ impl Replica {
     }
 
     /// Records this batch as the last applied one. If its predecessor is not the last applied
-    /// batch, records it as void instead.
+    /// batch, records it as skipped instead.
     fn advance(&mut self, index: u64, batch_id: BatchId, previous: BatchId) -> Applied {
         if previous != self.last_batch {
-            self.voids.push(index);
-            return Applied::Void;
+            self.skipped_entries.push(index);
+            return Applied::Skipped;
         }
         self.last_batch = batch_id;
         Applied::Effective
@@ -305,7 +305,7 @@ impl Clone for Replica {
             actors: self.actors.iter().map(|actor| copy(actor)).collect(),
             part: self.part.clone(),
             last_batch: self.last_batch,
-            voids: self.voids.clone(),
+            skipped_entries: self.skipped_entries.clone(),
         }
     }
 }

@@ -36,8 +36,8 @@ pub struct Head {
     pub shards: usize,
     /// The id of the last applied batch.
     pub last_batch: BatchId,
-    /// The log indexes of void (skipped) batches, in ascending order.
-    pub voids: Vec<u64>,
+    /// The log indexes of skipped batches, in ascending order.
+    pub skipped_entries: Vec<u64>,
 }
 
 /// The progress of saving one shard.
@@ -61,7 +61,7 @@ impl Replica {
         Head {
             shards,
             last_batch: self.last_batch,
-            voids: self.voids.clone(),
+            skipped_entries: self.skipped_entries.clone(),
         }
     }
 
@@ -123,7 +123,8 @@ impl Replica {
         executor: &dyn Executor,
     ) -> Result<Self, LoadError> {
         let mut replica = Replica::new(shards.end, hash_seed).part(shards.clone());
-        (replica.last_batch, replica.voids) = (head.last_batch, head.voids.clone());
+        (replica.last_batch, replica.skipped_entries) =
+            (head.last_batch, head.skipped_entries.clone());
         let (mut wave, mut wave_bytes) = (Wave::new(), 0);
         for shard in shards.map(ShardIndex::from_index) {
             let mut blocks = BlockReader::new(input)?;
@@ -181,7 +182,10 @@ impl Head {
     /// Writes the header.
     pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let mut head = vec![HEAD_VERSION];
-        codec::put(&(self.shards, self.last_batch, &self.voids), &mut head);
+        codec::put(
+            &(self.shards, self.last_batch, &self.skipped_entries),
+            &mut head,
+        );
         write_block(out, &head)
     }
 
@@ -198,21 +202,21 @@ impl Head {
     fn decode(head: &[u8]) -> Result<Self, DecodeError> {
         let Some((&HEAD_VERSION, mut rest)) = head.split_first() else {
             // Version 1 is from the data format in which every shard had its own log.
-            let (last_batch, voids) = codec::decode(head)?;
+            let (last_batch, skipped_entries) = codec::decode(head)?;
             return Ok(Head {
                 shards: 1,
                 last_batch,
-                voids,
+                skipped_entries,
             });
         };
-        let (shards, last_batch, voids) = codec::take(&mut rest)?;
+        let (shards, last_batch, skipped_entries) = codec::take(&mut rest)?;
         if !rest.is_empty() {
             return Err(DecodeError::Trailing { bytes: rest.len() });
         }
         Ok(Head {
             shards,
             last_batch,
-            voids,
+            skipped_entries,
         })
     }
 }

@@ -34,9 +34,9 @@ impl<R> Sequencer<R> {
                 self.abort_pending()?;
                 break;
             } else {
-                // A void (skipped) batch: its predecessor was never committed, or comes later. If
+                // A skipped batch: its predecessor was never committed, or comes later. If
                 // this node proposed it, no other event will report that.
-                self.replica.voids.push(index);
+                self.replica.skipped_entries.push(index);
                 self.handle_refused(batch_id)?;
             }
             batches = rest;
@@ -94,7 +94,7 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Handles a proposal that Raft refused to append, or that is void in the log. Each batch
+    /// Handles a proposal that Raft refused to append, or that is skipped in the log. Each batch
     /// depends on the one before it, so neither this batch nor any later pending batch can take
     /// effect.
     pub fn handle_refused(&mut self, batch_id: BatchId) -> Result<(), Fatal> {

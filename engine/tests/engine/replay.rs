@@ -99,8 +99,8 @@ impl Follower {
             "a saved state is loaded as it was"
         );
         assert_eq!(
-            (loaded.last_batch, &loaded.voids),
-            (self.replica.last_batch, &self.replica.voids)
+            (loaded.last_batch, &loaded.skipped_entries),
+            (self.replica.last_batch, &self.replica.skipped_entries)
         );
         self.replica = loaded;
     }
@@ -210,7 +210,7 @@ fn a_checkpoint_of_another_state_stops_the_replica() {
 }
 
 #[test]
-fn a_batch_that_does_not_follow_the_tail_is_void() {
+fn a_batch_that_does_not_follow_the_last_one_is_skipped() {
     let records = two_grabs(0).records;
     let batch = |period, seq, prev_id, record: &Record| Batch {
         batch_id: BatchId { period, seq },
@@ -223,12 +223,12 @@ fn a_batch_that_does_not_follow_the_tail_is_void() {
     // Its predecessor (4, 2) was refused and never came into the log.
     let orphan = batch(4, 3, BatchId { period: 4, seq: 2 }, &records[1]);
     let before = replica.clone();
-    assert_eq!(replica.apply_batch(2, &orphan).unwrap(), Applied::Void);
+    assert_eq!(replica.apply_batch(2, &orphan).unwrap(), Applied::Skipped);
     assert!(replica.shards().eq(before.shards()));
     let next = batch(9, 1, first.batch_id, &records[1]);
     assert_eq!(replica.apply_batch(3, &next).unwrap(), Applied::Effective);
     assert_eq!(
-        (replica.last_batch, replica.voids),
+        (replica.last_batch, replica.skipped_entries),
         (next.batch_id, vec![2])
     );
 }

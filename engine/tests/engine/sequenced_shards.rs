@@ -323,7 +323,7 @@ proptest! {
         let next = Replica::load(&mut next.as_slice(), 6, &SingleThread).unwrap();
         prop_assert!(next.shards().eq(shared.follower.shards()));
         prop_assert_eq!(next.last_batch, shared.follower.last_batch);
-        prop_assert_eq!(next.voids, shared.follower.voids);
+        prop_assert_eq!(next.skipped_entries, shared.follower.skipped_entries);
     }
 }
 

@@ -79,7 +79,7 @@ impl SequencerScript {
         self.sequencer.handle_batch(index, bytes).unwrap();
         match folded {
             Applied::Effective => format!("entry {index} is effective"),
-            Applied::Void => format!("entry {index} is void"),
+            Applied::Skipped => format!("entry {index} is void"),
         }
     }
 
@@ -246,7 +246,7 @@ impl Script for SequencerScript {
                     "not ready"
                 },
                 self.sequencer.pending(),
-                self.sequencer.replica().voids.len(),
+                self.sequencer.replica().skipped_entries.len(),
             )),
             verb => panic!("no such verb: {verb}"),
         }

@@ -21,7 +21,7 @@ use crate::legacy::old_logs::{flow_groups, gaps_of};
 use crate::log::group_id::{META_GROUP, name};
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
-use crate::peer::Lane;
+use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::{blocking, capacity};
 
@@ -262,7 +262,7 @@ impl Node {
     ) -> Result<T, rpc::Error> {
         let payload = codec::encode(request);
         let peers = &self.groups().peers;
-        let call = peers.call(node, Lane::Bulk, MessageKind::Shard as u8, &payload);
+        let call = peers.call(node, TrafficClass::Bulk, MessageKind::Shard as u8, &payload);
         rpc::decode_response(call.with_timeout(timeout).await)
     }
 }

@@ -1,7 +1,7 @@
 //! Support for the server's timeline: reading the log batch by batch, and querying other nodes for
 //! their counts. The server defines the requests and responses. They are opaque bytes here.
 //!
-//! Invariant: only committed batches are returned, and void (skipped) batches are left out.
+//! Invariant: only committed batches are returned, and skipped batches are left out.
 
 use std::io;
 use std::time::Duration;
@@ -77,10 +77,10 @@ impl Node {
         let values = log.read(index, end, READ_BYTES).map_err(io::Error::other)?;
         let mut batches = Vec::with_capacity(values.len());
         for (index, value) in (index..).zip(&values) {
-            batches.extend(batch_in(index, value)?.filter(|_| !group.is_void(index)));
+            batches.extend(batch_in(index, value)?.filter(|_| !group.is_skipped(index)));
         }
-        // A reset of the group during the read clears its list of void batches, so the result could
-        // include skipped batches.
+        // A reset of the group during the read clears its list of skipped batches, so the result
+        // could include skipped batches.
         if values.is_empty() || *group.applied.borrow() + 1 < end {
             return Ok(LogChunk::End);
         }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::commands::forward::{ForwardResponse, Forwarded, RELAY_FLAG};
 use crate::group::groups::Groups;
-use crate::peer::Lane;
+use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::spawn;
 
@@ -75,7 +75,7 @@ async fn probe(groups: &Groups) -> Option<u64> {
     let nothing = codec::encode(&nothing);
     let probes = others.map(|id| {
         let kind = MessageKind::Forward as u8;
-        let call = groups.peers.call(id, Lane::Forward, kind, &nothing);
+        let call = groups.peers.call(id, TrafficClass::Forward, kind, &nothing);
         async move {
             match rpc::decode_response(call.with_timeout(PROBE_TIMEOUT).await).ok()? {
                 ForwardResponse::NotLeader { leader: Some(_) } => Some(id),

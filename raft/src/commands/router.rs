@@ -26,7 +26,7 @@ use crate::mailbox::command_batch::{
     CommandBatch, CommandResult, PerCommand, shard_index_of, shard_of_grab,
 };
 use crate::peer::rpc::{self, MessageKind};
-use crate::peer::{CallError, Lane, Responder};
+use crate::peer::{CallError, Responder, TrafficClass};
 use crate::runtime::spawn;
 
 /// The first and the longest backoff before a retry.
@@ -414,10 +414,12 @@ impl Router {
             commands,
         };
         let payload = codec::encode(&forwarded);
-        let call =
-            self.groups
-                .peers
-                .call(node, Lane::Forward, MessageKind::Forward as u8, &payload);
+        let call = self.groups.peers.call(
+            node,
+            TrafficClass::Forward,
+            MessageKind::Forward as u8,
+            &payload,
+        );
         match rpc::decode_response::<ForwardResponse>(call.with_timeout(timeout).await) {
             Ok(ForwardResponse::Decided(outcomes)) if outcomes.len() == commands.len() => {
                 AttemptResult::Completed(outcomes)

@@ -28,7 +28,7 @@ use crate::log::group_id::{GROUPS, META_GROUP, SALES};
 use crate::log::types::Payload;
 use crate::node::Node;
 use crate::node::messages::{Introduction, MetaRequest, MetaResponse, NodeReport, ShardRequest};
-use crate::peer::Lane;
+use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::random_u64;
 
@@ -260,7 +260,7 @@ impl Node {
         let call = self
             .groups()
             .peers
-            .call(node, Lane::Control, kind as u8, &payload);
+            .call(node, TrafficClass::Control, kind as u8, &payload);
         rpc::decode_response(call.with_timeout(timeout).await)
     }
 

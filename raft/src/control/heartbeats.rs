@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::control::witness::Leaderless;
 use crate::lease::liveness::NodeHeartbeat;
 use crate::node::Node;
-use crate::peer::Lane;
+use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::{sleep_to_tick, spawn};
 
@@ -37,7 +37,9 @@ pub async fn run_heartbeats(node: Node) {
         for other in others.filter(|other| *other > node.node_id()) {
             let requested_at = Instant::now();
             let kind = MessageKind::NodeHeartbeat as u8;
-            let call = groups.peers.call(other, Lane::Control, kind, &heartbeat);
+            let call = groups
+                .peers
+                .call(other, TrafficClass::Control, kind, &heartbeat);
             let (groups, timeout) = (groups.clone(), 2 * interval);
             spawn(async move {
                 if let Ok(heartbeat) =
@@ -64,7 +66,7 @@ fn compare_clocks(node: &Node, heartbeat: usize) {
         }
         let (clock, requested_at) = (clock.clone(), Instant::now());
         let peers = &node.groups().peers;
-        let call = peers.call(other, Lane::Control, MessageKind::Clock as u8, &[]);
+        let call = peers.call(other, TrafficClass::Control, MessageKind::Clock as u8, &[]);
         spawn(async move {
             if let Ok(reported) =
                 rpc::decode_response::<UnixMs>(call.with_timeout(CLOCK_TIMEOUT).await)

@@ -1,4 +1,4 @@
-//! Reads flows: the committed records of one shard, in log order. Void (skipped) batches are left
+//! Reads flows: the committed records of one shard, in log order. Skipped batches are left
 //! out.
 //!
 //! A cursor is `index << 16 | position`. Cursors are unique and increase in commit order, so a
@@ -249,11 +249,11 @@ impl FlowReader {
                 let storage =
                     |error: String| FlowError::Storage(format!("log entry {next}: {error}"));
                 let batch = batch_in(next, value).map_err(|error| storage(error.to_string()))?;
-                let (shard_index, is_void) = match old {
-                    Some(old) => (old.shard_index, old.is_void(next)),
-                    None => (self.shard.shard_index(), self.group.is_void(next)),
+                let (shard_index, is_skipped) = match old {
+                    Some(old) => (old.shard_index, old.is_skipped(next)),
+                    None => (self.shard.shard_index(), self.group.is_skipped(next)),
                 };
-                if let Some(batch) = batch.filter(|_| !is_void) {
+                if let Some(batch) = batch.filter(|_| !is_skipped) {
                     let records = Batch::records_of(shard_index, &batch)
                         .map_err(|error| storage(error.to_string()))?;
                     let known = flows.len();
@@ -267,8 +267,8 @@ impl FlowReader {
                 }
             }
         }
-        // A reset of the group during the read clears its list of void batches, so the result could
-        // include skipped records.
+        // A reset of the group during the read clears its list of skipped batches, so the result
+        // could include skipped records.
         if *self.group.applied.borrow() < applied {
             return Err(FlowError::Unavailable);
         }

@@ -188,7 +188,7 @@ fn the_oldest_cursor_is_reported_after_retention_has_passed_the_legacy_logs() {
         shard_index: ShardIndex(0),
         last_index: 2,
         next_index: 6,
-        voids: Vec::new(),
+        skipped_entries: Vec::new(),
     });
     test_log.skip_to(7);
     test_log.append(8, 1, 0);

@@ -117,7 +117,7 @@ fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
 fn record_deleted(groups: &Groups, log: &GroupLog, end: u64) {
     let (shards, store) = (&groups.shards, &groups.store);
     let mut deleted = shards.deleted().clone();
-    deleted.scan(log, end, |index| shards.is_void(index));
+    deleted.scan(log, end, |index| shards.is_skipped(index));
     // Delete the entries anyway: they may be what fills the disk.
     if let Err(error) = deleted.save(store) {
         tracing::warn!(%error, "cannot write the file `deleted-flows`; after a restart, readers of idle shards may get flows_forgotten");

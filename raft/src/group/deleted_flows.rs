@@ -73,7 +73,7 @@ impl DeletedFlows {
     }
 
     /// Adds the entries before `end`, which are about to be deleted. Blocks on the disk.
-    pub fn scan(&mut self, log: &GroupLog, end: u64, is_void: impl Fn(u64) -> bool) {
+    pub fn scan(&mut self, log: &GroupLog, end: u64, is_skipped: impl Fn(u64) -> bool) {
         // Do not read entries from before the legacy logs were merged into one, because they number
         // their shards differently.
         let joined = log.joined_up_to().map_or(0, |joined| joined + 1);
@@ -87,7 +87,7 @@ impl DeletedFlows {
                 let Ok(batch) = batch_in(self.end, &value) else {
                     return self.skip_unread(end);
                 };
-                let batch = batch.filter(|_| !is_void(self.end)).unwrap_or_default();
+                let batch = batch.filter(|_| !is_skipped(self.end)).unwrap_or_default();
                 for shard_index in Batch::shard_indexes_in(&batch) {
                     if let Some(last) = self.last.get_mut(shard_index.index()) {
                         *last = self.end;

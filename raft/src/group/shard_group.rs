@@ -51,9 +51,9 @@ pub struct ShardGroup {
     pub notifier: FlowNotifier,
     /// Tracks which shards had flows in the entries that retention deleted.
     deleted: Mutex<DeletedFlows>,
-    /// The log indexes of void (skipped) batches, ascending. A batch is void if it was decided on
+    /// The log indexes of skipped batches, ascending. A batch is skipped if it was decided on
     /// top of a batch that was never applied.
-    pub voids: RwLock<Vec<u64>>,
+    pub skipped_entries: RwLock<Vec<u64>>,
     /// Why the group was stopped, if it was.
     stopped: RwLock<Option<String>>,
     pub deciding: AtomicBool,
@@ -105,7 +105,7 @@ impl ShardGroup {
             applied: watch::Sender::new(0),
             notifier: FlowNotifier::default(),
             deleted: Mutex::default(),
-            voids: RwLock::default(),
+            skipped_entries: RwLock::default(),
             stopped: RwLock::default(),
             deciding: AtomicBool::new(false),
             pending: AtomicUsize::new(0),
@@ -212,22 +212,27 @@ impl ShardGroup {
     /// Publishes the sequencer's progress and statistics.
     pub fn publish(&self, sequencer: &mut Sequencer<ReplySender>) {
         let index = sequencer.applied_index();
-        let voids = &sequencer.replica().voids;
+        let skipped_entries = &sequencer.replica().skipped_entries;
         let publish_applied = || {
             self.applied
                 .send_if_modified(|published| std::mem::replace(published, index) != index)
         };
-        // Readers rely on `voids` being complete up to the applied index. So when the group is
-        // reset, lower the applied index before clearing `voids`.
+        // Readers rely on `skipped_entries` being complete up to the applied index. So when the
+        // group is reset, lower the applied index before clearing `skipped_entries`.
         if index < *self.applied.borrow() {
             publish_applied();
         }
         if self
-            .voids
+            .skipped_entries
             .read()
-            .is_ok_and(|published| published.len() != voids.len())
+            .is_ok_and(|published| published.len() != skipped_entries.len())
         {
-            voids.clone_into(&mut self.voids.write().unwrap_or_else(PoisonError::into_inner));
+            skipped_entries.clone_into(
+                &mut self
+                    .skipped_entries
+                    .write()
+                    .unwrap_or_else(PoisonError::into_inner),
+            );
         }
         publish_applied();
         self.notifier.notify();
@@ -257,9 +262,9 @@ impl ShardGroup {
             .store(term.unwrap_or_default(), Ordering::Release);
     }
 
-    /// Whether the entry at `index` holds a void batch, which every replica skips.
-    pub fn is_void(&self, index: u64) -> bool {
-        self.voids
+    /// Whether the entry at `index` holds a batch that every replica skips.
+    pub fn is_skipped(&self, index: u64) -> bool {
+        self.skipped_entries
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .binary_search(&index)

@@ -1,6 +1,6 @@
 //! openraft's state machine for both Raft groups. It handles committed entries and snapshots.
 //!
-//! Entries of the sales group (the shards) are passed to the sequencer's mailbox in order. So for
+//! Entries of the shards' group are passed to the sequencer's mailbox in order. So for
 //! that group, "applied" only means delivered to the sequencer. Entries of the meta group (cluster
 //! settings and membership) are applied directly.
 

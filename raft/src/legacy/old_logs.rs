@@ -76,11 +76,11 @@ pub fn join(store: &Store) -> io::Result<()> {
     }
 }
 
-/// For each log that is to be merged: its last index and its void (skipped) entries.
+/// For each log that is to be merged: its last index and its skipped entries.
 fn ends_of(replayed: &[ReplayedLog]) -> OldLogs {
     let end = |log: &ReplayedLog| OldLog {
         last_index: log.last.map_or(0, |last| last.index),
-        voids: log.replica.voids.clone(),
+        skipped_entries: log.replica.skipped_entries.clone(),
     };
     OldLogs {
         logs: replayed.iter().map(end).collect(),
@@ -250,8 +250,8 @@ pub struct LegacyShardLog {
     pub last_index: u64,
     /// The first index after all legacy logs.
     pub next_index: u64,
-    /// Which entries are void, ascending.
-    pub voids: Vec<u64>,
+    /// Which entries are skipped, ascending.
+    pub skipped_entries: Vec<u64>,
 }
 
 impl LegacyShardLog {
@@ -270,13 +270,13 @@ impl LegacyShardLog {
             shard_index: log_layout.shard_index_of(shard),
             last_index: end.last_index,
             next_index: old.last_index() + 1,
-            voids: end.voids.clone(),
+            skipped_entries: end.skipped_entries.clone(),
         }))
     }
 
-    /// Whether the entry at `index` is void.
-    pub fn is_void(&self, index: u64) -> bool {
-        self.voids.binary_search(&index).is_ok()
+    /// Whether the entry at `index` is skipped.
+    pub fn is_skipped(&self, index: u64) -> bool {
+        self.skipped_entries.binary_search(&index).is_ok()
     }
 }
 

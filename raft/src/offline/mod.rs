@@ -195,7 +195,7 @@ impl Offline {
                     return Ok(Vec::new());
                 };
                 let (batch_id, prev_id) = Batch::peek(&bytes).map_err(io::Error::other)?;
-                if chain.is_void(index, batch_id, prev_id) || next_entry(after) > index {
+                if chain.is_skipped(index, batch_id, prev_id) || next_entry(after) > index {
                     return Ok(Vec::new());
                 }
                 Batch::records_of(shard_index, &bytes).map_err(io::Error::other)
@@ -230,7 +230,7 @@ impl Offline {
         let last = Some(old.last_index);
         let mut entries = EntryReader::new(old.log.clone(), vec![shard], last, self.is_damaged);
         while let Some((index, value)) = entries.next()? {
-            if old.is_void(index) || next_entry(after) > index {
+            if old.is_skipped(index) || next_entry(after) > index {
                 continue;
             }
             let records = batch_in(index, &value).and_then(|bytes| {
@@ -346,14 +346,14 @@ impl Offline {
     }
 }
 
-/// Identifies void (skipped) batches from their batch ids, without replaying them.
+/// Identifies skipped batches from their batch ids, without replaying them.
 #[derive(Debug)]
 struct BatchChain {
-    /// The snapshot lists the void batches up to this index.
+    /// The snapshot lists the skipped batches up to this index.
     known_through: Option<u64>,
-    voids: Vec<u64>,
+    skipped_entries: Vec<u64>,
     /// The id of the last applied batch. It is unknown after a missing entry, and the next batch is
-    /// then assumed not to be void.
+    /// then assumed not to be skipped.
     last_batch: Option<BatchId>,
     next: u64,
 }
@@ -363,7 +363,7 @@ impl BatchChain {
         let Some(mut snapshot) = snapshot else {
             return Ok(BatchChain {
                 known_through: None,
-                voids: Vec::new(),
+                skipped_entries: Vec::new(),
                 last_batch: (first_index <= 1).then(BatchId::default),
                 next: first_index,
             });
@@ -371,7 +371,7 @@ impl BatchChain {
         let head = Head::read(&mut snapshot).map_err(|error| in_file(&snapshot, &error))?;
         Ok(BatchChain {
             known_through: Some(snapshot.index()),
-            voids: head.voids,
+            skipped_entries: head.skipped_entries,
             last_batch: Some(head.last_batch),
             next: first_index,
         })
@@ -393,15 +393,15 @@ impl BatchChain {
         }
     }
 
-    fn is_void(&mut self, index: u64, batch_id: BatchId, prev_id: BatchId) -> bool {
+    fn is_skipped(&mut self, index: u64, batch_id: BatchId, prev_id: BatchId) -> bool {
         if Some(index) <= self.known_through {
-            return self.voids.binary_search(&index).is_ok();
+            return self.skipped_entries.binary_search(&index).is_ok();
         }
-        let is_void = self.last_batch.is_some_and(|last| last != prev_id);
-        if !is_void {
+        let is_skipped = self.last_batch.is_some_and(|last| last != prev_id);
+        if !is_skipped {
             self.last_batch = Some(batch_id);
         }
-        is_void
+        is_skipped
     }
 }
 
@@ -421,7 +421,7 @@ mod tests {
         let (dir, store) = empty_store();
         let end = OldLog {
             last_index: 2,
-            voids: Vec::new(),
+            skipped_entries: Vec::new(),
         };
         let old_logs = OldLogs {
             logs: vec![end; 2],

@@ -55,8 +55,8 @@ pub struct Replayed {
     pub shards: Vec<Rebuilt>,
     /// Whether the replay started at the very first flow.
     pub is_whole: bool,
-    /// Log indexes of void (skipped) batches, ascending.
-    pub voids: Vec<u64>,
+    /// Log indexes of skipped batches, ascending.
+    pub skipped_entries: Vec<u64>,
     /// The first replayed log index.
     pub first_index: u64,
     /// The last replayed log index.
@@ -225,7 +225,7 @@ impl Offline {
                 .and_then(|one| one.into_shards().next()),
         };
         Ok(Replayed {
-            voids: std::mem::take(&mut replay.replica.voids),
+            skipped_entries: std::mem::take(&mut replay.replica.skipped_entries),
             shards: shard_indexes
                 .zip(replay.replica.into_shards())
                 .map(rebuilt)
@@ -301,7 +301,7 @@ impl Replay {
     /// effect.
     fn entry(&mut self, index: u64, batch: Option<&Batch>) -> io::Result<bool> {
         if index < self.first_index {
-            return Ok(self.replica.voids.binary_search(&index).is_err());
+            return Ok(self.replica.skipped_entries.binary_search(&index).is_err());
         }
         let applied = batch.map(|batch| self.replica.apply_batch(index, batch));
         let applied = applied.transpose();
@@ -311,7 +311,7 @@ impl Replay {
         if self.entries.is_multiple_of(ENTRIES_PER_CLEANUP) {
             self.replica.clear_touched();
         }
-        Ok(applied != Some(Applied::Void))
+        Ok(applied != Some(Applied::Skipped))
     }
 }
 

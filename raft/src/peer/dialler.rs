@@ -17,7 +17,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use super::frame::{FRAME_BYTES_MAX, read_frame};
 use super::link::{Link, SILENCE_MAX};
 use super::peers::WeakPeers;
-use super::{Lane, Stream};
+use super::{Stream, TrafficClass};
 use crate::runtime::{random_below, yield_to_others};
 
 /// The first and the longest backoff after a failed connection. A restarted node is reached again
@@ -29,7 +29,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 pub struct Dialler {
     peers: WeakPeers,
     node: u64,
-    lane: Lane,
+    class: TrafficClass,
     link: Arc<Link>,
     backoff: Duration,
     /// The last failure that was logged.
@@ -44,12 +44,12 @@ impl Drop for Dialler {
 }
 
 impl Dialler {
-    /// The dialler of the link to `node` on `lane`.
-    pub fn new(peers: WeakPeers, node: u64, lane: Lane, link: Arc<Link>) -> Self {
+    /// The dialler of the link to `node` on `class`.
+    pub fn new(peers: WeakPeers, node: u64, class: TrafficClass, link: Arc<Link>) -> Self {
         Dialler {
             peers,
             node,
-            lane,
+            class,
             link,
             backoff: BACKOFF_MIN,
             last_logged: None,
@@ -59,10 +59,10 @@ impl Dialler {
     /// Connects whenever there are requests, until the link is closed.
     pub async fn run(mut self) {
         while self.link.wait_for_requests().await {
-            match self.peers.connect(self.node, self.lane).await {
+            match self.peers.connect(self.node, self.class).await {
                 Ok((stream, protocol)) => {
                     if self.last_logged.take().is_some() {
-                        tracing::info!(node = node_number(self.node), lane = ?self.lane, "connected again");
+                        tracing::info!(node = node_number(self.node), class = ?self.class, "connected again");
                     }
                     self.backoff = BACKOFF_MIN;
                     self.exchange(stream, protocol).await;
@@ -76,7 +76,7 @@ impl Dialler {
     async fn back_off(&mut self, error: &io::Error) {
         let why = error.to_string();
         if self.last_logged.as_ref() != Some(&why) {
-            tracing::warn!(node = node_number(self.node), lane = ?self.lane, why, "cannot connect to a peer");
+            tracing::warn!(node = node_number(self.node), class = ?self.class, why, "cannot connect to a peer");
             self.last_logged = Some(why.clone());
         }
         self.link.mark_down(why.into());
@@ -96,7 +96,7 @@ impl Dialler {
         };
         self.link.disconnect();
         if is_silent {
-            tracing::debug!(node = node_number(self.node), lane = ?self.lane, "closed a connection on which the peer stopped responding");
+            tracing::debug!(node = node_number(self.node), class = ?self.class, "closed a connection on which the peer stopped responding");
             // The queued requests are outdated by now.
             self.link.drop_waiting("the peer stopped responding".into());
         }

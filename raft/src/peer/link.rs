@@ -1,4 +1,4 @@
-//! A link carries one kind of traffic (a lane) to one node. It holds the queued requests and the
+//! A link carries one class of traffic to one node. It holds the queued requests and the
 //! callers that await responses.
 //!
 //! Invariant: every caller gets exactly one result. `NotSent` means that the request was never

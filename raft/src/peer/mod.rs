@@ -1,10 +1,11 @@
-//! The peer transport: requests and responses over one connection per pair of nodes and lane.
+//! The peer transport: requests and responses over one connection per pair of nodes and traffic
+//! class.
 //!
 //! A connection starts with a `handshake` and then carries frames (`frame`). A frame holds many
 //! messages under one checksum. The connecting side sends requests (`peers`, with a `link` and a
-//! `dialler` per lane), and the accepting side responds (`serve`). Requests are handled in arrival
-//! order, and responses are sent as they become ready. Each lane has its own connection, so that a
-//! snapshot or a burst of forwarded grabs never delays a heartbeat.
+//! `dialler` per traffic class), and the accepting side responds (`serve`). Requests are handled in
+//! arrival order, and responses are sent as they become ready. Each traffic class has its own
+//! connection, so that a snapshot or a burst of forwarded grabs never delays a heartbeat.
 //!
 //! Invariants:
 //! - A request gets at most one response, and its caller always gets a result.
@@ -41,7 +42,7 @@ pub use tls::{Tls, TlsError, TlsFiles, authorities, certificates, private_key};
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
-pub enum Lane {
+pub enum TrafficClass {
     /// Log entries.
     Log,
     /// Heartbeats, votes and other small, urgent messages.
@@ -63,8 +64,8 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Opens connections: over TCP, with TLS or without, or through a simulated network.
 pub trait Dial: Send + Sync + 'static {
-    /// Opens a connection to `address`, `host:port`, for `lane`.
-    fn dial(&self, address: &str, lane: Lane) -> BoxFuture<io::Result<Box<dyn Stream>>>;
+    /// Opens a connection to `address`, `host:port`, for `class`.
+    fn dial(&self, address: &str, class: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>>;
 }
 
 /// Dials over TCP.
@@ -72,7 +73,7 @@ pub trait Dial: Send + Sync + 'static {
 pub struct Tcp;
 
 impl Dial for Tcp {
-    fn dial(&self, address: &str, _: Lane) -> BoxFuture<io::Result<Box<dyn Stream>>> {
+    fn dial(&self, address: &str, _: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
         let address = address.to_owned();
         Box::pin(async move {
             let stream = tokio::net::TcpStream::connect(address).await?;

@@ -1,4 +1,4 @@
-//! The client side of the peer transport: one link per node and lane.
+//! The client side of the peer transport: one link per node and traffic class.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -17,7 +17,7 @@ use super::dialler::Dialler;
 use super::frame::{FRAME_BYTES_MAX, FrameWriter, read_frame};
 use super::handshake::{Credentials, PeerIdentity, send_handshake};
 use super::link::Link;
-use super::{Dial, Lane, Stream};
+use super::{Dial, Stream, TrafficClass};
 use crate::runtime::{NodeRuntime, spawn};
 
 /// Timeout of connecting, including the handshake.
@@ -68,7 +68,7 @@ struct PeersState {
     dial: Arc<dyn Dial>,
     node_runtime: NodeRuntime,
     addresses: RwLock<BTreeMap<u64, String>>,
-    links: Mutex<BTreeMap<(u64, Lane), Arc<Link>>>,
+    links: Mutex<BTreeMap<(u64, TrafficClass), Arc<Link>>>,
 }
 
 impl Drop for PeersState {
@@ -127,8 +127,8 @@ impl Peers {
     pub fn begin_incarnation(&self, incarnation: u64) {
         self.credentials().set_incarnation(incarnation);
         let links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);
-        for ((_, lane), link) in links.iter() {
-            if *lane != Lane::Recovery {
+        for ((_, class), link) in links.iter() {
+            if *class != TrafficClass::Recovery {
                 link.drop_waiting("the cluster is being recovered".into());
             }
         }
@@ -155,25 +155,25 @@ impl Peers {
         addresses.get(&node).cloned()
     }
 
-    /// Sends a request. It is queued before this returns, so requests on one lane are sent in call
-    /// order.
-    pub fn call(&self, node: u64, lane: Lane, kind: u8, payload: &[u8]) -> Call {
+    /// Sends a request. It is queued before this returns, so requests on one traffic class are sent
+    /// in call order.
+    pub fn call(&self, node: u64, class: TrafficClass, kind: u8, payload: &[u8]) -> Call {
         let (caller, call) = oneshot::channel();
-        self.link(node, lane).enqueue(kind, payload, caller);
+        self.link(node, class).enqueue(kind, payload, caller);
         Call(call)
     }
 
-    fn link(&self, node: u64, lane: Lane) -> Arc<Link> {
+    fn link(&self, node: u64, class: TrafficClass) -> Arc<Link> {
         let mut links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = links.get(&(node, lane)).filter(|link| !link.is_closed());
+        let known = links.get(&(node, class)).filter(|link| !link.is_closed());
         if let Some(link) = known {
             return link.clone();
         }
         let link = Arc::new(Link::default());
         let peers = WeakPeers(Arc::downgrade(&self.0));
-        let dialler = Dialler::new(peers, node, lane, link.clone());
+        let dialler = Dialler::new(peers, node, class, link.clone());
         self.0.node_runtime.enter(|| spawn(dialler.run()));
-        links.insert((node, lane), link.clone());
+        links.insert((node, class), link.clone());
         link
     }
 
@@ -186,15 +186,15 @@ impl Peers {
         payload: &[u8],
         time_limit: Duration,
     ) -> io::Result<(PeerIdentity, Bytes)> {
-        let lane = if kind == super::rpc::MessageKind::Recover as u8 {
-            Lane::Recovery
+        let class = if kind == super::rpc::MessageKind::Recover as u8 {
+            TrafficClass::Recovery
         } else {
-            Lane::Control
+            TrafficClass::Control
         };
         let response = async {
-            let mut stream = self.0.dial.dial(address, lane).await?;
+            let mut stream = self.0.dial.dial(address, class).await?;
             let (identity, _) =
-                send_handshake(stream.as_mut(), &self.0.credentials, None, lane).await?;
+                send_handshake(stream.as_mut(), &self.0.credentials, None, class).await?;
             let mut frame = FrameWriter::default();
             frame.push(1, kind, payload);
             stream.write_all(&frame.finish()).await?;
@@ -232,15 +232,20 @@ impl WeakPeers {
     }
 
     /// Connects to `node` and performs the handshake. Returns the stream and its protocol.
-    pub async fn connect(&self, node: u64, lane: Lane) -> io::Result<(Box<dyn Stream>, u16)> {
+    pub async fn connect(
+        &self,
+        node: u64,
+        class: TrafficClass,
+    ) -> io::Result<(Box<dyn Stream>, u16)> {
         let inner = self.0.upgrade();
         let peers = Peers(inner.ok_or(io::ErrorKind::ConnectionAborted)?);
         let address = peers
             .address(node)
             .ok_or_else(|| io::Error::other("its address is not known"))?;
         let connected = async {
-            let mut stream = peers.0.dial.dial(&address, lane).await?;
-            let introduced = send_handshake(stream.as_mut(), peers.credentials(), Some(node), lane);
+            let mut stream = peers.0.dial.dial(&address, class).await?;
+            let introduced =
+                send_handshake(stream.as_mut(), peers.credentials(), Some(node), class);
             let (_, protocol) = introduced.await?;
             Ok((stream, protocol))
         };

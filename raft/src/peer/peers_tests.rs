@@ -69,7 +69,7 @@ impl Dialer {
 }
 
 impl Dial for Dialer {
-    fn dial(&self, _: &str, _: Lane) -> BoxFuture<io::Result<Box<dyn Stream>>> {
+    fn dial(&self, _: &str, _: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
         if self.is_away.load(Ordering::Relaxed) {
             return Box::pin(async { Err(io::Error::other("nobody is there")) });
         }
@@ -109,7 +109,7 @@ fn links_of(own: Credentials, other: Credentials) -> (Peers, Arc<Dialer>) {
 }
 
 fn ask(peers: &Peers, payload: &[u8]) -> Call {
-    peers.call(2, Lane::Forward, 7, payload)
+    peers.call(2, TrafficClass::Forward, 7, payload)
 }
 
 fn answer_all(requests: Vec<(Bytes, Responder)>, answer: &[u8]) {
@@ -208,7 +208,8 @@ async fn sent_requests_fail_with_their_connection_and_the_link_reconnects() {
 #[tokio::test]
 async fn queued_requests_are_not_sent_in_the_next_incarnation() {
     let (peers, dialer) = links();
-    let [past, recovery] = [Lane::Control, Lane::Recovery].map(|lane| peers.call(2, lane, 7, b"q"));
+    let [past, recovery] =
+        [TrafficClass::Control, TrafficClass::Recovery].map(|class| peers.call(2, class, 7, b"q"));
     dialer.credentials.set_incarnation(2);
     peers.begin_incarnation(2);
     answer_all(dialer.node.take(1).await, b"yes");
@@ -237,7 +238,7 @@ async fn a_peer_accepted_just_before_the_next_incarnation_is_not_served() {
         copy(&mut responses, &mut back).await
     });
     let past = Credentials::new("c", 1, 1);
-    let introduced = send_handshake(&mut here, &past, Some(2), Lane::Control).await;
+    let introduced = send_handshake(&mut here, &past, Some(2), TrafficClass::Control).await;
     introduced.expect("the handshake is accepted");
     let mut frame = FrameWriter::default();
     frame.push(1, 7, b"q");
@@ -254,9 +255,9 @@ async fn a_peer_accepted_just_before_the_next_incarnation_is_not_served() {
 #[tokio::test]
 async fn a_connection_ends_with_its_incarnation_unless_it_serves_recovery() {
     let (peers, dialer) = links();
-    let ask = |lane| peers.call(2, lane, 7, b"q");
-    for lane in [Lane::Forward, Lane::Recovery] {
-        let call = ask(lane);
+    let ask = |class| peers.call(2, class, 7, b"q");
+    for class in [TrafficClass::Forward, TrafficClass::Recovery] {
+        let call = ask(class);
         answer_all(dialer.node.take(1).await, b"yes");
         assert_eq!(
             call.with_timeout(SOON).await,
@@ -265,16 +266,16 @@ async fn a_connection_ends_with_its_incarnation_unless_it_serves_recovery() {
     }
     dialer.credentials.set_incarnation(2);
     assert_eq!(
-        ask(Lane::Forward).with_timeout(SOON).await,
+        ask(TrafficClass::Forward).with_timeout(SOON).await,
         Err(CallError::Broken)
     );
-    assert!(is_not_sent(&ask(Lane::Forward).await));
+    assert!(is_not_sent(&ask(TrafficClass::Forward).await));
     assert_eq!(
         dialer.node.count(),
         0,
         "a request of the old incarnation was handled"
     );
-    let call = ask(Lane::Recovery);
+    let call = ask(TrafficClass::Recovery);
     answer_all(dialer.node.take(1).await, b"yes");
     assert_eq!(
         call.with_timeout(SOON).await,
@@ -389,7 +390,7 @@ async fn closing_the_links_fails_all_requests() {
 #[tokio::test(start_paused = true)]
 async fn keepalives_keep_a_slow_request_from_timing_out() {
     let (peers, dialer) = links();
-    let call = peers.call(2, Lane::Bulk, 7, b"take in a snapshot");
+    let call = peers.call(2, TrafficClass::Bulk, 7, b"take in a snapshot");
     let (_, to) = dialer.node.take(1).await.pop().expect("one");
     sleep(10 * SILENCE_MAX).await;
     to.respond(b"done");
@@ -410,7 +411,7 @@ async fn an_idle_connection_is_closed() {
     ));
     let mut stream: Box<dyn Stream> = Box::new(here);
     let own = Credentials::new("c", 1, 1);
-    let response = send_handshake(stream.as_mut(), &own, Some(2), Lane::Log).await;
+    let response = send_handshake(stream.as_mut(), &own, Some(2), TrafficClass::Log).await;
     response.expect("the handshake is accepted");
     sleep(Duration::from_mins(30)).await;
     assert!(served.is_finished(), "the idle connection is still open");
@@ -462,7 +463,7 @@ async fn both_sides_persist_a_newer_protocol_before_any_message_passes() {
             .upgrade_protocol(protocol::NEWEST)
             .await;
         active.expect("it is persisted");
-        let _call = peers.call(1, Lane::Log, 1, b"newer");
+        let _call = peers.call(1, TrafficClass::Log, 1, b"newer");
         dialer.node.take(1).await;
         assert_eq!(formats(), [FORMAT_VERSION; 2]);
         for (_, store) in &stores {

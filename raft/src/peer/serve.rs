@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::frame::{FRAME_BYTES_MAX, Message, Outbox, fits, read_frame};
 use super::handshake::{Credentials, HANDSHAKE_BYTES_MAX, receive_handshake};
-use super::{Lane, Stream};
+use super::{Stream, TrafficClass};
 use crate::runtime::{spawn, yield_to_others};
 
 /// Timeout of an incoming handshake.
@@ -51,8 +51,8 @@ pub struct Incoming {
     pub from: u64,
     /// Whether it presented this cluster's id. A joining node presents none.
     pub is_member: bool,
-    /// The lane of the connection.
-    pub lane: Lane,
+    /// The traffic class of the connection.
+    pub class: TrafficClass,
 }
 
 /// Handles peer requests.
@@ -197,7 +197,7 @@ async fn serve_connection(
     let incoming = Incoming {
         from: request.identity.node_id,
         is_member: !request.identity.cluster_id.is_empty(),
-        lane: request.lane,
+        class: request.class,
     };
     // Use the incarnation of the handshake: a recovery may have started a new one since.
     let incarnation = if incoming.is_member {
@@ -211,12 +211,12 @@ async fn serve_connection(
         || !request.is_member_connection() || credentials.active_protocol() <= request.protocol;
     let still_ours = || {
         let lives = || credentials.identity().incarnation == incarnation;
-        is_current() && (incoming.lane == Lane::Recovery || lives())
+        is_current() && (incoming.class == TrafficClass::Recovery || lives())
     };
     // Writing responses has priority over reading requests.
     tokio::select! {
         biased;
-        written = write_responses(writer, incoming.lane, &connection, is_current) => written,
+        written = write_responses(writer, incoming.class, &connection, is_current) => written,
         read = read_requests(reader, incoming, handler, &connection, still_ours) => read,
     }
 }
@@ -273,12 +273,12 @@ async fn read_requests(
 
 async fn write_responses(
     mut writer: WriteHalf<Box<dyn Stream>>,
-    lane: Lane,
+    class: TrafficClass,
     connection: &InboundState,
     is_current: impl Fn() -> bool,
 ) -> io::Result<()> {
-    // These lanes carry slow requests: installing a snapshot, or stopping all groups.
-    let may_take_long = matches!(lane, Lane::Bulk | Lane::Recovery);
+    // These traffic classes carry slow requests: installing a snapshot, or stopping all groups.
+    let may_take_long = matches!(class, TrafficClass::Bulk | TrafficClass::Recovery);
     loop {
         tokio::select! {
             biased;

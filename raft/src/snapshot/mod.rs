@@ -99,7 +99,7 @@ impl ReplayState {
 /// The first entry to replay after the snapshot with this index, or from an empty state.
 ///
 /// Fails if entries are missing between the snapshot and the log. The remaining batches would not
-/// follow the last applied batch, so a replay would treat them all as void (skipped).
+/// follow the last applied batch, so a replay would treat them all as skipped.
 pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
     if let Some(joined) = log.joined_up_to()
         && snapshot < Some(joined)

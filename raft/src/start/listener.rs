@@ -13,8 +13,8 @@ use crate::peer::{Handler, Stream, log_dropped, serve};
 use crate::peer_handler::PeerHandler;
 use crate::runtime::spawn;
 
-/// Maximum concurrent peer connections: four lanes for every other node, plus spare capacity for
-/// reconnects.
+/// Maximum concurrent peer connections: four traffic classes for every other node, plus spare
+/// capacity for reconnects.
 const PEER_CONNECTIONS_MAX: usize = 1024;
 
 /// Delay after a failed accept, which may mean that there are too many open files.

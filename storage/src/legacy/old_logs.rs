@@ -24,8 +24,8 @@ pub struct OldLogs {
 pub struct OldLog {
     /// The index of its last entry.
     pub last_index: u64,
-    /// The indexes of its void (skipped) entries, in ascending order.
-    pub voids: Vec<u64>,
+    /// The indexes of its skipped entries, in ascending order.
+    pub skipped_entries: Vec<u64>,
 }
 
 impl OldLogs {

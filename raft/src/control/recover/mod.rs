@@ -48,7 +48,7 @@ use crate::cluster::member::NodeInfo;
 use crate::log::group_id::META_GROUP;
 use crate::node::Node;
 use crate::node::messages::{Fenced, MetaResponse, RecoverRequest};
-use crate::peer::Lane;
+use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::random_u64;
 
@@ -191,10 +191,12 @@ impl Node {
         timeout: Duration,
     ) -> Result<T, rpc::Error> {
         let payload = codec::encode(request);
-        let call =
-            self.groups()
-                .peers
-                .call(node, Lane::Recovery, MessageKind::Recover as u8, &payload);
+        let call = self.groups().peers.call(
+            node,
+            TrafficClass::Recovery,
+            MessageKind::Recover as u8,
+            &payload,
+        );
         rpc::decode_response(call.with_timeout(timeout).await)
     }
 

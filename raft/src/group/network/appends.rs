@@ -47,7 +47,7 @@ impl RaftConnection {
             to: self.target,
             follower_acks: self.follower_acks.clone(),
             bytes: payload.len(),
-            call: self.peers.call(self.target, self.lane, kind, &payload),
+            call: self.peers.call(self.target, self.class, kind, &payload),
         }
     }
 }

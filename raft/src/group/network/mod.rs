@@ -35,7 +35,7 @@ use crate::cluster::member::NodeInfo;
 use crate::lease::follower_acks::FollowerAcks;
 use crate::log::types::TypeConfig;
 use crate::peer::rpc::{self, GroupMessage, MessageKind};
-use crate::peer::{Call, CallError, Lane, Peers};
+use crate::peer::{Call, CallError, Peers, TrafficClass};
 use crate::runtime::yield_to_others;
 use crate::snapshot::SnapshotFile;
 
@@ -62,25 +62,25 @@ pub struct Network {
     pub follower_acks: Arc<FollowerAcks>,
 }
 
-/// One group's connection to one peer, on one lane. A lane is a separate connection for one kind of
-/// traffic.
+/// One group's connection to one peer, on one traffic class. A traffic class is a separate
+/// connection for one kind of traffic.
 pub struct RaftConnection {
     group: GroupId,
     peers: Peers,
     follower_acks: Arc<FollowerAcks>,
     target: u64,
-    lane: Lane,
+    class: TrafficClass,
 }
 
 impl Network {
-    fn connection(&self, target: u64, node: &NodeInfo, lane: Lane) -> RaftConnection {
+    fn connection(&self, target: u64, node: &NodeInfo, class: TrafficClass) -> RaftConnection {
         self.peers.set_address(target, &node.peer_address);
         RaftConnection {
             group: self.group,
             peers: self.peers.clone(),
             follower_acks: self.follower_acks.clone(),
             target,
-            lane,
+            class,
         }
     }
 }
@@ -89,15 +89,15 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = RaftConnection;
 
     async fn new_client(&mut self, target: u64, node: &NodeInfo) -> RaftConnection {
-        self.connection(target, node, Lane::Log)
+        self.connection(target, node, TrafficClass::Log)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &NodeInfo) -> RaftConnection {
-        self.connection(target, node, Lane::Control)
+        self.connection(target, node, TrafficClass::Control)
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &NodeInfo) -> RaftConnection {
-        self.connection(target, node, Lane::Bulk)
+        self.connection(target, node, TrafficClass::Bulk)
     }
 }
 
@@ -124,12 +124,12 @@ fn response<T: DeserializeOwned>(
 }
 
 impl RaftConnection {
-    fn call(&self, lane: Lane, kind: MessageKind, what: &impl Serialize) -> Call {
+    fn call(&self, class: TrafficClass, kind: MessageKind, what: &impl Serialize) -> Call {
         let payload = codec::encode(&GroupMessage {
             group: self.group.0,
             what,
         });
-        self.peers.call(self.target, lane, kind as u8, &payload)
+        self.peers.call(self.target, class, kind as u8, &payload)
     }
 
     async fn request<T: DeserializeOwned>(
@@ -139,7 +139,7 @@ impl RaftConnection {
         response_timeout: Duration,
     ) -> Result<T, RPCError<TypeConfig>> {
         response(
-            self.call(self.lane, kind, what)
+            self.call(self.class, kind, what)
                 .with_timeout(response_timeout)
                 .await,
         )
@@ -175,8 +175,8 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
     {
         // A heartbeat times out after one interval. Appends may take longer as long as responses
         // keep arriving.
-        let response_timeout = match self.lane {
-            Lane::Log => APPEND_TIMEOUT,
+        let response_timeout = match self.class {
+            TrafficClass::Log => APPEND_TIMEOUT,
             _ => option.soft_ttl(),
         };
         let requests = Box::pin(coalesce_commits(input).fuse());
@@ -218,7 +218,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.lane = Lane::Control;
+        self.class = TrafficClass::Control;
         self.request(MessageKind::Vote, &request, option.soft_ttl())
             .await
     }
@@ -228,7 +228,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.lane = Lane::Control;
+        self.class = TrafficClass::Control;
         self.request(MessageKind::PreVote, &request, option.soft_ttl())
             .await
     }
@@ -238,14 +238,14 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.lane = Lane::Control;
+        self.class = TrafficClass::Control;
         self.request(MessageKind::TransferLeader, &request, option.soft_ttl())
             .await
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        let pause = match self.lane {
-            Lane::Bulk => SNAPSHOT_BACKOFF,
+        let pause = match self.class {
+            TrafficClass::Bulk => SNAPSHOT_BACKOFF,
             _ => BACKOFF,
         };
         Some(Backoff::new(std::iter::repeat(pause)))

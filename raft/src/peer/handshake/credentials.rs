@@ -11,7 +11,7 @@ use qiang_engine::protocol;
 use qiang_storage::{Store, node_number};
 
 use super::{Exclusion, HandshakeRequest, HandshakeResponse, PROTOCOLS, PeerIdentity};
-use crate::peer::Lane;
+use crate::peer::TrafficClass;
 use crate::runtime::blocking;
 
 /// A node's identity and its rules for accepting peers. Clones share the state.
@@ -286,7 +286,7 @@ impl Credentials {
                 );
                 no(reason, None)
             };
-            if request.lane == Lane::Recovery {
+            if request.class == TrafficClass::Recovery {
                 return if_understood();
             }
             if request.identity.incarnation != own.incarnation {
@@ -367,7 +367,7 @@ mod tests {
             protocol: *PROTOCOLS.end(),
             identity: Credentials::new("sale", 1, 1).identity(),
             to: Some(to),
-            lane: Lane::Control,
+            class: TrafficClass::Control,
         };
         for former in [2, 3, new_node_id(2, 2).unwrap()] {
             let answer = node.respond_to(&calls(former), protocol::NEWEST);

@@ -1,5 +1,5 @@
 //! The handshake, which establishes the two nodes' ids, the cluster, its incarnation, the protocol
-//! and the lane. `credentials` decides which peers are accepted.
+//! and the traffic class. `credentials` decides which peers are accepted.
 //!
 //! Invariant: no message passes between different clusters, incompatible protocols or different
 //! incarnations, except recovery messages between incarnations. So a node that was cut off and
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::frame::{FrameWriter, read_frame};
-use super::{Lane, Stream};
+use super::{Stream, TrafficClass};
 
 pub use credentials::Credentials;
 pub(crate) use credentials::{protocol_of, removal_message};
@@ -60,7 +60,7 @@ pub struct HandshakeRequest {
     /// The id of the node that it expects. `None` accepts any node.
     pub to: Option<u64>,
     /// The purpose of the connection.
-    pub lane: Lane,
+    pub class: TrafficClass,
 }
 
 /// The response of the accepting side.
@@ -99,14 +99,14 @@ pub async fn send_handshake(
     stream: &mut dyn Stream,
     credentials: &Credentials,
     to: Option<u64>,
-    lane: Lane,
+    class: TrafficClass,
 ) -> io::Result<(PeerIdentity, u16)> {
     let request = HandshakeRequest {
         magic: MAGIC,
         protocol: credentials.active_protocol(),
         identity: credentials.identity(),
         to,
-        lane,
+        class,
     };
     send(stream, &request, credentials.newest_protocol()).await?;
     match receive(stream).await? {
@@ -150,7 +150,7 @@ pub async fn receive_handshake(
     let own = credentials.identity();
     if request.identity.cluster_id == own.cluster_id
         && request.identity.incarnation > own.incarnation
-        && request.lane != Lane::Recovery
+        && request.class != TrafficClass::Recovery
     {
         let explanation = format!(
             "node {} is in incarnation {} of the cluster, but this node is in {}",

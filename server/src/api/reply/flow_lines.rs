@@ -177,7 +177,8 @@ struct ReturnedJson<'a> {
     reason: &'static str,
     from: &'static str,
     items: &'a [Item],
-    /// Set if the cancel arrived before the grab: the promotion whose shard stores the tombstone.
+    /// Set only for an order that was cancelled before its grab arrived. The cancellation is stored
+    /// on this promotion's shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     promotion_id: Option<&'a PromotionId>,
 }

@@ -203,7 +203,7 @@ fn rebuilt_json(rows: &[RebuiltShard<'_>]) -> Value {
             "first_index": row.part.first_index,
             "last_index": row.part.last_index,
             "entries": row.part.entries,
-            "voids": row.part.voids.len(),
+            "voids": row.part.skipped_entries.len(),
             "orders": row.shard.state.order_count(),
             "snapshot_index": row.part.snapshot_index,
             "missing": row.part.missing.iter().map(missing).collect::<Vec<_>>(),

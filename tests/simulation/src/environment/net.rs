@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use qiang_raft::Node;
-use qiang_raft::peer::{BoxFuture, Dial, Lane, Stream};
+use qiang_raft::peer::{BoxFuture, Dial, Stream, TrafficClass};
 use qiang_raft::runtime::{Random, SimProcess};
 use qiang_storage::node_number;
 use rand::RngExt;
@@ -165,7 +165,7 @@ struct Dialer {
 }
 
 impl Dial for Dialer {
-    fn dial(&self, address: &str, lane: Lane) -> BoxFuture<io::Result<Box<dyn Stream>>> {
+    fn dial(&self, address: &str, class: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
         let (net, from, is_older) = (self.net.clone(), self.from, self.is_older);
         let number = address
             .strip_prefix("node-")
@@ -186,7 +186,7 @@ impl Dial for Dialer {
             let (near_read, near_write) = split(near);
             let (far_read, far_write) = split(far);
             // The forwarding tasks belong to no process, because the network outlives processes.
-            let may_duplicate = lane != Lane::Forward;
+            let may_duplicate = class != TrafficClass::Forward;
             let requests = Direction {
                 from,
                 to,

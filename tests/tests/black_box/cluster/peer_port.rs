@@ -10,7 +10,7 @@ use qiang_tests::{Cluster, Node, Random, RawConnection, RawRead, wait_until};
 use serde_json::Value;
 use std::fs;
 use std::time::Duration;
-use wire::{Hello, Lane, frame, frame_of_length, message, spoiled};
+use wire::{Hello, TrafficClass, frame, frame_of_length, message, spoiled};
 
 /// The handshake timeout is five seconds. The rest is slack for a busy machine.
 const DROPPED_WITHIN: Duration = Duration::from_secs(20);
@@ -261,7 +261,7 @@ fn a_peer_that_sends_a_forbidden_message_after_its_handshake_is_dropped() {
         ..member.clone()
     };
     let recovery = Hello {
-        lane: Lane::Recovery,
+        class: TrafficClass::Recovery,
         incarnation: 9,
         ..member.clone()
     };
@@ -285,7 +285,8 @@ fn a_peer_that_sends_a_forbidden_message_after_its_handshake_is_dropped() {
             request(200),
             "unknown kind",
         ),
-        // Log entries and votes from a peer that is not a member, and messages on the wrong lane.
+        // Log entries and votes from a peer that is not a member, and messages on the wrong traffic
+        // class.
         (
             "a stranger's log entries",
             &nobody,
@@ -329,13 +330,13 @@ fn a_peer_that_sends_a_forbidden_message_after_its_handshake_is_dropped() {
     // A request that cannot be decoded gets a response and does not crash the node.
     for kind in 1..=12 {
         let mut peer = RawConnection::connect(&node.peer_address());
-        let lane = if kind == 12 {
-            Lane::Recovery
+        let class = if kind == 12 {
+            TrafficClass::Recovery
         } else {
-            Lane::Control
+            TrafficClass::Control
         };
         let hello = Hello {
-            lane,
+            class,
             ..member.clone()
         };
         peer.send(hello.framed())
@@ -364,7 +365,7 @@ fn a_node_executes_no_command_forwarded_by_an_unknown_peer() {
     let shard = u8::try_from(qiang_tests::shard_of("A")).expect("few shards");
     let stop = [1, shard, 1, STOP_PROMOTION, 1, b'A', 1];
     let hello = Hello {
-        lane: Lane::Forward,
+        class: TrafficClass::Forward,
         ..Hello::of(&cluster, STRANGER)
     };
     let mut peer = RawConnection::connect(&node.peer_address());

@@ -9,7 +9,7 @@ use qiang_tests::Cluster;
 
 /// The purpose of a connection.
 #[derive(Debug, Clone, Copy)]
-pub enum Lane {
+pub enum TrafficClass {
     Control = 1,
     Forward = 2,
     Recovery = 4,
@@ -23,7 +23,7 @@ pub struct Hello {
     pub incarnation: u64,
     pub node_id: u64,
     pub to: Option<u64>,
-    pub lane: Lane,
+    pub class: TrafficClass,
 }
 
 impl Hello {
@@ -36,7 +36,7 @@ impl Hello {
             incarnation: shown["incarnation"].as_u64().expect("a number"),
             node_id,
             to: None,
-            lane: Lane::Control,
+            class: TrafficClass::Control,
         }
     }
 
@@ -57,7 +57,7 @@ impl Hello {
             None => bytes.push(0),
             Some(to) => bytes.extend([1, short(to)]),
         }
-        bytes.push(self.lane as u8);
+        bytes.push(self.class as u8);
         bytes
     }
 
