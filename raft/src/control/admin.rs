@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -494,6 +495,17 @@ impl Node {
             }
         }
         None
+    }
+
+    /// Reads a promotion from the local read view, and never contacts another node. Also returns a
+    /// log index: the promotion includes at least the changes up to it.
+    pub fn local_promotion(&self, promotion_id: &PromotionId) -> Option<(Promotion, u64)> {
+        let group = &self.groups().shards;
+        let before = group.read_view_index.load(Ordering::Acquire);
+        let promotion = self.read_view().get(promotion_id)?;
+        // The index decreases if the group is reset during the read.
+        let after = group.read_view_index.load(Ordering::Acquire);
+        group.is_alive().then_some((promotion, before.min(after)))
     }
 
     /// Reads a promotion from the local replica. `None` if there is no local replica.

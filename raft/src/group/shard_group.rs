@@ -47,6 +47,8 @@ pub struct ShardGroup {
     protocol: AtomicU16,
     /// The log index of the last committed entry that the sequencer has handled.
     pub applied: watch::Sender<u64>,
+    /// The log index up to which the read view is complete. It can briefly be below `applied`.
+    pub read_view_index: AtomicU64,
     /// Tracks which shards have flows in the applied entries.
     pub notifier: FlowNotifier,
     /// Tracks which shards had flows in the entries that retention deleted.
@@ -103,6 +105,7 @@ impl ShardGroup {
             revoked_term: AtomicU64::new(0),
             protocol: AtomicU16::new(protocol::OLDEST),
             applied: watch::Sender::new(0),
+            read_view_index: AtomicU64::new(0),
             notifier: FlowNotifier::default(),
             deleted: Mutex::default(),
             skipped_entries: RwLock::default(),

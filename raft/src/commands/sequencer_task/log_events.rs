@@ -1,5 +1,7 @@
 //! Passes the log's events to the sequencer, in order.
 
+use std::sync::atomic::Ordering;
+
 use qiang_engine::Fatal;
 use qiang_engine::sequencer::Sequencer;
 use rand::RngExt;
@@ -72,6 +74,7 @@ impl SequencerTask {
         self.effects.extend(old.abandon());
         self.leadership = None;
         self.group.set_stopped(None);
+        self.group.read_view_index.store(0, Ordering::Release);
         self.context.read_view.clear();
     }
 }

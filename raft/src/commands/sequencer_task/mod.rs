@@ -201,6 +201,8 @@ impl SequencerTask {
             self.injected_delays.before_acting().await;
         }
         self.apply_effects();
+        let read_view_index = &self.group.read_view_index;
+        read_view_index.store(sequencer.applied_index(), Ordering::Release);
         // Publishing the term enables early refusals. Do it only after the effects have updated the
         // read view, so that no refusal is based on an outdated view.
         let accepts_writes = sequencer.deciding() && !self.context.waits_for_clocks;

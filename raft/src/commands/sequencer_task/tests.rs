@@ -185,6 +185,28 @@ async fn the_read_view_is_current_before_a_leader_period_is_announced() {
 }
 
 #[tokio::test]
+async fn the_read_view_is_complete_up_to_its_index() {
+    const PROMOTIONS: usize = 20_000;
+    let mut before = sequencer_with_pending(&mut task(), PROMOTIONS);
+    let bytes = proposed(&mut before);
+
+    let mut task = task();
+    let (group, read_view) = (task.group.clone(), task.context.read_view.clone());
+    let reader = thread::spawn(move || {
+        while group.read_view_index.load(Ordering::Acquire) == 0 {
+            thread::yield_now();
+        }
+        read_view.count()
+    });
+    let mailbox = &task.group.mailbox;
+    mailbox.push_log(LogEvent::Batch { index: 1, bytes });
+    while !reader.is_finished() {
+        task.run_iteration().await;
+    }
+    assert_eq!(reader.join().expect("the reader finishes"), PROMOTIONS);
+}
+
+#[tokio::test]
 async fn commands_wait_for_half_of_the_uncommitted_changes_or_for_a_commit() {
     let mut task = task();
     let mut sequencer = sequencer_with_pending(&mut task, 20);
