@@ -7,6 +7,7 @@ mod grabs;
 pub(crate) mod import;
 pub(crate) mod order_list;
 mod orders;
+mod promotion_search;
 mod refusal_counter;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,6 +30,7 @@ pub(crate) use admission::{AdmissionControl, BATCH_GRABS_MAX, GrabPermit};
 pub use call_off::CalledOff;
 pub(crate) use grabs::GrabResults;
 pub use orders::CancelOrder;
+pub(crate) use promotion_search::PromotionFilter;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
 pub(crate) use refusal_counter::RefusalObserver;
 

@@ -2,6 +2,7 @@
 //!
 //! Invariant: an unknown or duplicate parameter is rejected, and the error names it.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use qiang_engine::ids::IdError;
@@ -13,6 +14,10 @@ const PARAMETERS_MAX: usize = 16;
 
 /// Maximum number of values of all repeatable parameters together.
 const REPEATED_MAX: usize = 512;
+
+/// Maximum number of ids in one repeatable parameter. This many fit in the request headers even at
+/// their maximum length.
+const IDS_MAX: usize = 100;
 
 /// The query parameters that the route has not consumed yet.
 #[derive(Debug)]
@@ -100,6 +105,25 @@ impl Query {
             Problem::invalid(name, &what)
         })?;
         Ok(Some(id))
+    }
+
+    /// Takes all values of the repeatable parameter `name` as ids.
+    ///
+    /// # Errors
+    /// 400, naming the parameter, if an id is invalid or there are more than [`IDS_MAX`].
+    pub(crate) fn take_ids<T: FromStr<Err = IdError> + Ord>(
+        &mut self,
+        name: &str,
+    ) -> Result<BTreeSet<T>, Problem> {
+        let mut ids = BTreeSet::new();
+        while let Some(id) = self.take_id(name)? {
+            ids.insert(id);
+        }
+        if ids.len() > IDS_MAX {
+            let what = format!("at most {IDS_MAX} ids are allowed in one request");
+            return Err(Problem::invalid(name, &what));
+        }
+        Ok(ids)
     }
 
     /// Takes the parameter `name` as an integer from `least` to `most`, or `default` if it is

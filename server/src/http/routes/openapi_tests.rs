@@ -299,6 +299,7 @@ fn every_parameter_is_in_the_document_and_no_other_is() {
         "query.take(\"",
         "query.take_all(\"",
         "query.take_id(\"",
+        "query.take_ids(\"",
         "query.take_number(\"",
         "query.take_flag(\"",
     ];

@@ -11,6 +11,7 @@ mod order_changes;
 mod order_search;
 mod orders;
 mod promotion_changes;
+mod promotion_search;
 mod promotions;
 mod timeline;
 mod workload;

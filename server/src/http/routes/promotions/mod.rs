@@ -8,6 +8,7 @@ pub(crate) mod sheets;
 
 use hyper::header::CONTENT_TYPE;
 use qiang_engine::command::Code;
+use qiang_engine::ids::check_id;
 use qiang_engine::promotion::{PromotionState, PromotionView};
 use qiang_engine::{Command, PromotionId, Rejection};
 use serde::Serialize;
@@ -20,6 +21,7 @@ use crate::api::request::json::{Object, parse};
 use crate::api::request::promotion_body::{parse_change, parse_create};
 use crate::api::request::query::{Query, path_id};
 use crate::api::{Problem, ServerContext};
+use crate::service::PromotionFilter;
 
 /// Maximum number of promotions per page.
 const LIST_MAX: u64 = 1000;
@@ -80,7 +82,7 @@ enum Consistency {
 /// The parameters of a list request.
 #[derive(Debug, PartialEq, Eq)]
 struct ListQuery {
-    state: Option<PromotionState>,
+    filter: PromotionFilter,
     after: Option<PromotionId>,
     limit: usize,
 }
@@ -227,15 +229,16 @@ pub(crate) async fn delete(
 /// Lists promotions in the order of their ids.
 pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let ListQuery {
-        state,
+        filter,
         after,
         limit,
     } = parse_list(query)?;
     // Fetch one extra promotion to learn whether there is a next page.
-    let mut views = context
+    let found = context
         .service
-        .list_promotions(state, after, limit + 1)
+        .find_promotions(&filter, after, limit + 1)
         .await?;
+    let mut views = found.views;
     let count_fitting = count_fitting(&views).min(limit);
     let more = views.len() > count_fitting;
     views.truncate(count_fitting);
@@ -245,7 +248,11 @@ pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiRes
             .iter()
             .map(|view| PromotionJson::new(view, now))
             .collect(),
-        next: views.last().filter(|_| more).map(|view| &view.promotion.id),
+        next: if more {
+            views.last().map(|view| &view.promotion.id)
+        } else {
+            found.resume_after.as_ref()
+        },
     };
     Ok(Reply::json(200, &page))
 }
@@ -302,14 +309,21 @@ pub(super) fn take_state(query: &mut Query) -> Result<Option<PromotionState>, Pr
 }
 
 fn parse_list(query: Option<&str>) -> Result<ListQuery, Problem> {
-    let mut query = Query::parse(query)?;
-    let state = take_state(&mut query)?;
+    let mut query = Query::parse_with_repeats(query, &["promotion_id"])?;
+    let filter = PromotionFilter {
+        state: take_state(&mut query)?,
+        ids: query.take_ids("promotion_id")?,
+        sku_id: query.take("sku_id"),
+    };
+    if let Some(sku_id) = &filter.sku_id {
+        check_id(sku_id).map_err(|error| Problem::invalid("sku_id", &error.to_string()))?;
+    }
     let after = query.take_id("after")?;
     let limit = query.take_number("limit", 1, LIST_MAX, LIST_DEFAULT)?;
     query.finish()?;
     let limit = usize::try_from(limit).expect("at most 1000");
     Ok(ListQuery {
-        state,
+        filter,
         after,
         limit,
     })
@@ -322,7 +336,7 @@ mod tests {
     #[test]
     fn a_list_takes_a_state_a_cursor_and_a_limit() {
         let all = ListQuery {
-            state: None,
+            filter: PromotionFilter::default(),
             after: None,
             limit: 100,
         };
@@ -332,7 +346,10 @@ mod tests {
         assert_eq!(
             some,
             ListQuery {
-                state: Some(PromotionState::SoldOut),
+                filter: PromotionFilter {
+                    state: Some(PromotionState::SoldOut),
+                    ..PromotionFilter::default()
+                },
                 after,
                 limit: 1000
             }

@@ -1,0 +1,126 @@
+//! Finds promotions by id, SKU and state.
+//!
+//! Invariant: every read is linearizable, and one call does a bounded amount of work.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use qiang_engine::command::Code;
+use qiang_engine::promotion::{PromotionState, PromotionView};
+use qiang_engine::{Command, PromotionId, Refusal};
+
+use super::{LIST_CHUNK_MAX, Service, as_read};
+
+/// How many promotions a search by SKU examines before it returns a cursor. SKUs have no index.
+const EXAMINED_MAX: usize = 4096;
+
+/// The conditions that a promotion must all meet.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct PromotionFilter {
+    /// If empty, any id matches.
+    pub(crate) ids: BTreeSet<PromotionId>,
+    pub(crate) sku_id: Option<String>,
+    pub(crate) state: Option<PromotionState>,
+}
+
+impl PromotionFilter {
+    fn matches_sku(&self, view: &PromotionView) -> bool {
+        let sku_ids = &view.promotion.terms.sku_ids;
+        self.sku_id.as_ref().is_none_or(|id| sku_ids.contains(id))
+    }
+}
+
+/// The result of a search.
+#[derive(Debug, Default)]
+pub(crate) struct FoundPromotions {
+    /// The matches, in the order of their ids.
+    pub(crate) views: Vec<PromotionView>,
+    /// The last id examined, if the search stopped at its work limit.
+    pub(crate) resume_after: Option<PromotionId>,
+}
+
+impl Service {
+    /// Finds the promotions after `after` that match `filter`. The search stops once it has
+    /// `wanted` matches, and may return more.
+    pub(crate) async fn find_promotions(
+        &self,
+        filter: &PromotionFilter,
+        after: Option<PromotionId>,
+        wanted: usize,
+    ) -> Result<FoundPromotions, Refusal> {
+        let views = if !filter.ids.is_empty() {
+            self.find_by_ids(filter, after.as_ref()).await?
+        } else if filter.sku_id.is_some() {
+            return self.find_by_sku(filter, after, wanted).await;
+        } else {
+            self.list_promotions(filter.state, after, wanted).await?
+        };
+        Ok(FoundPromotions {
+            views,
+            resume_after: None,
+        })
+    }
+
+    /// Reads a promotion on the leader. Returns `None` if it does not exist.
+    pub(super) async fn read_promotion(
+        &self,
+        id: &PromotionId,
+    ) -> Result<Option<PromotionView>, Refusal> {
+        let promotion_id = id.clone();
+        let read = self.promotion(id, Command::GetPromotion { promotion_id });
+        match read.await {
+            Ok((view, _)) => Ok(Some(view)),
+            Err(Refusal::Rejected(why)) if matches!(why.code, Code::PromotionNotFound) => Ok(None),
+            Err(refusal) => Err(as_read(refusal)),
+        }
+    }
+
+    async fn find_by_ids(
+        &self,
+        filter: &PromotionFilter,
+        after: Option<&PromotionId>,
+    ) -> Result<Vec<PromotionView>, Refusal> {
+        let mut reads = Vec::new();
+        for id in &filter.ids {
+            if Some(id) > after {
+                reads.push(self.read_promotion(id));
+            }
+        }
+        let mut views = Vec::new();
+        for read in join_all(reads).await {
+            views.extend(read?);
+        }
+        let now = self.now();
+        views.retain(|view| {
+            let state = view.promotion.state(now);
+            filter.matches_sku(view) && filter.state.is_none_or(|wanted| wanted == state)
+        });
+        Ok(views)
+    }
+
+    async fn find_by_sku(
+        &self,
+        filter: &PromotionFilter,
+        mut after: Option<PromotionId>,
+        wanted: usize,
+    ) -> Result<FoundPromotions, Refusal> {
+        let deadline = self.deadline();
+        let (mut found, mut examined) = (FoundPromotions::default(), 0);
+        while found.views.len() < wanted {
+            if examined >= EXAMINED_MAX {
+                found.resume_after = after;
+                break;
+            }
+            let chunk = self.list_chunk(filter.state, after, LIST_CHUNK_MAX, deadline);
+            let (mut views, is_last) = chunk.await?;
+            examined += views.len();
+            after = views.last().map(|view| view.promotion.id.clone());
+            views.retain(|view| filter.matches_sku(view));
+            found.views.append(&mut views);
+            if is_last {
+                break;
+            }
+        }
+        Ok(found)
+    }
+}
