@@ -19,6 +19,10 @@ impl ServerContext {
         method: &Method,
         caller: &Caller<'_>,
     ) -> Result<(), Problem> {
+        // Public data needs no protection against foreign pages either.
+        if route == Route::Availability && self.auth.availability_public {
+            return Ok(());
+        }
         Ok(self
             .auth
             .check(required_role(route, method), method, caller)?)
@@ -57,6 +61,8 @@ fn required_role(route: Route<'_>, method: &Method) -> Option<Role> {
         Role::Admin
     };
     match route {
+        // Browsers send no token with a CORS preflight request.
+        Route::Availability => (method != Method::OPTIONS).then_some(Role::Client),
         Route::Grabs
         | Route::GrabsBatch
         | Route::Orders
@@ -124,6 +130,7 @@ mod tests {
             ("POST", "/v1/orders/o-1/cancel", 200),
             ("GET", "/v1/promotions", 200),
             ("HEAD", "/v1/promotions/A", 200),
+            ("GET", "/v1/availability", 200),
             ("GET", "/v1/flows", 200),
             ("GET", "/v1/config", 200),
             ("GET", "/v1/config/history", 200),

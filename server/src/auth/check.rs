@@ -16,6 +16,7 @@ use super::host::{is_origin_of, is_public_name};
 use super::roles::{Role, RoleConflict, TokenTable};
 use super::{Caller, Denied, tls};
 use crate::settings::node_config::HttpSection;
+use crate::settings::origins::Origins;
 use crate::settings::tokens;
 
 /// Why the authentication settings cannot be used.
@@ -42,6 +43,10 @@ pub enum AuthError {
 pub struct Auth {
     token_table: Option<RwLock<TokenTable>>,
     tls: Option<RwLock<ServerTls>>,
+    /// Whether anyone may read `/v1/availability`.
+    pub(crate) availability_public: bool,
+    /// The origins whose pages may read `/v1/availability`.
+    pub(crate) availability_origins: Origins,
 }
 
 /// The TLS acceptor and its certificate.
@@ -68,6 +73,8 @@ impl Auth {
         Ok(Auth {
             token_table: section.has_tokens().then(|| RwLock::new(token_table)),
             tls: read_tls(section)?.map(RwLock::new),
+            availability_public: section.availability_public,
+            availability_origins: section.availability_origins.clone(),
         })
     }
 
@@ -174,7 +181,7 @@ impl Auth {
 /// With DNS rebinding, however, a foreign page appears to be same-origin, so every request whose
 /// `Host` is a domain name is rejected too.
 fn refuse_foreign_page(method: &Method, caller: &Caller<'_>) -> Result<(), Denied> {
-    let only_reads = matches!(*method, Method::GET | Method::HEAD);
+    let only_reads = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
     if !only_reads && is_foreign_page(caller) || caller.host.is_some_and(is_public_name) {
         return Err(Denied::ForeignPage);
     }

@@ -26,7 +26,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::router::{check_method, dispatch};
-use super::routes::events;
+use super::routes::{availability, events};
 use super::socket::Socket;
 use crate::api::accept::{accept, bind_to_thread};
 use crate::api::connection::client::ClientInfo;
@@ -237,9 +237,9 @@ async fn respond(
         .and_then(|()| check_method(route, &head.method, path))
         .and_then(|()| context.authorize(route, &head.method, &caller));
     let body = match admitted {
-        // GET and HEAD requests need no body. Never buffer one, because some of these routes are
-        // open to clients without a token.
-        Ok(()) if matches!(head.method, Method::GET | Method::HEAD) => {
+        // These requests need no body. Never buffer one, because some of these routes are open to
+        // clients without a token.
+        Ok(()) if matches!(head.method, Method::GET | Method::HEAD | Method::OPTIONS) => {
             discard(body);
             Ok(Bytes::new())
         }
@@ -264,7 +264,12 @@ async fn respond(
         Err(problem) => Err(problem),
     };
     let mut reply = outcome.unwrap_or_else(Problem::into_reply);
-    reply.leader = context.leader_elsewhere();
+    if route == Route::Availability {
+        // These responses may reach the public, so they do not name the leader's address.
+        availability::add_shared_headers(&context.auth, &caller, &mut reply);
+    } else {
+        reply.leader = context.leader_elsewhere();
+    }
     context
         .metrics
         .on_request(route.name(), reply.status, reply.code, started.elapsed());

@@ -7,7 +7,8 @@ use hyper::Method;
 
 use super::routes::promotions::{self, import, sheets};
 use super::routes::{
-    cluster, config, console, downloads, events, flows, grabs, health, openapi, orders, timeline,
+    availability, cluster, config, console, downloads, events, flows, grabs, health, openapi,
+    orders, timeline,
 };
 use crate::api::reply::response::ApiResult;
 use crate::api::request::ApiRequest;
@@ -56,6 +57,8 @@ pub(super) async fn dispatch(
         Route::PromotionStop(id) => promotions::stop(context, id, true, query, body).await,
         Route::PromotionResume(id) => promotions::stop(context, id, false, query, body).await,
         Route::PromotionCallOff(id) => promotions::call_off(context, id, query, body).await,
+        Route::Availability if method == Method::OPTIONS => Ok(availability::preflight()),
+        Route::Availability => availability::get(context, request).await,
         Route::Flows => flows::read(context, query).await,
         Route::Events => events::listen(context, request),
         Route::Timeline => timeline::read(context, query).await,

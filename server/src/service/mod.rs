@@ -8,6 +8,7 @@ pub(crate) mod import;
 pub(crate) mod order_list;
 mod orders;
 mod promotion_search;
+mod recent_reads;
 mod refusal_counter;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +24,7 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout};
 
 use self::order_list::ListingCache;
+use self::recent_reads::RecentReads;
 use self::refusal_counter::RefusalCounter;
 use crate::settings::cluster_config::{ClusterConfig, RETENTION_MS_MAX, UnknownFields};
 
@@ -59,6 +61,7 @@ struct Shared {
     grabs_max: AtomicU64,
     request_timeout: Duration,
     listings: ListingCache,
+    recent_reads: RecentReads,
 }
 
 impl Shared {
@@ -118,6 +121,7 @@ impl Service {
             config: RwLock::new(Arc::new(config)),
             request_timeout,
             listings: ListingCache::default(),
+            recent_reads: RecentReads::default(),
         };
         let service = Service {
             node,

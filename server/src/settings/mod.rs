@@ -2,5 +2,6 @@
 
 pub mod cluster_config;
 pub mod node_config;
+pub mod origins;
 pub(crate) mod secret_file;
 pub mod tokens;

@@ -4,7 +4,7 @@
 //! `ipv6_prefix`.
 
 use qiang_engine::promotion::{
-    Channel, Channels, Limits, Price, PromotionState, PromotionView, Rate, Terms,
+    Channel, Channels, Limits, Price, Promotion, PromotionState, PromotionView, Rate, Terms,
 };
 use qiang_engine::routing::shard_of;
 use qiang_engine::{PromotionId, UnixMs};
@@ -109,14 +109,7 @@ impl<'a> PromotionJson<'a> {
         let terms = &*promotion.terms;
         let counters = &promotion.counters;
         let state = promotion.state(now);
-        let on_sale = state == PromotionState::Active;
-        let current = |price: &Price| {
-            if on_sale {
-                price.promotion_cents
-            } else {
-                price.original_cents
-            }
-        };
+        let (price_state, current_price_cents) = current_price(terms, state);
         PromotionJson {
             promotion_id: &promotion.id,
             terms: terms.into(),
@@ -130,8 +123,8 @@ impl<'a> PromotionJson<'a> {
             returned: counters.returned,
             confirmed: counters.confirmed,
             state: state.as_str(),
-            price_state: if on_sale { "promotion" } else { "original" },
-            current_price_cents: terms.price.as_ref().map(current),
+            price_state,
+            current_price_cents,
             shard: shard_of(&promotion.id).0,
             version: promotion.version,
             created_at: Time(promotion.created_at),
@@ -139,10 +132,52 @@ impl<'a> PromotionJson<'a> {
     }
 }
 
+/// What a product page shows of a promotion. It may be public, so it omits limits, sales figures
+/// and the price of a sale that has not started.
+#[derive(Debug, Serialize)]
+pub(crate) struct AvailabilityJson<'a> {
+    promotion_id: &'a PromotionId,
+    state: &'static str,
+    remaining: u64,
+    price_state: &'static str,
+    current_price_cents: Option<u64>,
+    currency: Option<&'a str>,
+    starts_at: Option<Time>,
+    ends_at: Option<Time>,
+}
+
+impl<'a> AvailabilityJson<'a> {
+    /// Builds the view, with the promotion's state at `now`.
+    pub(crate) fn new(promotion: &'a Promotion, now: UnixMs) -> Self {
+        let (terms, state) = (&*promotion.terms, promotion.state(now));
+        let (price_state, current_price_cents) = current_price(terms, state);
+        AvailabilityJson {
+            promotion_id: &promotion.id,
+            state: state.as_str(),
+            remaining: promotion.counters.remaining,
+            price_state,
+            current_price_cents,
+            currency: terms.price.as_ref().map(|price| price.currency.as_str()),
+            starts_at: terms.starts_at.map(Time),
+            ends_at: terms.ends_at.map(Time),
+        }
+    }
+}
+
+/// Which price applies in `state`, and its amount in cents.
+fn current_price(terms: &Terms, state: PromotionState) -> (&'static str, Option<u64>) {
+    let price = terms.price.as_ref();
+    if state == PromotionState::Active {
+        ("promotion", price.map(|price| price.promotion_cents))
+    } else {
+        ("original", price.map(|price| price.original_cents))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use qiang_engine::promotion::{Counters, Promotion};
+    use qiang_engine::promotion::Counters;
     use serde_json::{Value, json};
     use std::sync::Arc;
 

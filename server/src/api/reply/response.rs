@@ -75,6 +75,8 @@ pub(crate) struct Reply {
     pub(crate) allow: Option<&'static str>,
     /// Extra headers, with lower-case names.
     pub(crate) headers: &'static [(&'static str, &'static str)],
+    /// Extra headers whose values depend on the request, with lower-case names.
+    pub(crate) computed_headers: Vec<(&'static str, HeaderValue)>,
     /// The id of the change feed, in responses about flows.
     pub(crate) history: Option<HeaderValue>,
     /// The leader's HTTP address, if another node is the leader.
@@ -95,6 +97,7 @@ impl Reply {
             retry_after_s: None,
             allow: None,
             headers: &[],
+            computed_headers: Vec::new(),
             history: None,
             leader: None,
             close: false,
@@ -114,6 +117,12 @@ impl Reply {
         let body = serde_json::to_vec(value)
             .expect("writing to memory cannot fail, and all keys are strings");
         Self::new(status, Media::Json, body)
+    }
+
+    /// Adds a header. `name` must be in lower case, and `value` must be printable ASCII.
+    pub(crate) fn add_header(&mut self, name: &'static str, value: &str) {
+        let value = HeaderValue::from_str(value).expect("the value is printable ASCII");
+        self.computed_headers.push((name, value));
     }
 
     /// Converts to a hyper response.
@@ -157,8 +166,10 @@ impl Reply {
 
     /// Calls `put` for every header except `Content-Length` and `Date`.
     fn each_header(&self, mut put: impl FnMut(HeaderName, HeaderValue)) {
-        let content_type = HeaderValue::from_static(self.media.content_type());
-        put(CONTENT_TYPE, content_type);
+        if !matches!(self.status, 204 | 304) {
+            let content_type = HeaderValue::from_static(self.media.content_type());
+            put(CONTENT_TYPE, content_type);
+        }
         if let Some(seconds) = self.retry_after_s {
             put(RETRY_AFTER, HeaderValue::from(seconds));
         }
@@ -171,6 +182,9 @@ impl Reply {
         for (name, value) in self.headers {
             let name = HeaderName::from_static(name);
             put(name, HeaderValue::from_static(value));
+        }
+        for (name, value) in &self.computed_headers {
+            put(HeaderName::from_static(name), value.clone());
         }
         if let Some(history) = &self.history {
             put(HeaderName::from_static(HISTORY), history.clone());

@@ -1,5 +1,6 @@
 //! The route handlers, one module per group of routes.
 
+pub(crate) mod availability;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod console;

@@ -220,6 +220,11 @@ fn set(
             let number = number.map_err(|_| wrong("must be a whole number".to_owned()))?;
             toml::Value::Integer(number)
         }
+        toml::Value::Boolean(_) => {
+            let flag = text.trim().parse();
+            let flag = flag.map_err(|_| wrong("must be true or false".to_owned()))?;
+            toml::Value::Boolean(flag)
+        }
         _ => toml::Value::String(text.to_owned()),
     };
     let fields = given

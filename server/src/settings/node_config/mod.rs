@@ -17,6 +17,7 @@ use qiang_engine::routing::SHARDS;
 use qiang_raft::peer::TlsFiles;
 use serde::{Deserialize, Serialize};
 
+use crate::settings::origins::Origins;
 use crate::settings::tokens::TokenList;
 
 pub use effective::{EffectiveConfig, Error, FlagSetting, SettingSource};
@@ -97,6 +98,12 @@ section! {
         request_timeout_ms: u64 = 5_000,
         /// How long requests in flight may take to finish during a graceful shutdown.
         drain_timeout_ms: u64 = 10_000,
+        /// Whether anyone may read GET /v1/availability, without a token and under any host name.
+        /// All other routes stay protected.
+        availability_public: bool = false,
+        /// The origins whose pages may read GET /v1/availability (CORS), such as
+        /// "https://shop.example". Give one origin or a list, or "*" for all. If empty, none may.
+        availability_origins: Origins = Origins::default(),
     }
 }
 

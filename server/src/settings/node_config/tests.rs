@@ -231,6 +231,23 @@ fn token_errors_do_not_reveal_tokens() {
 }
 
 #[test]
+fn availability_settings_are_validated() {
+    let list = "[http]\navailability_origins = [\"https://a.example\", \"https://b.example\"]\n";
+    let key = "QIANG_HTTP__AVAILABILITY_ORIGINS";
+    let variable = [(key, "https://a.example, https://b.example")];
+    assert_eq!(
+        load(list, &[], &[]).unwrap().config,
+        load("", &variable, &[]).unwrap().config
+    );
+    refused(
+        load("", &[(key, "a.example")], &[]),
+        &[key, "not an origin"],
+    );
+    let key = "QIANG_HTTP__AVAILABILITY_PUBLIC";
+    refused(load("", &[(key, "yes")], &[]), &[key, "true or false"]);
+}
+
+#[test]
 fn tls_files_must_be_set_together() {
     let certificate = "[http]\ntls_certificate = \"/a.pem\"\n";
     refused(load(certificate, &[], &[]), &["http.tls_key", "both"]);

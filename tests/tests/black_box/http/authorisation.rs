@@ -19,7 +19,7 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Routes that the client role may use.
-const FOR_CLIENTS: [(&str, &str); 16] = [
+const FOR_CLIENTS: [(&str, &str); 17] = [
     ("POST", "/v1/grabs"),
     ("POST", "/v1/grabs/batch"),
     ("GET", "/v1/orders/o-1"),
@@ -30,6 +30,7 @@ const FOR_CLIENTS: [(&str, &str); 16] = [
     ("GET", "/v1/flows?shard=0"),
     ("GET", "/v1/events?wrong"),
     ("GET", "/v1/timeline"),
+    ("GET", "/v1/availability?promotion_id=A"),
     ("GET", "/v1/config"),
     ("GET", "/v1/config/history"),
     ("GET", "/v1/cluster"),
@@ -103,6 +104,26 @@ fn every_route_requires_the_token_of_its_role() {
     }
     for (method, path) in FOR_ADMINS {
         ask(&client, method, path).refused(403, "forbidden");
+    }
+}
+
+#[test]
+fn public_availability_opens_no_other_route() {
+    let node = Node::builder()
+        .env("QIANG_HTTP__ADMIN_TOKENS", ADMIN)
+        .env("QIANG_HTTP__AVAILABILITY_PUBLIC", "true")
+        .env("QIANG_HTTP__AVAILABILITY_ORIGINS", "*")
+        .start();
+    node.with_token(ADMIN).promotion("A").create();
+    for (method, path) in FOR_CLIENTS.iter().chain(&FOR_ADMINS) {
+        let response = ask(&node, method, path);
+        let allowed_origin = response.header("access-control-allow-origin");
+        if path.starts_with("/v1/availability") {
+            assert_eq!((response.status, allowed_origin), (200, Some("*")));
+        } else {
+            unauthorised(&response);
+            assert_eq!(allowed_origin, None, "{response}");
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The HTTP interface: access control, malformed requests, slow clients, and monitoring endpoints.
 
 mod authorisation;
+mod availability;
 mod bad_input;
 mod client_tls;
 mod connections;

@@ -1,0 +1,159 @@
+//! Promotion reads with bounded staleness, served from a replica's read view.
+//!
+//! A replica cannot tell by itself whether it is behind: while it catches up, it knows only of the
+//! commits that it has received. So while there are reads, the node regularly fetches the leader's
+//! commit index as a *checkpoint*, and uses a replica only if it has applied a recent checkpoint.
+//!
+//! Invariant: a read includes every change that was acknowledged [`STALENESS_MAX`] before it.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use qiang_engine::promotion::Promotion;
+use qiang_engine::{PromotionId, Refusal};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+
+use super::Service;
+
+/// How long a checkpoint is valid. It covers two fetches that each wait for an unreachable node.
+const STALENESS_MAX: Duration = Duration::from_secs(2);
+
+/// The minimum time between the starts of two checkpoint fetches.
+const FETCH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Maximum number of reads that wait for the leader at a time. Anyone may be allowed to send these
+/// reads, and they must not fill the queue that grabs use.
+const LEADER_READS_MAX: usize = 64;
+
+/// The state that all reads of a node share.
+pub(super) struct RecentReads {
+    checkpoints: Mutex<Checkpoints>,
+    leader_reads: Semaphore,
+}
+
+impl Default for RecentReads {
+    fn default() -> Self {
+        RecentReads {
+            checkpoints: Mutex::default(),
+            leader_reads: Semaphore::new(LEADER_READS_MAX),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Checkpoints {
+    /// The start time of each fetch and the commit index that it returned. Oldest first.
+    fetched: Vec<(Instant, u64)>,
+    last_fetch_at: Option<Instant>,
+    is_fetching: bool,
+}
+
+impl Checkpoints {
+    /// Whether a replica that has applied the log up to `index` is recent enough at `now`.
+    fn is_recent(&self, index: u64, now: Instant) -> bool {
+        let mut fetched = self.fetched.iter();
+        fetched.any(|(at, commit)| now <= *at + STALENESS_MAX && index >= *commit)
+    }
+
+    /// Returns true if a fetch is due. The caller must then call [`Self::end_fetch`].
+    fn begin_fetch(&mut self, now: Instant) -> bool {
+        let is_early = |at: Instant| now < at + FETCH_INTERVAL;
+        if self.is_fetching || self.last_fetch_at.is_some_and(is_early) {
+            return false;
+        }
+        self.fetched.retain(|(at, _)| now <= *at + STALENESS_MAX);
+        (self.is_fetching, self.last_fetch_at) = (true, Some(now));
+        true
+    }
+
+    fn end_fetch(&mut self, commit_index: Option<u64>) {
+        self.is_fetching = false;
+        self.fetched.extend(self.last_fetch_at.zip(commit_index));
+    }
+}
+
+impl Service {
+    /// Reads a promotion from a replica if possible, and otherwise from the leader. Only the leader
+    /// reports that a promotion does not exist, so a new promotion is found at once.
+    pub(crate) async fn recent_promotion(
+        &self,
+        id: &PromotionId,
+    ) -> Result<Option<Promotion>, Refusal> {
+        let read = async {
+            if let Some(promotion) = self.replica_promotion(id).await {
+                return Ok(Some(promotion));
+            }
+            let _permit = self.shared.recent_reads.leader_reads.acquire().await;
+            let view = self.read_promotion(id).await;
+            view.map(|view| view.map(|view| view.promotion))
+        };
+        let read = timeout_at(self.deadline(), read).await;
+        read.unwrap_or(Err(Refusal::Unavailable))
+    }
+
+    /// Reads a promotion from a replica. Returns `None` if the replica does not have the promotion,
+    /// or is not known to be recent enough.
+    pub(crate) async fn replica_promotion(&self, id: &PromotionId) -> Option<Promotion> {
+        if self.checkpoints().begin_fetch(Instant::now()) {
+            let service = self.clone();
+            qiang_raft::runtime::spawn(async move {
+                let commit_index = service.leader_commit_index().await;
+                service.checkpoints().end_fetch(commit_index);
+            });
+        }
+        let read = self.node.stale_promotion(id).await?;
+        let is_recent = self
+            .checkpoints()
+            .is_recent(read.applied_index, Instant::now());
+        read.promotion.filter(|_| is_recent)
+    }
+
+    /// The commit index of the sales log, if a leader with a quorum responds.
+    async fn leader_commit_index(&self) -> Option<u64> {
+        let reports = self.node.survey().await.into_values();
+        let reports = reports.filter_map(|(_, report)| report);
+        let reports = reports.filter(|report| report.fenced.is_none());
+        // All shards share one log, so the first shard stands for all.
+        let statuses = reports.filter_map(|report| report.groups.into_iter().next());
+        let leaders = statuses.filter(|sales| sales.leads && sales.has_quorum && sales.deciding);
+        let indexes = leaders.map(|sales| sales.committed_index.max(sales.applied_index));
+        indexes.max()
+    }
+
+    fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
+        let checkpoints = self.shared.recent_reads.checkpoints.lock();
+        checkpoints.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_is_recent_only_if_it_has_applied_a_valid_checkpoint() {
+        let (mut checkpoints, start) = (Checkpoints::default(), Instant::now());
+        assert!(!checkpoints.is_recent(u64::MAX, start));
+        let later = start + FETCH_INTERVAL;
+        for (at, commit_index) in [(start, 10), (later, 20)] {
+            assert!(checkpoints.begin_fetch(at));
+            checkpoints.end_fetch(Some(commit_index));
+        }
+        assert!(!checkpoints.is_recent(9, later));
+        assert!(checkpoints.is_recent(10, later));
+        assert!(!checkpoints.is_recent(19, later + STALENESS_MAX));
+        assert!(checkpoints.is_recent(20, later + STALENESS_MAX));
+        assert!(!checkpoints.is_recent(20, later + 2 * STALENESS_MAX));
+    }
+
+    #[test]
+    fn fetches_do_not_overlap_and_keep_their_interval() {
+        let (mut checkpoints, start) = (Checkpoints::default(), Instant::now());
+        assert!(checkpoints.begin_fetch(start));
+        assert!(!checkpoints.begin_fetch(start + FETCH_INTERVAL));
+        checkpoints.end_fetch(None);
+        assert!(!checkpoints.begin_fetch(start));
+        assert!(checkpoints.begin_fetch(start + FETCH_INTERVAL));
+    }
+}
