@@ -8,13 +8,13 @@
 //! Invariant: a subscriber that resumes after its last message number learns the current state of
 //! every scanned promotion. It may miss intermediate changes.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt::Write;
 use std::ops::Bound;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use qiang_engine::promotion::PromotionState;
+use qiang_engine::promotion::{Promotion, PromotionState};
 use qiang_engine::{PromotionId, UnixMs};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -109,7 +109,28 @@ struct EventMessage {
 struct EventData<'a> {
     promotion_id: &'a PromotionId,
     state: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remaining: Option<u64>,
     at: Time,
+}
+
+impl EventData<'_> {
+    /// Formats a server-sent event without an id.
+    fn to_message(&self, event: &str) -> String {
+        let data = serde_json::to_string(self).expect("all keys are strings");
+        format!("event: {event}\ndata: {data}\n\n")
+    }
+}
+
+/// A `remaining` event. It has no id, so it does not move the subscriber's position in the feed.
+pub(crate) fn remaining_message(promotion: &Promotion, now: UnixMs) -> String {
+    let payload = EventData {
+        promotion_id: &promotion.id,
+        state: promotion.state(now).as_str(),
+        remaining: Some(promotion.counters.remaining),
+        at: Time(now),
+    };
+    payload.to_message("remaining")
 }
 
 impl EventFeed {
@@ -130,15 +151,15 @@ impl EventFeed {
         let payload = EventData {
             promotion_id: &change.promotion_id,
             state: change.state.as_str(),
+            remaining: None,
             at: Time(at),
         };
-        let data = serde_json::to_string(&payload).expect("all keys are strings");
         self.last += 1;
         let before = self.numbers.insert(change.promotion_id.clone(), self.last);
         if let Some(before) = before {
             self.messages.remove(&before);
         }
-        let text = format!("event: {}\ndata: {data}\n\n", change.event);
+        let text = payload.to_message(change.event);
         let is_closed = false;
         self.messages
             .insert(self.last, EventMessage { text, is_closed });
@@ -188,8 +209,29 @@ impl EventFeed {
     /// Messages of closed promotions are skipped unless their number is above `since`.
     pub(crate) fn after(&self, number: u64, since: u64) -> Option<(Bytes, u64)> {
         let after = (Bound::Excluded(number), Bound::Unbounded);
+        self.render(self.messages.range(after), since)
+    }
+
+    /// Like [`Self::after`], but only for the promotions `ids`. The cost does not depend on the
+    /// number of other promotions.
+    pub(crate) fn after_among(
+        &self,
+        ids: &BTreeSet<PromotionId>,
+        number: u64,
+        since: u64,
+    ) -> Option<(Bytes, u64)> {
+        let numbers = ids.iter().filter_map(|id| self.numbers.get(id));
+        let later = numbers.filter(|own| **own > number);
+        let messages = later.filter_map(|own| self.messages.get_key_value(own));
+        self.render(messages.collect::<BTreeMap<_, _>>().into_iter(), since)
+    }
+
+    fn render<'a>(
+        &self,
+        messages: impl Iterator<Item = (&'a u64, &'a EventMessage)>,
+        since: u64,
+    ) -> Option<(Bytes, u64)> {
         let (mut text, mut last) = (String::new(), None);
-        let messages = self.messages.range(after);
         let messages = messages.filter(|(number, message)| !message.is_closed || **number > since);
         for (number, message) in messages.take(MESSAGES_MAX) {
             write!(text, "id: {}-{number}\n{}", self.origin, message.text)

@@ -6,20 +6,23 @@
 //! Invariant: the server never waits for a subscriber. A slow or reconnecting subscriber gets the
 //! latest change of each promotion.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use qiang_engine::PromotionId;
 use tokio::sync::{mpsc, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use crate::api::connection::probes::Probes;
-use crate::api::event_feed::{EventFeed, LastStates, MESSAGES_MAX};
+use crate::api::event_feed::{EventFeed, LastStates, MESSAGES_MAX, remaining_message};
 use crate::api::reply::response::{ApiResult, Media, Reply};
 use crate::api::reply::streamed::{Block, STALL_TIMEOUT};
 use crate::api::request::ApiRequest;
 use crate::api::request::query::Query;
-use crate::api::{Phase, ServerContext, wait_past_phase};
+use crate::api::{Phase, Problem, ServerContext, wait_past_phase};
+use crate::service::Service;
 
 /// The minimum pause between scans, and so the usual maximum delay of an event.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,6 +38,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// minute.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
+/// The pause between two reads of the stock for a subscriber. It limits the rate of `remaining`
+/// events to four per second and promotion.
+const REMAINING_INTERVAL: Duration = Duration::from_millis(250);
+
 /// An empty comment, which subscribers ignore.
 const HEARTBEAT: Bytes = Bytes::from_static(b":\n\n");
 
@@ -43,7 +50,15 @@ const LAST_EVENT_ID: &str = "last-event-id";
 
 /// Starts streaming the events that a subscriber has not received yet.
 pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
-    Query::parse(request.query)?.finish()?;
+    let mut query = Query::parse_with_repeats(request.query, &["promotion_id"])?;
+    let ids: BTreeSet<PromotionId> = query.take_ids("promotion_id")?;
+    let with_remaining = query.take_flag("remaining")?;
+    query.finish()?;
+    if with_remaining && ids.is_empty() {
+        let what = "needs at least one promotion_id";
+        return Err(Problem::invalid("remaining", what));
+    }
+    let service = context.service.clone();
     let feed = context.event_feed.subscribe();
     let id = request.headers.get(LAST_EVENT_ID);
     let id = id.and_then(|id| id.to_str().ok());
@@ -54,7 +69,8 @@ pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiRes
     let probes = request.tracker.probes();
     tokio::spawn(async move {
         tokio::select! {
-            () = send_events(feed, last_sent, to) => {}
+            () = send_events(feed, &ids, last_sent, to) => {}
+            () = send_remaining(&service, &ids, &end), if with_remaining => {}
             () = probe(probes, &end) => {}
             () = wait_past_phase(&mut phase, Phase::Serving) => {
                 let _ = end.send_timeout(Ok(Bytes::new()), STALL_TIMEOUT).await;
@@ -78,9 +94,38 @@ async fn probe(mut probes: Probes, to: &mpsc::Sender<Block>) {
     }
 }
 
-/// Sends the events after number `last_sent`, until the subscriber disconnects or stalls.
+/// Sends the stock of each promotion, and then its changes, until the subscriber disconnects or
+/// stalls. Nothing is sent while the replica is behind.
+async fn send_remaining(service: &Service, ids: &BTreeSet<PromotionId>, to: &mpsc::Sender<Block>) {
+    let mut last_sent = vec![None; ids.len()];
+    loop {
+        let mut text = String::new();
+        for (id, last_sent) in ids.iter().zip(&mut last_sent) {
+            if let Some(promotion) = service.replica_promotion(id).await {
+                let remaining = promotion.counters.remaining;
+                if last_sent.replace(remaining) != Some(remaining) {
+                    text += &remaining_message(&promotion, service.now());
+                }
+            }
+        }
+        // An empty block would end the response.
+        if !text.is_empty()
+            && to
+                .send_timeout(Ok(text.into()), STALL_TIMEOUT)
+                .await
+                .is_err()
+        {
+            return;
+        }
+        sleep(REMAINING_INTERVAL).await;
+    }
+}
+
+/// Sends the events after number `last_sent`, until the subscriber disconnects or stalls. If `ids`
+/// is not empty, only the events of these promotions are sent.
 async fn send_events(
     mut feed: watch::Receiver<EventFeed>,
+    ids: &BTreeSet<PromotionId>,
     mut last_sent: u64,
     to: mpsc::Sender<Block>,
 ) {
@@ -94,21 +139,28 @@ async fn send_events(
     } else {
         last_sent
     };
+    // Changes of other promotions wake this task too, and must not postpone the heartbeat.
+    let mut heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
     loop {
-        let next = feed.borrow_and_update().after(last_sent, since);
+        let next = if ids.is_empty() {
+            feed.borrow_and_update().after(last_sent, since)
+        } else {
+            feed.borrow_and_update().after_among(ids, last_sent, since)
+        };
         let block = if let Some((block, last)) = next {
             last_sent = last;
             block
         } else {
             tokio::select! {
                 Ok(()) = feed.changed() => continue,
-                () = sleep(HEARTBEAT_INTERVAL) => HEARTBEAT,
+                () = sleep_until(heartbeat_at.into()) => HEARTBEAT,
                 () = to.closed() => return,
             }
         };
         if to.send_timeout(Ok(block), STALL_TIMEOUT).await.is_err() {
             return;
         }
+        heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
     }
 }
 

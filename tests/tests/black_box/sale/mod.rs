@@ -2,6 +2,7 @@
 
 mod carts;
 mod deadlines;
+mod event_filters;
 mod events;
 mod expiry_in_bulk;
 mod flows;

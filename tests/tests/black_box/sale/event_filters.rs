@@ -1,0 +1,111 @@
+//! Server-sent events for selected promotions, with and without their stock.
+
+use qiang_tests::Node;
+use serde_json::Value;
+use std::io::{BufRead, BufReader, Lines};
+use std::time::{Duration, Instant};
+use ureq::BodyReader;
+
+/// Long enough for a whole test on a busy machine.
+const WITHIN: Duration = Duration::from_mins(1);
+
+/// An open event stream with a query.
+struct Subscriber {
+    lines: Lines<BufReader<BodyReader<'static>>>,
+    last_id: String,
+}
+
+impl Subscriber {
+    fn new(node: &Node, query: &str, last_id: &str) -> Self {
+        let request = ureq::get(format!("http://{}/v1/events?{query}", node.http_address()));
+        let request = request.header("last-event-id", last_id).config();
+        let request = request.proxy(None).timeout_global(Some(WITHIN)).build();
+        let body = request.call().expect("a stream").into_body();
+        Subscriber {
+            lines: BufReader::new(body.into_reader()).lines(),
+            last_id: last_id.to_owned(),
+        }
+    }
+
+    /// The next event, such as `sold_out A` or `remaining A 5`.
+    fn next_event(&mut self) -> String {
+        let mut event = String::new();
+        loop {
+            let line = self.lines.next().expect("an open stream").expect("a line");
+            match line.split_once(": ") {
+                Some(("id", id)) => id.clone_into(&mut self.last_id),
+                Some(("event", name)) => name.clone_into(&mut event),
+                Some(("data", data)) => {
+                    let data: Value = serde_json::from_str(data).expect("JSON");
+                    let id = data["promotion_id"].as_str().expect("an id");
+                    return match data.get("remaining") {
+                        Some(remaining) => format!("{event} {id} {remaining}"),
+                        None => format!("{event} {id}"),
+                    };
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+#[test]
+fn a_filtered_subscriber_receives_only_its_promotions_and_can_resume() {
+    let node = Node::start();
+    for id in ["A", "B"] {
+        node.promotion(id).quantity(1).create();
+    }
+    let query = "promotion_id=B&promotion_id=C";
+    let mut subscriber = Subscriber::new(&node, query, "");
+    assert_eq!(subscriber.next_event(), "active B");
+    node.grab("o-1", "alice").of("A", 1).granted();
+    node.promotion("C").create();
+    assert_eq!(subscriber.next_event(), "active C");
+    node.order("o-1").cancel("user").expect(200);
+    node.grab("o-2", "alice").of("B", 1).granted();
+    let mut resumed = Subscriber::new(&node, query, &subscriber.last_id);
+    assert_eq!(resumed.next_event(), "sold_out B");
+}
+
+#[test]
+fn remaining_events_end_at_the_current_stock_and_are_rate_limited() {
+    let node = Node::start();
+    node.promotion("A").quantity(100).create();
+    node.promotion("B").create();
+    let started = Instant::now();
+    let mut subscriber = Subscriber::new(&node, "promotion_id=A&remaining=true", "");
+    let mut first = [subscriber.next_event(), subscriber.next_event()];
+    first.sort();
+    assert_eq!(first, ["active A", "remaining A 100"]);
+    let last_id = subscriber.last_id.clone();
+    for number in 0..90 {
+        let order = format!("o-{number}");
+        node.grab(&order, "alice").of("A", 1).granted();
+    }
+    for count in 1..=90_u32 {
+        let event = subscriber.next_event();
+        assert!(event.starts_with("remaining A "), "{event}");
+        assert!(started.elapsed() >= count * Duration::from_millis(250));
+        if event == "remaining A 10" {
+            break;
+        }
+    }
+    assert_eq!(subscriber.last_id, last_id);
+    let mut resumed = Subscriber::new(&node, "promotion_id=A&remaining=true", &last_id);
+    assert_eq!(resumed.next_event(), "remaining A 10");
+}
+
+#[test]
+fn invalid_event_filters_are_named() {
+    let node = Node::start();
+    let many: Vec<String> = (0..=100).map(|at| format!("promotion_id=P{at}")).collect();
+    for (query, field) in [
+        (many.join("&").as_str(), "promotion_id"),
+        ("promotion_id=", "promotion_id"),
+        ("remaining=true", "remaining"),
+        ("promotion_id=A&remaining=1", "remaining"),
+    ] {
+        let response = node.get(&format!("/v1/events?{query}"));
+        response.invalid_field(field);
+    }
+}
