@@ -65,6 +65,7 @@ fn required_role(route: Route<'_>, method: &Method) -> Option<Role> {
         Route::Availability => (method != Method::OPTIONS).then_some(Role::Client),
         Route::Grabs
         | Route::GrabsBatch
+        | Route::Batch
         | Route::Orders
         | Route::OrdersCsv
         | Route::Order(_)
@@ -124,6 +125,7 @@ mod tests {
         let cases = [
             ("POST", "/v1/grabs", 200),
             ("POST", "/v1/grabs/batch", 200),
+            ("POST", "/v1/batch", 200),
             ("GET", "/v1/orders/o-1", 200),
             ("PATCH", "/v1/orders/o-1", 200),
             ("POST", "/v1/orders/o-1/confirm", 200),

@@ -7,8 +7,8 @@ use hyper::Method;
 
 use super::routes::promotions::{self, import, sheets};
 use super::routes::{
-    availability, cluster, config, console, downloads, events, flows, grabs, health, openapi,
-    orders, timeline,
+    availability, batches, cluster, config, console, downloads, events, flows, grabs, health,
+    openapi, orders, timeline,
 };
 use crate::api::reply::response::ApiResult;
 use crate::api::request::ApiRequest;
@@ -29,7 +29,8 @@ pub(super) async fn dispatch(
     } = request;
     match route {
         Route::Grabs => grabs::grab(context, request).await,
-        Route::GrabsBatch => grabs::grab_batch(context, request).await,
+        Route::GrabsBatch => batches::grabs(context, request).await,
+        Route::Batch => batches::mixed(context, request).await,
         Route::Orders => orders::list(context, query).await,
         Route::Order(id) if method == Method::PATCH => {
             orders::change(context, id, query, body).await

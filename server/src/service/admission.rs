@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Maximum number of grabs per batch, part of the public API.
+/// Maximum number of grabs or other requests per batch, part of the public API.
 pub(crate) const BATCH_GRABS_MAX: usize = 8192;
 
 /// Adding this to the combined counter increments its upper 32 bits, which count single (non-batch)

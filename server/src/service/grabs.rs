@@ -70,8 +70,8 @@ impl Service {
     }
 }
 
-/// Converts a command result. Every submitted grab passes through here once, so refusals are
-/// counted here.
+/// Converts a command result. Every grab that this file submits passes through here once, so its
+/// refusal is counted here.
 fn grab_result(outcome: CommandResult, refusals: RefusalCounter) -> Result<Granted, Refusal> {
     match outcome {
         Ok(Answer::Granted(granted)) => Ok(granted),

@@ -2,6 +2,7 @@
 //! every call ends by its deadline.
 
 mod admission;
+mod batch;
 mod call_off;
 mod grabs;
 pub(crate) mod import;
@@ -29,6 +30,7 @@ use self::refusal_counter::RefusalCounter;
 use crate::settings::cluster_config::{ClusterConfig, RETENTION_MS_MAX, UnknownFields};
 
 pub(crate) use admission::{AdmissionControl, BATCH_GRABS_MAX, GrabPermit};
+pub(crate) use batch::BatchRequest;
 pub use call_off::CalledOff;
 pub(crate) use grabs::GrabResults;
 pub use orders::CancelOrder;

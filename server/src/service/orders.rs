@@ -26,6 +26,18 @@ pub struct CancelOrder {
     pub promotion_id: Option<PromotionId>,
 }
 
+impl CancelOrder {
+    pub(super) fn into_command(self) -> Command {
+        Command::Cancel {
+            order_id: self.order_id,
+            reason: self.reason,
+            refund: self.refund,
+            promotion_ids: self.promotion_ids,
+            promotion_hint: self.promotion_id,
+        }
+    }
+}
+
 impl Service {
     /// Reads an order. In data from older versions, several orders can have the same id;
     /// `promotion_id` then selects one.
@@ -58,14 +70,7 @@ impl Service {
 
     /// Cancels an order.
     pub async fn cancel_order(&self, cancel: CancelOrder) -> Result<Order, Refusal> {
-        let command = Command::Cancel {
-            order_id: cancel.order_id,
-            reason: cancel.reason,
-            refund: cancel.refund,
-            promotion_ids: cancel.promotion_ids,
-            promotion_hint: cancel.promotion_id,
-        };
-        self.execute_order_command(command).await
+        self.execute_order_command(cancel.into_command()).await
     }
 
     /// Changes an order.

@@ -17,6 +17,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::batch_body::ParsedBatch;
 use super::json::{BoundedUint, ChannelName, List, Object, parse};
 use super::query::check_in_path;
 use crate::api::Problem;
@@ -119,41 +120,11 @@ fn grab_of(body: GrabBody) -> Result<Grab, Problem> {
     })
 }
 
-/// A parsed batch: the valid grabs, and the errors of the invalid elements.
-#[derive(Debug)]
-pub(crate) struct ParsedBatch {
-    /// The valid grabs, in request order.
-    pub(crate) grabs: Vec<Grab>,
-    /// The invalid elements, in request order. Each has its index in the batch and its error.
-    pub(crate) invalid: Vec<(usize, Problem)>,
-}
-
-impl ParsedBatch {
-    fn of(elements: impl ExactSizeIterator<Item = Result<Grab, Problem>>) -> Self {
-        let mut batch = ParsedBatch {
-            grabs: Vec::with_capacity(elements.len()),
-            invalid: Vec::new(),
-        };
-        for (position, element) in elements.enumerate() {
-            match element {
-                Ok(grab) => batch.grabs.push(grab),
-                Err(problem) => batch.invalid.push((position, problem)),
-            }
-        }
-        batch
-    }
-
-    /// The number of elements, valid or not.
-    pub(crate) fn len(&self) -> usize {
-        self.grabs.len() + self.invalid.len()
-    }
-}
-
 /// Parses a batch.
 ///
 /// # Errors
 /// 400 `invalid_request` if the batch itself is malformed.
-pub(crate) fn parse_batch(body: &[u8]) -> Result<ParsedBatch, Problem> {
+pub(crate) fn parse_batch(body: &[u8]) -> Result<ParsedBatch<Grab>, Problem> {
     if let Some(grabs) = plain::read_batch(body) {
         return Ok(ParsedBatch::of(grabs.into_iter().map(grab_of)));
     }

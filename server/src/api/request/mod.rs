@@ -1,8 +1,10 @@
 //! Request parsing: route, query and body, validated strictly and limited in size.
 
+pub(crate) mod batch_body;
 pub(crate) mod body;
 pub(crate) mod grab_body;
 pub(crate) mod json;
+pub(crate) mod order_body;
 pub(crate) mod promotion_body;
 pub(crate) mod query;
 pub(crate) mod route;

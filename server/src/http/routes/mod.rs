@@ -1,6 +1,7 @@
 //! The route handlers, one module per group of routes.
 
 pub(crate) mod availability;
+pub(crate) mod batches;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod console;

@@ -20,10 +20,14 @@ const OF_NO_OPERATION: [(u16, &str); 4] = [
 
 /// Each request struct and its schema. A struct with `deny_unknown_fields` that is missing here
 /// fails the test.
-const BODIES: [(&str, &str); 20] = [
+const BODIES: [(&str, &str); 24] = [
     ("GrabBody", "Grab"),
     ("ItemBody", "GrabItem"),
     ("BatchBody", "GrabBatch"),
+    ("RequestsBody", "Batch"),
+    ("ElementBody", "BatchRequest"),
+    ("BatchConfirmBody", "BatchConfirm"),
+    ("BatchCancelBody", "BatchCancel"),
     ("CancelBody", "Cancel"),
     ("ChangeOrderBody", "OrderChange"),
     ("KeptBody", "KeptItem"),

@@ -7,30 +7,20 @@ use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::{Item, Items, ReturnReason};
 use qiang_engine::{OrderId, Pin, PromotionId};
 
-use crate::api::orders::{CancelReason, order_reply};
+use crate::api::orders::order_reply;
 use crate::api::reply::order_view::OrderJson;
 use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::reply::time::parse_time;
 use crate::api::request::json::{BoundedUint, List, Object, TimeText, parse, present};
+use crate::api::request::order_body::parse_cancel;
 use crate::api::request::query::{Query, path_id};
 use crate::api::{Problem, ServerContext};
-use crate::service::CancelOrder;
 use crate::service::order_list::{ListRefusal, OrderCursor};
 
 /// A body without fields: absent, or `{}`.
 #[derive(Debug, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct EmptyBody {}
-
-#[derive(Debug, serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-struct CancelBody {
-    reason: CancelReason,
-    #[serde(default)]
-    refund: bool,
-    #[serde(default, deserialize_with = "present")]
-    promotion_ids: Option<List<PromotionId, 0, ITEMS_MAX>>,
-}
 
 /// The desired state of an order.
 #[derive(Debug, serde::Deserialize)]
@@ -195,21 +185,6 @@ fn parse_target(id: &str, query: Option<&str>) -> Result<(OrderId, Option<Promot
     Ok((order_id, promotion_id))
 }
 
-fn parse_cancel(
-    order_id: OrderId,
-    promotion_id: Option<PromotionId>,
-    body: &[u8],
-) -> Result<CancelOrder, Problem> {
-    let Object(body) = parse::<Object<CancelBody>>(body)?;
-    Ok(CancelOrder {
-        order_id,
-        reason: body.reason.0,
-        refund: body.refund,
-        promotion_ids: body.promotion_ids.map(|ids| ids.0).unwrap_or_default(),
-        promotion_id,
-    })
-}
-
 fn parse_change(
     order_id: OrderId,
     promotion_hint: Option<PromotionId>,
@@ -250,6 +225,7 @@ fn parse_change(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::service::CancelOrder;
 
     fn cancelled(body: &str) -> Result<CancelOrder, Problem> {
         parse_cancel(OrderId::new("o-1").unwrap(), None, body.as_bytes())

@@ -1,7 +1,10 @@
 //! Batch requests that are sent to a follower.
 
-use qiang_tests::{Cluster, Node, audit};
+use super::FAILS_OVER_WITHIN;
+use qiang_tests::{Client, Cluster, Node, audit, wait_until};
 use serde_json::{Value, json};
+use std::sync::mpsc;
+use std::thread;
 
 /// The maximum batch size.
 const GRABS: usize = 8_192;
@@ -40,4 +43,110 @@ fn the_largest_batch_is_executed_in_order_across_all_shards() {
         }
     }
     audit(cluster.node(leader));
+}
+
+/// A mixed batch of `orders` grabs. Even orders are then confirmed, and odd orders cancelled. The
+/// first request is an extra grab, so that the boundaries of forwarded chunks separate a grab from
+/// its confirm or cancel.
+fn checkouts(name: &str, orders: usize, promotions: &[String]) -> Vec<Value> {
+    let grab = |id: &str, number: usize| {
+        let item = json!({"promotion_id": promotions[number % promotions.len()], "quantity": 1});
+        json!({"grab": {"order_id": id, "pin": id, "ip": "1.1.1.1", "channel": "app",
+            "items": [item]}})
+    };
+    let checkout = |number: usize| {
+        let id = format!("{name}-{number}");
+        let closing = if number.is_multiple_of(2) {
+            json!({"confirm": {"order_id": id}})
+        } else {
+            json!({"cancel": {"order_id": id, "reason": "user"}})
+        };
+        [grab(&id, number / 2), closing]
+    };
+    let checkouts = (0..orders).flat_map(checkout);
+    [grab(name, 0)].into_iter().chain(checkouts).collect()
+}
+
+/// Sends a mixed batch and returns the requests that got a temporary error. Asserts that the
+/// others took effect.
+#[track_caller]
+fn send_checkouts(client: &Client, requests: &[Value]) -> Vec<Value> {
+    let response = client.post("/v1/batch", &json!({"requests": requests}));
+    let response = response.expect(200);
+    let results = response["results"].as_array().expect("results");
+    assert_eq!(results.len(), requests.len());
+    let mut to_retry = Vec::new();
+    for (request, result) in requests.iter().zip(results) {
+        match result["code"].as_str() {
+            Some("overloaded" | "unavailable" | "outcome_unknown") => {
+                to_retry.push(request.clone());
+            }
+            // The grab was retried after its cancel.
+            Some("order_returned") if request.get("grab").is_some() => {}
+            _ => assert_eq!(result["status"], 200, "{request}: {result}"),
+        }
+    }
+    to_retry
+}
+
+/// Asserts the stock after `batches` complete batches of [`checkouts`].
+#[track_caller]
+fn assert_checked_out(node: &Node, promotions: &[String], batches: usize, orders: usize) {
+    let total = |field: &str| {
+        let numbers = promotions
+            .iter()
+            .map(|id| node.promotion_by_id(id).number(field));
+        usize::try_from(numbers.sum::<i64>()).expect("a count")
+    };
+    assert_eq!(total("confirmed"), batches * orders / 2);
+    assert_eq!(total("held"), batches, "only the extra grabs are held");
+    audit(node);
+}
+
+#[test]
+fn a_follower_keeps_confirms_and_cancels_after_their_grabs() {
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "a");
+    cluster.settle();
+    let follower = cluster.node(3 - cluster.leader_of(0));
+    let (promotions, orders) = (cluster.promotions(), 4_000);
+    let to_retry = send_checkouts(follower, &checkouts("f", orders, &promotions));
+    assert_eq!(to_retry, [] as [Value; 0]);
+    assert_checked_out(follower, &promotions, 1, orders);
+}
+
+#[test]
+fn a_killed_leader_loses_no_confirm_or_cancel_of_a_mixed_batch() {
+    const CLIENTS: usize = 3;
+    const BATCHES: usize = 3;
+    const ORDERS: usize = 1_100;
+    let mut cluster = Cluster::of_four();
+    let promotions = cluster.promotions();
+    let leader = cluster.leader_of(0);
+    let follower = leader % 4 + 1;
+    let address = cluster.node(follower).http_address();
+    let (completed, completions) = mpsc::channel();
+    thread::scope(|scope| {
+        for number in 0..CLIENTS {
+            let (client, completed) = (Client::new(&address), completed.clone());
+            let promotions = &promotions;
+            scope.spawn(move || {
+                for batch in 0..BATCHES {
+                    let mut requests = checkouts(&format!("k{number}.{batch}"), ORDERS, promotions);
+                    wait_until(FAILS_OVER_WITHIN, "every result is final", || {
+                        requests = send_checkouts(&client, &requests);
+                        let left = format!("{} requests are left", requests.len());
+                        requests.is_empty().then_some(()).ok_or(left)
+                    });
+                    completed.send(()).expect("the receiver exists");
+                }
+            });
+        }
+        let first = completions.recv_timeout(FAILS_OVER_WITHIN);
+        first.expect("a batch completes");
+        cluster.node_mut(leader).kill();
+    });
+    cluster.wait_for_leaders();
+    let batches = CLIENTS * BATCHES;
+    assert_checked_out(cluster.node(follower), &promotions, batches, ORDERS);
 }

@@ -1,5 +1,6 @@
 //! The business rules: promotions, grabs, carts, orders, deadlines and flows.
 
+mod batches;
 mod carts;
 mod deadlines;
 mod event_filters;

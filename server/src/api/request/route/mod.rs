@@ -17,6 +17,7 @@ pub(crate) const IMPORT: &str = "import";
 pub(crate) enum Route<'a> {
     Grabs,
     GrabsBatch,
+    Batch,
     Orders,
     Order(&'a str),
     OrderConfirm(&'a str),
@@ -51,6 +52,7 @@ impl<'a> Route<'a> {
         match path {
             "/v1/grabs" => Route::Grabs,
             "/v1/grabs/batch" => Route::GrabsBatch,
+            "/v1/batch" => Route::Batch,
             "/v1/orders" => Route::Orders,
             "/v1/orders.csv" => Route::OrdersCsv,
             "/v1/promotions.csv" => Route::PromotionsCsv,
@@ -105,6 +107,7 @@ impl<'a> Route<'a> {
         match self {
             Route::Grabs => "grabs",
             Route::GrabsBatch => "grabs_batch",
+            Route::Batch => "batch",
             Route::Orders => "orders",
             Route::Order(_) => "order",
             Route::OrderConfirm(_) => "order_confirm",
@@ -140,6 +143,7 @@ impl<'a> Route<'a> {
         match self {
             Route::Grabs
             | Route::GrabsBatch
+            | Route::Batch
             | Route::OrderConfirm(_)
             | Route::OrderCancel(_)
             | Route::SheetPreview
@@ -187,6 +191,7 @@ mod tests {
         let cases = [
             ("/v1/grabs", Route::Grabs),
             ("/v1/grabs/batch", Route::GrabsBatch),
+            ("/v1/batch", Route::Batch),
             ("/v1/orders", Route::Orders),
             ("/v1/orders/o-1", Route::Order("o-1")),
             ("/v1/orders/a%20b", Route::Order("a%20b")),

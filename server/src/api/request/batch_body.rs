@@ -1,0 +1,97 @@
+//! Parses the body of `POST /v1/batch`, and holds the elements of any batch.
+//!
+//! Invariant: each element is parsed separately, so an invalid element does not fail the others.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::grab_body::parse_grab;
+use super::json::{List, Object, parse, present};
+use super::order_body::{parse_batch_cancel, parse_batch_confirm};
+use crate::api::Problem;
+use crate::service::{BATCH_GRABS_MAX, BatchRequest};
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RequestsBody<'a> {
+    #[serde(borrow)]
+    requests: List<&'a RawValue, 0, BATCH_GRABS_MAX>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ElementBody<'a> {
+    #[serde(borrow, default, deserialize_with = "present")]
+    grab: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "present")]
+    confirm: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "present")]
+    cancel: Option<&'a RawValue>,
+}
+
+/// One element of `requests`.
+#[derive(Debug)]
+pub(crate) struct Element {
+    /// Whether the element is a grab, valid or not. The metrics count invalid grabs too.
+    pub(crate) is_grab: bool,
+    pub(crate) request: Result<BatchRequest, Problem>,
+}
+
+/// A parsed batch: the elements to execute, and the errors of the others.
+#[derive(Debug)]
+pub(crate) struct ParsedBatch<T> {
+    /// The elements to execute, in request order.
+    pub(crate) valid: Vec<T>,
+    /// The position in the batch and the error of each other element, in ascending order.
+    pub(crate) invalid: Vec<(usize, Problem)>,
+}
+
+impl<T> ParsedBatch<T> {
+    pub(crate) fn of(elements: impl ExactSizeIterator<Item = Result<T, Problem>>) -> Self {
+        let mut batch = ParsedBatch {
+            valid: Vec::with_capacity(elements.len()),
+            invalid: Vec::new(),
+        };
+        for (position, element) in elements.enumerate() {
+            match element {
+                Ok(element) => batch.valid.push(element),
+                Err(problem) => batch.invalid.push((position, problem)),
+            }
+        }
+        batch
+    }
+
+    /// The number of elements, valid or not.
+    pub(crate) fn len(&self) -> usize {
+        self.valid.len() + self.invalid.len()
+    }
+}
+
+/// Parses a batch of grabs, confirms and cancels.
+///
+/// # Errors
+/// 400 `invalid_request` if the batch itself is malformed.
+pub(crate) fn parse_requests(body: &[u8]) -> Result<Vec<Element>, Problem> {
+    let Object(batch) = parse::<Object<RequestsBody<'_>>>(body)?;
+    Ok(batch.requests.0.into_iter().map(parse_element).collect())
+}
+
+fn parse_element(element: &RawValue) -> Element {
+    let body = parse::<Object<ElementBody<'_>>>(element.get().as_bytes());
+    let mut is_grab = false;
+    let request = body.and_then(
+        |Object(body)| match (body.grab, body.confirm, body.cancel) {
+            (Some(grab), None, None) => {
+                is_grab = true;
+                parse_grab(grab.get().as_bytes()).map(BatchRequest::Grab)
+            }
+            (None, Some(confirm), None) => parse_batch_confirm(confirm.get().as_bytes()),
+            (None, None, Some(cancel)) => parse_batch_cancel(cancel.get().as_bytes()),
+            _ => {
+                let what = "a request must have exactly one of the fields grab, confirm and cancel";
+                Err(Problem::invalid("", what))
+            }
+        },
+    );
+    Element { is_grab, request }
+}

@@ -1,0 +1,182 @@
+//! `POST /v1/grabs/batch` and `POST /v1/batch`.
+//!
+//! Invariant: every grab passes admission control before it is executed, and is counted once in the
+//! metrics, by outcome. Confirms and cancels are neither limited nor counted as grabs.
+
+use std::collections::HashSet;
+
+use qiang_engine::command::CommandResult;
+use qiang_engine::{Answer, Refusal};
+
+use super::grabs::RESULT_BYTES;
+use crate::api::grabs::{admit, redact, result_label};
+use crate::api::orders::order_reply;
+use crate::api::reply::order_view::write_granted;
+use crate::api::reply::response::{ApiResult, Media, Reply};
+use crate::api::request::ApiRequest;
+use crate::api::request::batch_body::{Element, ParsedBatch, parse_requests};
+use crate::api::request::grab_body::parse_batch;
+use crate::api::request::query::Query;
+use crate::api::{Problem, ServerContext};
+use crate::auth::Caller;
+use crate::service::{BatchRequest, GrabPermit};
+
+/// The start of a successful result. The fields of the single route's response follow it.
+const SUCCESS_START: &[u8] = b"{\"status\":200,";
+
+/// Handles a batch of up to 8,192 independent grabs.
+pub(crate) async fn grabs(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
+    Query::parse(request.query)?.finish()?;
+    let batch = parse_batch(request.body)?;
+    let count = batch.len();
+    let _permit = admit(context, batch.valid.len()).inspect_err(|problem| {
+        (0..count).for_each(|_| context.metrics.on_grab(problem.code()));
+    })?;
+    let results = context.service.grab_batch(batch.valid).await;
+    let results = results.map(|result| result.map(Answer::Granted));
+    let results = merge(count, batch.invalid, results);
+    Ok(reply(context, request, results, |_| true))
+}
+
+/// Handles a batch of up to 8,192 grabs, confirms and cancels.
+pub(crate) async fn mixed(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
+    Query::parse(request.query)?.finish()?;
+    let mut elements = parse_requests(request.body)?;
+    let is_grab: Vec<bool> = elements.iter().map(|element| element.is_grab).collect();
+    let _permit = admit_grabs(context, &mut elements);
+    let batch = ParsedBatch::of(elements.into_iter().map(|element| element.request));
+    let results = context.service.execute_batch(&batch.valid).await;
+    let results = merge(batch.len(), batch.invalid, results.into_iter());
+    Ok(reply(context, request, results, |at| is_grab[at]))
+}
+
+/// Applies admission control to the valid grabs. If they are refused, the error replaces each of
+/// them, and each later request for the same order. The other requests remain.
+fn admit_grabs<'a>(context: &'a ServerContext, elements: &mut [Element]) -> Option<GrabPermit<'a>> {
+    let is_valid_grab = |element: &&Element| matches!(element.request, Ok(BatchRequest::Grab(_)));
+    let problem = match admit(context, elements.iter().filter(is_valid_grab).count()) {
+        Ok(permit) => return Some(permit),
+        Err(problem) => problem,
+    };
+    let mut refused = HashSet::new();
+    for element in elements {
+        if let Ok(request) = &element.request
+            && (request.is_grab() || refused.contains(request.order_id()))
+        {
+            refused.insert(request.order_id().clone());
+            element.request = Err(problem.clone());
+        }
+    }
+    None
+}
+
+/// The results of all `count` elements in request order, from the errors of the invalid elements
+/// and the results of the executed ones.
+fn merge(
+    count: usize,
+    invalid: Vec<(usize, Problem)>,
+    mut executed: impl Iterator<Item = CommandResult>,
+) -> impl ExactSizeIterator<Item = Result<Answer, Problem>> {
+    let mut invalid = invalid.into_iter().peekable();
+    (0..count).map(move |position| {
+        if let Some((_, problem)) = invalid.next_if(|(at, _)| *at == position) {
+            return Err(problem);
+        }
+        Ok(executed.next().unwrap_or(Err(Refusal::OutcomeUnknown))?)
+    })
+}
+
+/// Builds the response to a batch, and counts the results at the positions of grabs.
+fn reply(
+    context: &ServerContext,
+    request: ApiRequest<'_>,
+    results: impl ExactSizeIterator<Item = Result<Answer, Problem>>,
+    is_grab: impl Fn(usize) -> bool,
+) -> Reply {
+    let to_admin = context.auth.is_admin(&Caller::of(request.headers));
+    let mut out = Vec::with_capacity(16 + RESULT_BYTES * results.len());
+    out.extend_from_slice(b"{\"results\":[");
+    for (position, result) in results.enumerate() {
+        if position > 0 {
+            out.push(b',');
+        }
+        let result = result.map_err(|problem| redact(problem, to_admin));
+        let label = write_result(result, &mut out);
+        if is_grab(position) {
+            context.metrics.on_grab(label);
+        }
+    }
+    out.extend_from_slice(b"]}");
+    Reply::new(200, Media::Json, out)
+}
+
+/// Appends one result of a batch, and returns its metric label.
+fn write_result(result: Result<Answer, Problem>, out: &mut Vec<u8>) -> &'static str {
+    let written = result.and_then(|answer| write_success(&answer, out));
+    written.unwrap_or_else(|problem| {
+        problem.write(out);
+        problem.code()
+    })
+}
+
+/// Like [`write_result`], but appends nothing if the answer maps to an error.
+fn write_success(answer: &Answer, out: &mut Vec<u8>) -> Result<&'static str, Problem> {
+    match answer {
+        Answer::Granted(granted) => {
+            out.extend_from_slice(SUCCESS_START);
+            write_granted(granted, out);
+            Ok(result_label(granted))
+        }
+        Answer::Order(order) => {
+            let reply = order_reply(order)?;
+            out.extend_from_slice(SUCCESS_START);
+            // Skip the opening brace of the order.
+            out.extend_from_slice(&reply.body[1..]);
+            Ok(reply.code)
+        }
+        _ => Err(Problem::outcome_unknown()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use qiang_engine::command::Granted;
+    use qiang_engine::order::{GrantedItem, Prices};
+    use qiang_engine::{OrderId, PromotionId, UnixMs};
+    use serde_json::Value;
+
+    #[test]
+    fn each_batch_result_has_its_own_status() {
+        let item = GrantedItem {
+            promotion_id: PromotionId::new("A").unwrap(),
+            quantity: 1,
+            remaining: 9,
+        };
+        let granted = Granted {
+            order_id: OrderId::new("o-1").unwrap(),
+            replayed: true,
+            pay_by: UnixMs(0),
+            items: vec![item].into(),
+            prices: Prices::new(),
+        };
+        let mut out = Vec::new();
+        assert_eq!(
+            write_result(Ok(Answer::Granted(granted)), &mut out),
+            "replayed"
+        );
+        let read: Value = serde_json::from_slice(&out).unwrap();
+        assert_eq!(
+            (&read["status"], &read["order_id"], &read["replayed"]),
+            (&200.into(), &"o-1".into(), &true.into())
+        );
+        out.clear();
+        let missing = merge(1, Vec::new(), std::iter::empty()).next().unwrap();
+        assert_eq!(write_result(missing, &mut out), "outcome_unknown");
+        let read: Value = serde_json::from_slice(&out).unwrap();
+        assert_eq!(
+            (&read["status"], &read["code"]),
+            (&504.into(), &"outcome_unknown".into())
+        );
+    }
+}

@@ -1,0 +1,209 @@
+//! Executes a batch of grabs, confirms and cancels in request order.
+//!
+//! The node passes a list of commands to the leader in order, but a command can still overtake an
+//! earlier one. A full mailbox refuses only some slices of the list. A follower forwards a long
+//! list in chunks, which fail separately. After a leader change, only the unresolved commands are
+//! retried. And if a node answers that it knows no leader, the list is resent sorted by shard.
+//!
+//! So a batch is sent in *rounds*, each after the previous one has its results. For each order, a
+//! round holds its grabs and at most one confirm or cancel, which comes last. If that request
+//! overtakes the grab, it finds no order and changes nothing, so it can be sent again. The
+//! exception is a cancel with `promotion_ids`, which takes effect in advance.
+//!
+//! Invariant: a confirm or cancel gets `order_not_found` only if every earlier request for its
+//! order has a final result, and the order did not exist after them.
+
+use std::collections::{HashMap, HashSet};
+use std::iter::zip;
+
+use qiang_engine::command::{Code, Grab};
+use qiang_engine::{Command, OrderId, PromotionId, Refusal};
+use qiang_raft::CommandResult;
+use tokio::time::Instant;
+
+use super::{CancelOrder, Service};
+
+/// One request of a batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum BatchRequest {
+    Grab(Grab),
+    Confirm {
+        order_id: OrderId,
+        /// One of the order's promotions, to select among old orders with the same id.
+        promotion_id: Option<PromotionId>,
+    },
+    Cancel(CancelOrder),
+}
+
+impl BatchRequest {
+    pub(crate) fn order_id(&self) -> &OrderId {
+        match self {
+            BatchRequest::Grab(Grab { order_id, .. })
+            | BatchRequest::Confirm { order_id, .. }
+            | BatchRequest::Cancel(CancelOrder { order_id, .. }) => order_id,
+        }
+    }
+
+    pub(crate) fn is_grab(&self) -> bool {
+        matches!(self, BatchRequest::Grab(_))
+    }
+
+    fn to_command(&self) -> Command {
+        match self.clone() {
+            BatchRequest::Grab(grab) => Command::Grab(grab),
+            BatchRequest::Confirm {
+                order_id,
+                promotion_id,
+            } => Command::Confirm {
+                order_id,
+                promotion_hint: promotion_id,
+            },
+            BatchRequest::Cancel(cancel) => cancel.into_command(),
+        }
+    }
+}
+
+impl Service {
+    /// Executes the requests in order, and returns one result for each. All share one deadline.
+    pub(crate) async fn execute_batch(&self, requests: &[BatchRequest]) -> Vec<CommandResult> {
+        let deadline = self.deadline();
+        let send = |commands: Vec<Command>| async move {
+            // Commands that were sent after the deadline would have an unknown outcome.
+            if Instant::now() >= deadline {
+                return vec![Err(Refusal::Unavailable); commands.len()];
+            }
+            self.node.execute_grabs(commands, deadline).await.into_vec()
+        };
+        let results = execute_in_rounds(requests, send).await;
+        for (request, result) in zip(requests, &results) {
+            if let (BatchRequest::Grab(_), Err(refusal)) = (request, result) {
+                self.refusal_counter().count(refusal, 1);
+            }
+        }
+        results
+    }
+}
+
+/// The orders that have a request without a final result, with that request's refusal. The client
+/// will retry that request, so later requests for the order must not be decided without it.
+type Unresolved<'a> = HashMap<&'a OrderId, Refusal>;
+
+/// Executes the requests. `send` executes a list of commands, possibly out of order.
+async fn execute_in_rounds<F: Future<Output = Vec<CommandResult>>>(
+    requests: &[BatchRequest],
+    send: impl Fn(Vec<Command>) -> F,
+) -> Vec<CommandResult> {
+    let mut results = Vec::with_capacity(requests.len());
+    let mut unresolved = Unresolved::new();
+    while results.len() < requests.len() {
+        let round = first_round(&requests[results.len()..]);
+        results.extend(execute_round(round, &mut unresolved, &send).await);
+    }
+    results
+}
+
+/// The longest prefix in which no request follows a confirm or cancel of the same order.
+fn first_round(requests: &[BatchRequest]) -> &[BatchRequest] {
+    let mut closed = HashSet::new();
+    for (position, request) in requests.iter().enumerate() {
+        if closed.contains(request.order_id()) {
+            return &requests[..position];
+        }
+        if !request.is_grab() {
+            closed.insert(request.order_id());
+        }
+    }
+    requests
+}
+
+async fn execute_round<'a, F: Future<Output = Vec<CommandResult>>>(
+    round: &'a [BatchRequest],
+    unresolved: &mut Unresolved<'a>,
+    send: &impl Fn(Vec<Command>) -> F,
+) -> Vec<CommandResult> {
+    let mut results = vec![Err(Refusal::OutcomeUnknown); round.len()];
+    let mut to_send = Vec::with_capacity(round.len());
+    for (position, request) in round.iter().enumerate() {
+        match unresolved.get(request.order_id()) {
+            Some(refusal) => results[position] = Err(refusal.clone()),
+            None => to_send.push(position),
+        }
+    }
+    send_positions(round, &to_send, &mut results, send).await;
+    let to_resend = review_round(round, &mut results, unresolved);
+    send_positions(round, &to_resend, &mut results, send).await;
+    for (request, result) in zip(round, &results) {
+        note_if_unresolved(request, result, unresolved);
+    }
+    results
+}
+
+/// Sends the requests at `positions` and stores their results.
+async fn send_positions<F: Future<Output = Vec<CommandResult>>>(
+    round: &[BatchRequest],
+    positions: &[usize],
+    results: &mut [CommandResult],
+    send: &impl Fn(Vec<Command>) -> F,
+) {
+    if positions.is_empty() {
+        return;
+    }
+    let commands = positions.iter().map(|at| round[*at].to_command()).collect();
+    let outcomes = send(commands).await;
+    for (position, outcome) in zip(positions, outcomes) {
+        results[*position] = outcome;
+    }
+}
+
+/// Returns the positions of the confirms and cancels that must be sent again. One that found no
+/// order because its grab is unresolved gets the grab's refusal instead.
+fn review_round<'a>(
+    round: &'a [BatchRequest],
+    results: &mut [CommandResult],
+    unresolved: &mut Unresolved<'a>,
+) -> Vec<usize> {
+    let has_grabs = round.iter().any(BatchRequest::is_grab);
+    let (mut granted, mut to_resend) = (HashSet::new(), Vec::new());
+    for (position, (request, result)) in zip(round, results).enumerate() {
+        let order_id = request.order_id();
+        if request.is_grab() {
+            if result.is_ok() {
+                granted.insert(order_id);
+            }
+            note_if_unresolved(request, result, unresolved);
+            continue;
+        }
+        let found_no_order = matches!(
+            result,
+            Err(Refusal::Rejected(rejection)) if rejection.code == Code::OrderNotFound
+        );
+        // The mailbox has extra capacity for confirms and cancels, but only in a list without
+        // grabs.
+        let was_shed_with_grabs = has_grabs && *result == Err(Refusal::Overloaded);
+        if let Some(refusal) = unresolved.get(order_id) {
+            if found_no_order {
+                *result = Err(refusal.clone());
+            }
+        } else if was_shed_with_grabs || found_no_order && granted.contains(order_id) {
+            to_resend.push(position);
+        }
+    }
+    to_resend
+}
+
+fn note_if_unresolved<'a>(
+    request: &'a BatchRequest,
+    result: &CommandResult,
+    unresolved: &mut Unresolved<'a>,
+) {
+    if let Err(refusal @ (Refusal::Overloaded | Refusal::Unavailable | Refusal::OutcomeUnknown)) =
+        result
+    {
+        let entry = unresolved.entry(request.order_id());
+        entry.or_insert_with(|| refusal.clone());
+    }
+}
+
+#[cfg(test)]
+#[path = "batch_tests.rs"]
+mod tests;
