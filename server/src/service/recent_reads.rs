@@ -81,7 +81,7 @@ impl Service {
         id: &PromotionId,
     ) -> Result<Option<Promotion>, Refusal> {
         let read = async {
-            if let Some(promotion) = self.replica_promotion(id).await {
+            if let Some(promotion) = self.replica_promotion(id) {
                 return Ok(Some(promotion));
             }
             let _permit = self.shared.recent_reads.leader_reads.acquire().await;
@@ -92,9 +92,9 @@ impl Service {
         read.unwrap_or(Err(Refusal::Unavailable))
     }
 
-    /// Reads a promotion from a replica. Returns `None` if the replica does not have the promotion,
-    /// or is not known to be recent enough.
-    pub(crate) async fn replica_promotion(&self, id: &PromotionId) -> Option<Promotion> {
+    /// Reads a promotion from the local replica. Returns `None` if the replica does not have the
+    /// promotion, or is not known to be recent enough.
+    pub(crate) fn replica_promotion(&self, id: &PromotionId) -> Option<Promotion> {
         if self.checkpoints().begin_fetch(Instant::now()) {
             let service = self.clone();
             qiang_raft::runtime::spawn(async move {
@@ -102,11 +102,9 @@ impl Service {
                 service.checkpoints().end_fetch(commit_index);
             });
         }
-        let read = self.node.stale_promotion(id).await?;
-        let is_recent = self
-            .checkpoints()
-            .is_recent(read.applied_index, Instant::now());
-        read.promotion.filter(|_| is_recent)
+        let (promotion, index) = self.node.local_promotion(id)?;
+        let is_recent = self.checkpoints().is_recent(index, Instant::now());
+        is_recent.then_some(promotion)
     }
 
     /// The commit index of the sales log, if a leader with a quorum responds.

@@ -101,7 +101,7 @@ async fn send_remaining(service: &Service, ids: &BTreeSet<PromotionId>, to: &mps
     loop {
         let mut text = String::new();
         for (id, last_sent) in ids.iter().zip(&mut last_sent) {
-            if let Some(promotion) = service.replica_promotion(id).await {
+            if let Some(promotion) = service.replica_promotion(id) {
                 let remaining = promotion.counters.remaining;
                 if last_sent.replace(remaining) != Some(remaining) {
                     text += &remaining_message(&promotion, service.now());
