@@ -19,9 +19,13 @@ use std::iter::zip;
 use qiang_engine::command::{Code, Grab};
 use qiang_engine::{Command, OrderId, PromotionId, Refusal};
 use qiang_raft::CommandResult;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
-use super::{CancelOrder, Service};
+use super::{BATCH_GRABS_MAX, CancelOrder, Service};
+
+/// Maximum number of confirms and cancels that the batches of a node execute at a time. It bounds
+/// the memory of their results, each of which is a whole order.
+pub(super) const CLOSING_REQUESTS_MAX: usize = 4 * BATCH_GRABS_MAX;
 
 /// One request of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +78,13 @@ impl Service {
             }
             self.node.execute_grabs(commands, deadline).await.into_vec()
         };
-        let results = execute_in_rounds(requests, send).await;
+        let closing = requests.iter().filter(|request| !request.is_grab());
+        let closing = u32::try_from(closing.count()).expect("a batch is limited in size");
+        let permits = self.shared.closing_requests.acquire_many(closing);
+        let results = match timeout_at(deadline, permits).await {
+            Ok(_permits) => execute_in_rounds(requests, send).await,
+            Err(_) => vec![Err(Refusal::Unavailable); requests.len()],
+        };
         for (request, result) in zip(requests, &results) {
             if let (BatchRequest::Grab(_), Err(refusal)) = (request, result) {
                 self.refusal_counter().count(refusal, 1);
@@ -173,10 +183,7 @@ fn review_round<'a>(
             note_if_unresolved(request, result, unresolved);
             continue;
         }
-        let found_no_order = matches!(
-            result,
-            Err(Refusal::Rejected(rejection)) if rejection.code == Code::OrderNotFound
-        );
+        let found_no_order = found_no_order(result);
         // The mailbox has extra capacity for confirms and cancels, but only in a list without
         // grabs.
         let was_shed_with_grabs = has_grabs && *result == Err(Refusal::Overloaded);
@@ -189,6 +196,18 @@ fn review_round<'a>(
         }
     }
     to_resend
+}
+
+/// Whether a confirm or cancel was rejected because its order did not exist. A cancel with
+/// `promotion_ids` then tries to take effect in advance, which can fail with the last two codes.
+fn found_no_order(result: &CommandResult) -> bool {
+    let Err(Refusal::Rejected(rejection)) = result else {
+        return false;
+    };
+    matches!(
+        rejection.code,
+        Code::OrderNotFound | Code::PromotionNotFound | Code::ShardFull
+    )
 }
 
 fn note_if_unresolved<'a>(

@@ -83,6 +83,15 @@ fn a_confirm_or_cancel_that_overtook_its_grab_is_sent_again() {
 }
 
 #[test]
+fn a_cancel_that_overtook_its_grab_and_failed_in_advance_is_sent_again() {
+    for code in [Code::PromotionNotFound, Code::ShardFull] {
+        let (requests, first) = ([grab("a"), cancel("a")], [OK, rejected(code)]);
+        let results = run(&requests, &[(&[0, 1], &first), (&[1], &[OK])]);
+        assert_eq!(results, [OK; 2]);
+    }
+}
+
+#[test]
 fn a_confirm_or_cancel_gets_the_refusal_of_its_unresolved_grab() {
     for refusal in TEMPORARY {
         for closing in [confirm("a"), cancel("a")] {

@@ -22,6 +22,7 @@ use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{Answer, Command, PromotionId, Refusal, ShardId, UnixMs};
 use qiang_raft::{Flow, FlowError, Node, NodeReport, Policy, ReadView};
 use serde::Serialize;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use self::order_list::ListingCache;
@@ -63,6 +64,8 @@ struct Shared {
     grabs_max: AtomicU64,
     request_timeout: Duration,
     listings: ListingCache,
+    /// One permit for each confirm or cancel of a running batch.
+    closing_requests: Semaphore,
     recent_reads: RecentReads,
 }
 
@@ -123,6 +126,7 @@ impl Service {
             config: RwLock::new(Arc::new(config)),
             request_timeout,
             listings: ListingCache::default(),
+            closing_requests: Semaphore::new(batch::CLOSING_REQUESTS_MAX),
             recent_reads: RecentReads::default(),
         };
         let service = Service {

@@ -1,7 +1,7 @@
 //! `POST /v1/grabs/batch` and `POST /v1/batch`.
 //!
 //! Invariant: every grab passes admission control before it is executed, and is counted once in the
-//! metrics, by outcome. Confirms and cancels are neither limited nor counted as grabs.
+//! metrics, by outcome. Confirms and cancels are not counted as grabs.
 
 use std::collections::HashSet;
 
