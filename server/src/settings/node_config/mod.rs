@@ -102,7 +102,7 @@ section! {
         /// All other routes stay protected.
         availability_public: bool = false,
         /// The origins whose pages may read GET /v1/availability (CORS), such as
-        /// "https://shop.example". Give one origin or a list, or "*" for all. If empty, none may.
+        /// `https://shop.example`. Give one origin or a list, or "*" for all. If empty, none may.
         availability_origins: Origins = Origins::default(),
     }
 }
